@@ -14,7 +14,7 @@ use crate::logging::open_log;
 use crate::start_options::StartOptions;
 use crate::{exit, join_token};
 
-/// Tells a child that it has to leave its parent's session.
+/// The environment variable that marks the background child, which must leave its parent's session.
 const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
 
 /// The prefix of the line that reports that the node is ready.

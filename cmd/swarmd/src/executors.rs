@@ -127,8 +127,8 @@ fn registry_config(
     }
 }
 
-/// Returns whether Docker Engine is installed. Tasks must not lose their isolation just because the
-/// engine is briefly down.
+/// Returns whether Docker Engine is installed. If it is, `auto` does not fall back to host
+/// processes, because tasks must not lose their isolation when the engine is briefly down.
 fn is_installed(address: &EngineAddress) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     matches!(address, EngineAddress::Unix(socket) if socket.exists())
@@ -199,7 +199,8 @@ pub(crate) fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<D
     Ok(config)
 }
 
-/// Consent is never saved, so that removing the flag withdraws it.
+/// Returns the run options and GPUs that `--allow` and `--gpus` offer to tasks. They are never
+/// saved, so removing a flag withdraws the permission.
 fn offer(args: &NodeArgs) -> Offer {
     Offer {
         allowed: args.allow.iter().flatten().copied().collect(),

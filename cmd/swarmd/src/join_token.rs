@@ -1,6 +1,6 @@
-//! Keeps the join token out of the process list and of `/proc/PID/environ`, which show what a
-//! process was started with for as long as it runs. A process that was given one there replaces
-//! itself by one that reads it from a pipe.
+//! Keeps the join token out of the process list and of `/proc/PID/environ`, which show a process's
+//! initial arguments and environment for as long as it runs. A process that received the token in
+//! either place executes itself again, and reads the token from a pipe.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,7 +15,7 @@ use crate::cli::{JoinArgs, TOKEN_ENV, TOKEN_FILE_ENV};
 /// Stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// Ten times the size of a token, and less than any pipe's buffer.
+/// The size limit of a token: ten times that of a real token, and less than any pipe's buffer.
 const TOKEN_BYTES_MAX: u16 = 1024;
 
 /// Reads the join token from the flag, the environment, a file or standard input.
@@ -42,7 +42,8 @@ pub(crate) fn discard() -> anyhow::Result<()> {
     hide(None, false)
 }
 
-/// Returns only if there is nothing to hide, or with an error.
+/// Executes this program again if the token is visible in its arguments or environment. Returns
+/// only if the token is not visible, or on an error.
 fn hide(token: Option<&str>, is_in_arguments: bool) -> anyhow::Result<()> {
     if !is_in_arguments && std::env::var_os(TOKEN_ENV).is_none() {
         return Ok(());

@@ -8,7 +8,8 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::log_writer::LogWriter;
 
-/// Whether standard error is the journal. The variable alone may be inherited from a parent.
+/// Returns whether standard error is the journal. `JOURNAL_STREAM` may be inherited from a parent,
+/// so it is compared with the device and inode of standard error.
 pub(crate) fn is_stderr() -> bool {
     let stream = std::env::var("JOURNAL_STREAM").ok();
     let own = || std::fs::metadata("/proc/self/fd/2").ok();
@@ -33,7 +34,7 @@ pub(crate) fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
 #[derive(Clone)]
 pub(crate) struct Prioritized {
     log: LogWriter,
-    /// `None` outside of the journal.
+    /// The level for the priority prefix, or `None` if the log does not go to the journal.
     level: Option<Level>,
 }
 

@@ -30,8 +30,9 @@ const PROGRAM: &str = "/proc/self/exe";
 /// How long a stopping daemon waits for the keep-alive process to be ready.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The timeout in a systemd unit, which has more time to stop. A package upgrade keeps a small
-/// machine busy, and a timeout would cause its tasks to be rescheduled.
+/// The launch timeout in a systemd unit, where the daemon has more time to stop. It is longer
+/// because a package upgrade keeps a small machine busy, and a timeout would cause the node's tasks
+/// to be rescheduled.
 const LAUNCH_TIME_MAX_UNDER_SYSTEMD: Duration = Duration::from_secs(20);
 
 /// The timeout for copying the executable. After that, the original file is used.
@@ -180,7 +181,7 @@ async fn run(args: &KeepAliveArgs, handover: Handover) -> anyhow::Result<()> {
     nix::unistd::dup2_stderr(File::options().write(true).open("/dev/null")?)?;
 
     let is_wanted = || fs::read_to_string(dir.join(PID_FILE)).is_ok_and(|pid| pid == own);
-    // A daemon of 0.1.0 does not remove the PID file.
+    // Also detect the next daemon by its lock, because release 0.1.0 does not remove the PID file.
     let has_daemon = || StateDir::holder(dir).is_ok_and(|pid| pid.is_some() && pid != stopping);
     let until = Instant::now() + Duration::from_secs(args.seconds.into());
     let linger = loop {
@@ -193,7 +194,8 @@ async fn run(args: &KeepAliveArgs, handover: Handover) -> anyhow::Result<()> {
         }
         let (run, ended): (Vec<_>, Vec<_>) = tasks.iter().partition(|(task, _)| task.is_alive());
         let is_over = run.is_empty() || Instant::now() >= until;
-        // A failed task would not be replaced while the managers wait for the node.
+        // Give up if a task other than a job has exited, because the managers do not replace it
+        // while they wait for the node.
         if is_over || has_lost_one || ended.iter().any(|(_, is_job)| !is_job) {
             keep_alive.give_up();
         }

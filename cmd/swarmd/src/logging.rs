@@ -21,7 +21,7 @@ use crate::log_writer::LogWriter;
 /// Mode of log files.
 const LOG_MODE: u32 = 0o600;
 
-/// It is global, like the subscriber that writes to it.
+/// The audit log file. It is global, like the subscriber that writes to it.
 static AUDIT_FILE: OnceLock<AuditFile> = OnceLock::new();
 
 struct AuditFile {
@@ -45,7 +45,7 @@ impl AuditFile {
 }
 
 impl Write for &AuditFile {
-    /// A line that the file does not take goes to standard error.
+    /// Writes a line to the file, or to standard error if that fails.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.file()
             .write_all(line)

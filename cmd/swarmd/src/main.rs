@@ -62,7 +62,7 @@ fn main() -> ExitCode {
 }
 
 /// Creates or joins a cluster, in the systemd unit if the machine has it.
-fn enter(
+fn init_or_join(
     common: Common,
     args: NodeArgs,
     start_options: StartOptions,
@@ -91,14 +91,14 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
                 unlock_key: args.autolock.then(seal::Key::generate),
                 ..node::Start::Init.into()
             };
-            enter(args.common, args.node, start_options, args.no_systemd)
+            init_or_join(args.common, args.node, start_options, args.no_systemd)
         }
         Command::Join(args) => {
             let start = node::Start::Join {
                 token: join_token::take(&args)?,
                 addr: args.addr,
             };
-            enter(args.common, args.node, start.into(), args.no_systemd)
+            init_or_join(args.common, args.node, start.into(), args.no_systemd)
         }
         Command::Run(args) => {
             join_token::discard()?;
@@ -126,7 +126,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::StandIn(args) => keep_alive::main(&args),
         Command::PauseGuard(args) => pause_guard::main(&args),
         Command::Proxy => {
-            // The files of the Raft log stay open across `exec`.
+            // Close the raft log's files, which this process inherited across `exec`.
             executor_process::inherited::close();
             ingress_proxy::process::main().context("cannot run the ingress proxy")?;
             Ok(exit::DONE)

@@ -11,7 +11,7 @@ use crate::{executors, exit};
 /// Waits for the end of standard input or of the pause, and resumes the containers. A daemon that
 /// has resumed them itself kills this process first.
 pub(crate) fn main(args: &GuardArgs) -> anyhow::Result<ExitCode> {
-    // The next daemon needs the locks of the Raft log.
+    // Close the inherited files of the raft log, because the next daemon needs their locks.
     executor_process::inherited::close();
     let _only_a_name = nix::sys::prctl::set_name(c"swarmd-guard");
     let (ended, end) = mpsc::channel();

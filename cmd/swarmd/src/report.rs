@@ -23,7 +23,8 @@ pub(crate) struct Reporter {
     state_dir: PathBuf,
     executor: String,
     last: Option<Status>,
-    /// The write runs on a blocking thread, so that a hung disk does not block signal handling.
+    /// The write of the status file that is in progress. It runs on a blocking thread, so that a
+    /// hung disk does not block signal handling.
     writing: Option<JoinHandle<()>>,
 }
 
@@ -92,7 +93,8 @@ fn write(path: &Path, page: &str) -> io::Result<()> {
     options.open(path)?.write_all(page.as_bytes())
 }
 
-/// The last line shows that the file is complete, and which process wrote it.
+/// Returns the status file's last line, which shows that the file is complete and which process
+/// wrote it.
 fn last_line(pid: impl Display) -> String {
     format!("Process:   {pid}\n")
 }

@@ -6,17 +6,19 @@ use std::time::Duration;
 use node::Node;
 use tokio::time::{sleep, timeout};
 
-/// How long the managers may take to confirm.
+/// How long the managers may take to confirm the shutdown announcement.
 const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// One second for the change to reach the other nodes, and one for requests in progress.
+/// The wait after the announcement: one second for the change to reach the other nodes, and one for
+/// requests in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The timeout for querying systemd, which can take several seconds during a shutdown. The engine
 /// stops after the daemon, so tasks keep serving meanwhile.
 const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Whether this process runs in a systemd unit. The packaged one allows it a minute to stop.
+/// Returns whether this process runs in a systemd unit. The packaged unit gives the daemon a minute
+/// to stop.
 pub(crate) fn is_under_systemd() -> bool {
     std::env::var_os("INVOCATION_ID").is_some()
 }

@@ -29,7 +29,8 @@ pub(crate) fn sockets(args: &NodeArgs) -> Vec<Socket> {
     all
 }
 
-/// A port for users does not take the place of the default socket.
+/// Returns whether to serve the default socket, which is the case if `--api` is absent or lists
+/// only TCP ports.
 pub(crate) fn has_default(args: &NodeArgs) -> bool {
     let is_port = |arg: &ApiArg| arg.0.as_ref().is_some_and(|socket| socket.tcp.is_some());
     args.api.iter().all(is_port)
@@ -40,7 +41,8 @@ pub(crate) fn check_engine(args: &NodeArgs, engine: &EngineAddress) -> anyhow::R
     let EngineAddress::Unix(engine) = engine else {
         return Ok(());
     };
-    // /var/run is a link to /run, and the files need not be there yet.
+    // Resolve links such as /var/run. Only the parent directory is resolved, because the socket may
+    // not exist yet.
     let real = |path: &Path| {
         let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         resolved().unwrap_or_else(|| path.to_owned())

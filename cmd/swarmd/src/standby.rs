@@ -30,17 +30,17 @@ const NO_CLUSTER: &str = "this node is in no cluster; `docker swarm init` or `jo
 struct Daemon {
     args: NodeArgs,
     api: Server,
-    node: Option<Running>,
+    node: Option<RunningNode>,
     /// Held while no node runs, so that `swarmd stop` finds this process and no second daemon
     /// starts.
     lock: Option<StateDir>,
     /// The start that waits for the unlock key.
     locked: Option<(Locked, StartOptions)>,
-    /// The last node's vault, so that this process asks for the unlock key only once.
+    /// The last node's key store, so that this process asks for the unlock key only once.
     vault: Option<KeyStore>,
 }
 
-struct Running {
+struct RunningNode {
     stop: oneshot::Sender<Option<KeepAliveConfig>>,
     task: JoinHandle<anyhow::Result<()>>,
 }
@@ -109,7 +109,8 @@ impl Daemon {
     /// Starts the node of the state directory, if there is one.
     async fn resume(&mut self, mut start_options: StartOptions) -> anyhow::Result<()> {
         let dir = self.lock()?;
-        // Starting a node would first resolve addresses, which `docker swarm` has not supplied yet.
+        // Detect an empty directory without starting a node. A start would first resolve addresses,
+        // which `docker swarm` has not supplied yet.
         if dir.cluster_id().is_ok_and(|id| id.is_none())
             && dir.certificates().read_dir()?.next().is_none()
         {
@@ -284,14 +285,14 @@ impl Daemon {
             true,
             stop_requested,
         ));
-        self.node = Some(Running { stop, task });
+        self.node = Some(RunningNode { stop, task });
     }
 
     async fn stop_node(
         &mut self,
         keep_alive_config: Option<KeepAliveConfig>,
     ) -> anyhow::Result<()> {
-        let Some(Running { stop, task }) = self.node.take() else {
+        let Some(RunningNode { stop, task }) = self.node.take() else {
             return Ok(());
         };
         let _ended = stop.send(keep_alive_config);

@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 
 use crate::{exit, report};
 
-/// The daemon stops within ten seconds, or within a minute on a slow machine under systemd.
+/// How long `stop` waits. The daemon stops within ten seconds, or within a minute on a slow machine
+/// under systemd.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -23,8 +24,8 @@ fn holder(dir: &Path) -> anyhow::Result<Option<i32>> {
         .with_context(|| format!("cannot look into {} as this user", dir.display()))
 }
 
-/// A mistyped directory must not pass for a daemon that has stopped. Scripts read the standard
-/// output and the exit code, so the hint changes neither.
+/// Prints a hint if the state directory does not exist, so that a mistyped path is not mistaken for
+/// a stopped daemon. The hint goes to standard error, because scripts read standard output.
 fn hint_if_missing(dir: &Path) {
     if !dir.exists() {
         let hint = "if this machine is a node, check --state-dir";

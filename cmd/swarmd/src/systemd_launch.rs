@@ -22,13 +22,15 @@ use node::Start;
 use crate::cli::{CONTROL_SOCKET, NodeArgs, STATE_DIR};
 use crate::{detach, exit, join_token, report, shutdown};
 
-/// While it exists, the unit starts on a machine that is not in a cluster.
+/// The socket on which `init` or `join` waits for the unit. While the socket exists, the unit's
+/// start condition holds even on a machine that is not in a cluster.
 const SOCKET: &str = "/run/swarmd/launch.sock";
 
 /// The program that the unit runs.
 const PROGRAM: &str = "/usr/bin/swarmd";
 
-/// Tells a process that it runs in the unit for a command that is waiting.
+/// The environment variable that marks a process that runs in the unit for a waiting `init` or
+/// `join`.
 const LAUNCHED: &str = "SWARMD_LAUNCHED";
 
 /// The prefix of the line that reports a failure.
@@ -72,8 +74,8 @@ pub(crate) fn is_launched() -> bool {
     std::env::var_os(LAUNCHED).is_some()
 }
 
-/// Returns whether to run this node in `swarmd.service`. A different unit that runs `init` in the
-/// foreground expects to supervise it.
+/// Returns whether to run this node in `swarmd.service`. The result is `false` if another unit runs
+/// the command in the foreground, because that unit expects to supervise the node itself.
 pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
     let is_supervised = shutdown::is_under_systemd() && !io::stdin().is_terminal();
     let is_enabled = || {
@@ -199,7 +201,8 @@ pub(crate) fn answer() -> anyhow::Result<bool> {
         io::Result::Ok((stream, words, settings))
     };
     let Ok((stream, words, settings)) = connected.and_then(read) else {
-        // The command was interrupted. A failure would make systemd retry without end.
+        // The waiting command was interrupted. Without a cluster, report readiness and exit
+        // cleanly, because systemd would restart a failing unit forever.
         let is_member = has_cluster();
         if !is_member {
             report::notify("READY=1");
@@ -207,7 +210,7 @@ pub(crate) fn answer() -> anyhow::Result<bool> {
         return Ok(is_member);
     };
     let error = Command::new(PROGRAM)
-        .args(merged(words, std::env::args_os().skip(2)))
+        .args(merge_unit_flags(words, std::env::args_os().skip(2)))
         .envs(settings.as_chunks::<2>().0.iter().map(|[n, v]| (n, v)))
         .env(LAUNCHED, "1")
         .stdin(OwnedFd::from(stream.try_clone()?))
@@ -223,7 +226,10 @@ fn name(word: &OsStr) -> String {
 }
 
 /// Adds the unit's flags to a command, except those that it overrides or does not support.
-fn merged(mut words: Vec<OsString>, mut flags: impl Iterator<Item = OsString>) -> Vec<OsString> {
+fn merge_unit_flags(
+    mut words: Vec<OsString>,
+    mut flags: impl Iterator<Item = OsString>,
+) -> Vec<OsString> {
     let own: Vec<_> = words.iter().map(|word| name(word)).collect();
     let mut kept = Vec::new();
     while let Some(flag) = flags.next() {
@@ -290,7 +296,7 @@ mod tests {
         let command = words("join --hostname=b --label x=2 m1");
         let unit = words("--manager m2 --standby --hostname a --label x=1 --unlock-key-file=k");
         let expected = words("join --label x=1 --hostname=b --label x=2 m1");
-        assert_eq!(merged(command, unit.into_iter()), expected);
+        assert_eq!(merge_unit_flags(command, unit.into_iter()), expected);
     }
 
     #[test]

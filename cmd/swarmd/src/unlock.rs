@@ -42,8 +42,8 @@ pub(crate) async fn find(
     }
 }
 
-/// Reports that the daemon is locked. It counts as started for systemd, because an operator could
-/// not unlock it on a machine whose boot is waiting for it.
+/// Reports that the daemon is locked. systemd is notified that the daemon has started. Otherwise
+/// the boot would wait for the daemon, and an operator could not log in to unlock it.
 pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Locked(locked.unlocker()));
     tracing::warn!("{LOCKED}");

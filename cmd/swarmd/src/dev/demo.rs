@@ -15,7 +15,7 @@ use crate::cli::DevArgs;
 /// Name of the demo service.
 pub(super) const NAME: &str = "helloworld";
 
-/// Its replicas.
+/// The number of replicas of the demo service.
 pub(super) const REPLICAS: u64 = 10;
 
 /// The command of each task. It prints a greeting periodically, and exits at once on SIGTERM.
@@ -162,7 +162,7 @@ mod tests {
         else {
             panic!("another command");
         };
-        // In this process, instead of a child.
+        // Run the manager in this process instead of in a child process.
         let (mut first, ..) = crate::engine_api::begin(args.node, Start::Init.into())
             .await
             .unwrap();

@@ -1,6 +1,7 @@
 //! `dev`: a throw-away cluster on loopback, as child processes, with a demo service.
 
-/// As `println!`, but a closed terminal must not keep the cluster from being taken down.
+/// Like `println!`, but does not panic on a closed terminal, so that the cluster is still cleaned
+/// up.
 macro_rules! say {
     ($($arg:tt)*) => { crate::report::print_line(format_args!($($arg)*)) };
 }
@@ -34,7 +35,7 @@ async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
     let mut hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
     let mut nodes = Nodes::new(args)?;
     let result = tokio::select! {
-        result = show(args, &mut nodes) => result,
+        result = run_demo(args, &mut nodes) => result,
         _ = tokio::signal::ctrl_c() => Ok(exit::DONE),
         _ = terminate.recv() => Ok(exit::DONE),
         _ = hangup.recv() => Ok(exit::DONE),
@@ -48,7 +49,7 @@ async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
     result
 }
 
-async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
+async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     nodes.start().await?;
     say!("deploying {}: {} replicas", demo::NAME, demo::REPLICAS);
     let outcome = demo::deploy(nodes, args).await?;

@@ -17,8 +17,8 @@ use crate::cli::DevArgs;
 /// How long a child may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One child.
-struct Running {
+/// The child process of one node.
+struct NodeProcess {
     name: String,
     child: Child,
 }
@@ -30,7 +30,7 @@ pub(super) struct Nodes {
     log_level: String,
     managers: u8,
     workers: u8,
-    running: Vec<Running>,
+    running: Vec<NodeProcess>,
 }
 
 type Output = Lines<BufReader<ChildStdout>>;
@@ -39,7 +39,8 @@ impl Nodes {
     /// Creates the cluster's temporary directory.
     pub(super) fn new(args: &DevArgs) -> anyhow::Result<Self> {
         let root = std::env::temp_dir().join(format!("swarmd-dev-{}", std::process::id()));
-        // It must be new: the directory of temporary files is open to other users.
+        // Fail if the directory exists, because other users can create directories in the same
+        // place.
         std::fs::DirBuilder::new()
             .mode(0o700)
             .create(&root)
@@ -107,7 +108,7 @@ impl Nodes {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let log = std::fs::File::create(dir.join("log")).context("cannot write the node's log")?;
         let exe = std::env::current_exe().context("cannot find this program")?;
-        // Environment settings are meant for this machine's real node.
+        // Drop the `SWARMD_*` variables, which are meant for this machine's real node.
         let environment =
             std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("SWARMD_"));
         let mut child = Command::new(exe)
@@ -121,7 +122,7 @@ impl Nodes {
             .arg(dir.join("state"))
             .arg("--control-socket")
             .arg(dir.join("control.sock"))
-            // Ctrl-C in the terminal is for this process alone.
+            // Use a separate process group, so that Ctrl-C reaches only this process.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -129,7 +130,7 @@ impl Nodes {
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
         let output = child.stdout.take().context("the child has no output")?;
-        self.running.push(Running {
+        self.running.push(NodeProcess {
             name: name.to_owned(),
             child,
         });

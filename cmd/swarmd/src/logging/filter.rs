@@ -6,7 +6,7 @@ use tracing::level_filters::LevelFilter;
 /// raft of each start of a single manager, and sled of a settings file that it then writes again.
 const QUIET: &str = "raft=error,raft_engine=error,sled=error";
 
-/// The crates that log and had another name in 0.3.0, as that name and the current one.
+/// The crates that log and were renamed after release 0.3.0, as pairs of old and current name.
 const RENAMED: [(&str, &str); 5] = [
     ("backup_runner", "volume_runner"),
     ("manager_store", "replicated_store"),

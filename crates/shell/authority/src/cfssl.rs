@@ -16,7 +16,7 @@ use types::cluster::ExternalCa;
 /// The timeout for all CAs together. Nodes wait 5 s for their certificates.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The same limit as in SwarmKit.
+/// The size limit of a CA's response, as in SwarmKit.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// Longer error messages from a CA are truncated.
@@ -71,7 +71,8 @@ async fn request_certificate(
     parse_response(head.status, &body)
 }
 
-/// As in SwarmKit, the server's certificate must chain to the root that the server signs for.
+/// Creates an HTTPS client for an external CA. As in SwarmKit, the server's certificate must chain
+/// to the root that the server signs for.
 fn client(root: &[u8], client_credentials: Option<&NodeCredentials>) -> Result<Client, Error> {
     let roots = https_client::roots(RootBundle::parse(root)?.certificates().to_vec());
     let own = match client_credentials {

@@ -148,7 +148,8 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         let who = certificate::authenticate_expired(&state, &cluster, &chain, &csr, H::now());
         let (id, role) = who.map_err(H::error_status)?;
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
-        // Anyone can read the stored CSR, and could replay this one.
+        // Do not store the CSR. It proves possession of the node's key, and anyone could read a
+        // stored CSR and replay it.
         signed.csr.clear();
         // The node keeps its old key, so a pending key rotation still applies.
         let record = state.nodes().get(id).map(|node| node.certificate.state);

@@ -14,7 +14,8 @@ const RETENTION: Duration = Duration::from_secs(60);
 /// The most nodes that are tracked, and therefore admitted in one transaction.
 const NODES_MAX: usize = 2_000;
 
-/// Limits the cost of pruning, since every call from an unknown node is recorded.
+/// The minimum interval between removals of expired entries. Pruning at every call from an unknown
+/// node would be too expensive.
 const PRUNE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The unknown nodes that have called recently.

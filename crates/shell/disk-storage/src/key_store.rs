@@ -82,7 +82,7 @@ impl KeyStore {
         Ok(Content::Open(ring.unwrap_or_default()))
     }
 
-    /// Its state directory.
+    /// Returns the state directory that holds the key file.
     pub fn root(&self) -> &Path {
         &self.0.root
     }
@@ -92,7 +92,7 @@ impl KeyStore {
         &self.0.keys
     }
 
-    /// Whether it waits for the unlock key.
+    /// Returns whether the keys are still encrypted, and need the unlock key.
     pub fn is_locked(&self) -> bool {
         matches!(*lock(&self.0.content), Content::Locked(_))
     }
@@ -133,12 +133,14 @@ impl KeyStore {
         self.ring().ok()?.resealing().cloned()
     }
 
-    /// Records that all data uses `key`, and retires the older keys unless it has been superseded.
+    /// Records that all data uses `key`, and retires the older keys. No key is retired if a newer
+    /// rotation has superseded `key`.
     pub fn resealed(&self, key: &Key) -> io::Result<()> {
         self.change(|ring| ring.resealed(key)).map(drop)
     }
 
-    /// Removes the file, locked or not. What is sealed with its keys is lost.
+    /// Removes the key file, locked or not. Data that is encrypted with its keys becomes
+    /// unreadable.
     pub fn remove(&self) -> io::Result<()> {
         let _guard = self.write_lock();
         let path = self.root().join(KEYS_FILE);
@@ -173,7 +175,7 @@ impl KeyStore {
             return Ok(false);
         }
         debug_assert!(after.resealing().is_some() || after.keys().len() == 1);
-        // An older release would mistake encrypted data for damage.
+        // Raise the format first, because an older release would mistake encrypted data for damage.
         state_dir::raise_format(self.root(), SEALED_FORMAT).map_err(io::Error::other)?;
         disk::write_atomic(&self.root().join(KEYS_FILE), &after.encode())?;
         self.publish(after);

@@ -98,9 +98,9 @@ pub struct LocalDb {
 struct Shared {
     db: sled::Db,
     path: PathBuf,
-    /// sled's data file, opened by ourselves because sled never syncs it. The flag says whether a
-    /// sync failed: after that the kernel may have dropped the dirty pages, so a retry that
-    /// succeeds would prove nothing.
+    /// sled's data file, which this wrapper opens because sled never syncs it, and whether a sync
+    /// has failed. After a failure the kernel may have dropped the dirty pages, so a successful
+    /// retry would prove nothing.
     sync: Mutex<SyncState>,
 }
 
@@ -293,7 +293,8 @@ fn copy_path(path: &Path) -> PathBuf {
 fn open_sled(path: &Path) -> Result<sled::Db, LocalDbError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {
-        // No flusher thread: it would sync at times of its own and only log a failure.
+        // Disable sled's flusher thread, which would flush at arbitrary times and only log a
+        // failure.
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(CACHE_BYTES)
@@ -329,7 +330,8 @@ fn is_lock_error(error: &sled::Error) -> bool {
 fn translate(path: &Path, error: sled::Error) -> LocalDbError {
     let path = path.to_owned();
     match error {
-        // Damage shows up as a short or invalid read as well; those kinds have no other cause here.
+        // Damaged files also cause I/O errors. The three kinds below have no other cause here, so
+        // they count as damage.
         sled::Error::Io(source)
             if !matches!(
                 source.kind(),
@@ -356,7 +358,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 // === impl Shared ===
 
 impl Shared {
-    /// Runs one sled call; a panic inside it is damage, not a crash of the node.
+    /// Runs one sled call, and converts a panic into a `Damaged` error instead of crashing the
+    /// node.
     fn guard<T>(&self, call: impl FnOnce() -> sled::Result<T>) -> Result<T, LocalDbError> {
         match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Ok(value)) => Ok(value),
@@ -390,7 +393,8 @@ impl Shared {
         })
     }
 
-    /// Values larger than a segment live in files of their own, which sled does not sync either.
+    /// Syncs the separate files in which sled stores values larger than a segment. sled does not
+    /// sync them itself.
     fn sync_blobs(&self) -> io::Result<()> {
         let dir = self.path.join("blobs");
         let entries = match fs::read_dir(&dir) {
@@ -431,7 +435,7 @@ impl Tree {
             .map(drop)
     }
 
-    /// Removes `key`; absent is fine.
+    /// Removes `key`, if it exists.
     pub fn remove(&self, key: &[u8]) -> Result<(), LocalDbError> {
         self.shared.guard(|| self.tree.remove(key)).map(drop)
     }

@@ -25,8 +25,8 @@ use nix::fcntl::{Flock, FlockArg};
 use crate::disk::{self, SmallFileError};
 use crate::key_store::{KEYS_FILE, KeyStore};
 
-/// The newest format of a state directory that this release reads. A directory has the feature
-/// level of the log in it as its format.
+/// The newest format of a state directory that this release reads. A directory's format version
+/// equals the feature level of its raft log.
 pub const FORMAT_VERSION: u32 = 3;
 
 /// The format of a directory without a log: every release reads it.
@@ -152,7 +152,7 @@ impl StateDir {
                 return Ok(None);
             };
             let lock = fs::metadata(path)?;
-            // The PID may have been reused.
+            // The PID may have been reused, so check that the process has the lock file open.
             let open = fs::read_dir(format!("/proc/{pid}/fd"))
                 .into_iter()
                 .flatten()
@@ -244,7 +244,7 @@ impl StateDir {
         disk::write_atomic(&path, content).map_err(|source| write_error(&path, source))
     }
 
-    /// Removes a small file; absent is fine.
+    /// Removes a small file, if it exists.
     pub fn remove_small(&self, name: &str) -> Result<(), StateDirError> {
         let path = self.root.join(name);
         match fs::remove_file(&path) {
@@ -268,8 +268,9 @@ impl StateDir {
         Ok(kept)
     }
 
-    /// Moves the identity, the logs and their keys into a new subdirectory, which is a state
-    /// directory itself, and returns it; `None` if there are none. The records of tasks stay.
+    /// Moves the identity, the logs and their keys into a new subdirectory, which is itself a state
+    /// directory. Returns its path, or `None` if there was nothing to move. The task records stay
+    /// in place.
     pub fn set_state_aside(&self) -> Result<Option<PathBuf>, StateDirError> {
         let root = &self.root;
         let has_entries = |dir: PathBuf| fs::read_dir(dir).is_ok_and(|mut e| e.next().is_some());
@@ -304,7 +305,8 @@ impl StateDir {
         disk::sync_dir(&self.root)
     }
 
-    /// Lets every release use the directory again, once it holds no log.
+    /// Resets the format version, so that every release can use the directory again. Call this only
+    /// when the directory holds no log.
     pub fn reset_format(&self) -> Result<(), StateDirError> {
         match check_version(&self.root)? {
             FIRST_FORMAT => Ok(()),
@@ -406,7 +408,8 @@ fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
     Ok(lock)
 }
 
-/// The version file is plain text, so that any later release and any person can read it.
+/// Returns the directory's format version, and rejects one that is too new. The version file is
+/// plain text, so that any later release and any person can read it.
 fn check_version(root: &Path) -> Result<u32, StateDirError> {
     let path = root.join(VERSION_FILE);
     let text = match fs::read_to_string(&path) {

@@ -205,7 +205,8 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
     drop(log);
     assert_eq!(check(&log_dir, last), last);
 
-    // In the reserve no more entries are accepted; those that were and hard state still fit.
+    // Once only the reserve is left, new entries are not accepted. Already accepted entries and the
+    // hard state can still be written.
     let budget = DiskBudget {
         reserve_bytes: 64 << 20,
         floor_bytes: 0,

@@ -61,10 +61,11 @@ pub struct ManagerConfig {
 
 /// The threads and the clock of a manager. The default uses the system's; simulations replace them.
 ///
-/// All CPU-heavy or blocking loops are futures that are passed to [`Threads`]. The system's gives
-/// each a thread whose runtime has only timers, so they cannot open sockets. `shell-sim` spawns
-/// them as tasks. A flag for running without threads would instead need second loops that only
-/// simulations use. The network is injected in the same way, through [`transport::Network`].
+/// All CPU-heavy or blocking loops are futures that are passed to [`Threads`]. The default
+/// implementation runs each future on its own thread, whose runtime has only timers, so these
+/// futures cannot open sockets. `shell-sim` spawns the same futures as tasks, so simulations need
+/// no separate implementation of the loops. The network is injected similarly, through
+/// [`transport::Network`].
 pub struct Environment {
     /// Spawns threads.
     pub threads: Arc<dyn Threads>,

@@ -23,7 +23,7 @@ pub(crate) trait Controller: Send + 'static {
     /// Pause before the first pass.
     const START_DELAY: Duration = Duration::ZERO;
 
-    /// One pass over the committed state.
+    /// Runs one pass over the committed state, and returns when the next pass is due.
     fn reconcile(
         &mut self,
         store: &Arc<ReplicatedStore>,
@@ -52,13 +52,13 @@ enum Timer {
 }
 
 impl Next {
-    /// There is nothing to do.
+    /// Sets no timer, because there is nothing to do.
     pub(crate) const IDLE: Self = Self::with(Timer::Never);
 
-    /// The pass may have led to more work.
+    /// Runs the next pass at once, because this pass may have created more work.
     pub(crate) const NOW: Self = Self::after(Duration::ZERO);
 
-    /// The pass failed.
+    /// Runs the next pass after a backoff, because this pass failed.
     pub(crate) const RETRY: Self = Self::with(Timer::Retry);
 
     const fn with(timer: Timer) -> Self {
@@ -90,7 +90,7 @@ pub(crate) async fn drive<C: Controller>(
     mut controller: C,
     store: Arc<ReplicatedStore>,
 ) -> &'static str {
-    elapsed(Some(C::START_DELAY)).await;
+    sleep_for(Some(C::START_DELAY)).await;
     let mut backoff = RETRY_BACKOFF;
     loop {
         // The pass consumes the state, so that an idle controller does not retain an old one.
@@ -98,14 +98,15 @@ pub(crate) async fn drive<C: Controller>(
         let next = controller.reconcile(&store, state).await;
         let pause = pause(next.timer, &mut backoff);
         tokio::select! {
-            is_alive = changed(cursor, next) => if !is_alive { return C::NAME },
+            is_alive = wait_for_change(cursor, next) => if !is_alive { return C::NAME },
             () = controller.woken() => {}
-            () = elapsed(pause) => {}
+            () = sleep_for(pause) => {}
         }
     }
 }
 
-/// The retry policy of all controllers.
+/// Returns the delay until the next pass. The backoff grows with each retry, and is reset
+/// otherwise.
 fn pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
     let pause = match timer {
         Timer::Retry => return Some(backoff.next_delay()),
@@ -116,7 +117,7 @@ fn pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
     pause
 }
 
-async fn elapsed(pause: Option<Duration>) {
+async fn sleep_for(pause: Option<Duration>) {
     match pause {
         None => pending().await,
         Some(Duration::ZERO) => tokio::task::consume_budget().await,
@@ -125,11 +126,11 @@ async fn elapsed(pause: Option<Duration>) {
 }
 
 /// Waits for a change that matters. Returns `false` if the manager is gone.
-async fn changed(mut cursor: Cursor, next: Next) -> bool {
+async fn wait_for_change(mut cursor: Cursor, next: Next) -> bool {
     let Some(matters) = next.matters else {
         return pending().await;
     };
-    elapsed(Some(next.debounce)).await;
+    sleep_for(Some(next.debounce)).await;
     cursor.next_where(matters).await.is_some()
 }
 

@@ -24,7 +24,8 @@ use crate::config::{ManagerConfig, StartError};
 const FORKS_FILE: &str = "forks";
 const FORKS_METADATA: &str = "swarm-forks-bin";
 
-/// Long enough for a leader without a quorum to step down, and for a quorum to elect a leader.
+/// The delay between the two rounds of probes. It is long enough for a leader without a quorum to
+/// step down, and for a quorum to elect a leader.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
@@ -74,7 +75,8 @@ async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
     objection.map_or(ProbeResult::Leaderless, ProbeResult::Objection)
 }
 
-/// A manager that is running but fails the handshake may be the leader.
+/// Treats a handshake that failed over certificates as evidence that the cluster is alive. The
+/// manager at `addr` is running, and may be the leader.
 fn failed_handshake(addr: &str, error: &DialError) -> Option<ClusterAlive> {
     match error {
         _ if error.is_other_root() => Some(ClusterAlive::OtherRoot(addr.to_owned())),

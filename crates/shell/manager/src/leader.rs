@@ -138,7 +138,7 @@ impl Leader {
         });
         self.ready.send_replace(true);
         let end = tokio::select! {
-            () = deposed(self.handle.status(), leadership) => Some(EndReason::Deposed),
+            () = wait_until_deposed(self.handle.status(), leadership) => Some(EndReason::Deposed),
             why = self.store.wait_for_refusal(leadership) => Some(EndReason::Refused(why)),
             () = self.store.wait_until_clock_lags(leadership) => Some(EndReason::Behind),
             ended = components.join_next() => Some(EndReason::Lost(match ended {
@@ -275,7 +275,7 @@ async fn next_leadership(
     begun
 }
 
-async fn deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
+async fn wait_until_deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
     let gone = |s: &Arc<Status>| leadership.is_deposed(&log_status(s));
     // An error means that the raft node is gone, which also ends the leadership.
     drop(status.wait_for(gone).await);

@@ -1,10 +1,10 @@
 //! A manager: gRPC services and leader controllers over the replicated cluster state.
 //!
-//! A manager is a raft member with the cluster state in memory, which [`manager_store`] holds.
-//! Every manager serves reads and forwards what only the leader may do. Services and
-//! controllers are in one crate because they share the log broker and the load statistics.
+//! A manager is a raft member with the cluster state in memory, which [`replicated_store`] holds.
+//! Every manager serves reads, and forwards leader-only calls. Services and controllers are in one
+//! crate because they share the log broker and the load statistics.
 //!
-//! - [`Manager`]: starts, serves and stops one.
+//! - [`Manager`]: starts, serves and stops a manager.
 //! - [`services`]: the gRPC services.
 //! - [`leader`]: the pipeline and the controllers, which run only on the leader.
 //! - `ingress`, `volumes`: the services and controllers of those two features.

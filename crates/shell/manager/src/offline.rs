@@ -34,7 +34,7 @@ pub fn member_of(raft_dir: &Path) -> Option<RaftId> {
 /// Returns the position of the last log entry, committed or not.
 ///
 /// # Errors
-/// If it holds no log that a manager could start from.
+/// If the directory holds no log that a manager could start from.
 pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> {
     let raft_dir = &dir.raft();
     let id = member_of(raft_dir).ok_or_else(|| StartError::NoLog {
@@ -49,7 +49,7 @@ impl ReplayedLog {
     /// Reads the raft directory of a node.
     ///
     /// # Errors
-    /// If a manager could not start from it either.
+    /// If the log cannot be opened or replayed.
     pub fn read(dir: &StateDir) -> Result<Self, StartError> {
         let log = Box::new(Arc::new(Raft::default()));
         let store = ReplicatedStore::new(State::default(), log, wire::log::encode_transaction);

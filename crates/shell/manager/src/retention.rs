@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use types::cluster::RaftConfig;
 use types::defaults;
 
-/// At least one older snapshot is always kept, in case the newest is damaged.
+/// Converts the cluster's raft settings. At least one older snapshot is always kept, in case the
+/// newest is damaged.
 fn retention(raft: &RaftConfig) -> Retention {
     let interval = match raft.snapshot_interval {
         0 => defaults::RAFT.snapshot_interval,
@@ -25,7 +26,7 @@ fn retention(raft: &RaftConfig) -> Retention {
     }
 }
 
-fn wanted(state: &State) -> Option<Retention> {
+fn configured_retention(state: &State) -> Option<Retention> {
     state.cluster().map(|cluster| retention(&cluster.spec.raft))
 }
 
@@ -37,7 +38,7 @@ pub(crate) async fn sync_retention(
 ) {
     let (_, mut cursor) = store.subscribe();
     let mut applied = None;
-    let mut newest = wanted(&store.state());
+    let mut newest = configured_retention(&store.state());
     loop {
         if let Some(retention) = newest.filter(|_| newest != applied) {
             handle.retain(retention).await;
@@ -48,7 +49,7 @@ pub(crate) async fn sync_retention(
             () = stop.cancelled() => return,
         };
         let Some(state) = state else { return };
-        newest = wanted(&state);
+        newest = configured_retention(&state);
     }
 }
 

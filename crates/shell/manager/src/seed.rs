@@ -31,13 +31,13 @@ pub struct Seed {
     pub availability: Availability,
     /// The address pool for networks. Empty selects the default.
     pub address_pool: Vec<String>,
-    /// Prefix length of those subnets; 0 for the default.
+    /// The prefix length of subnets from the address pool; 0 for the default.
     pub subnet_size: u8,
     /// The unlock key, if autolock is enabled.
     pub unlock_key: Option<seal::Key>,
     /// UDP port of the traffic between tasks; 0 for the default.
     pub data_path_port: u16,
-    /// Whether all of that traffic is encrypted.
+    /// Whether all traffic between tasks is encrypted.
     pub encrypts_traffic: bool,
 }
 

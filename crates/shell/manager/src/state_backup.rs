@@ -28,7 +28,8 @@ const QUEUE: usize = 4;
 /// During writes, a backup sleeps this many times as long as it works, so it uses 5% of one CPU.
 const DELAY_FACTOR: u32 = 19;
 
-/// Caps the sleep. A slow chunk was probably waiting for the CPU, and the reader has a timeout.
+/// The maximum sleep per chunk. A very slow chunk was probably waiting for the CPU instead of using
+/// it, and a longer sleep could make the reader time out.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The store counts as busy for this long after a change. It exceeds the commit latency.

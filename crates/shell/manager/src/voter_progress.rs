@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_says_what_it_waits_for_and_a_voter_waits_for_nothing() {
+    fn reports_progress_until_the_learner_is_a_voter() {
         let says = |status| {
             let (_keep, status) = watch::channel(status);
             VoterProgress::new(status).waits_for("m:1")

@@ -39,7 +39,8 @@ impl Addresses {
     pub fn resolve(config: &NodeConfig, saved: &SavedState) -> Result<Self, NodeError> {
         let resolved = Self::find(config, saved)?;
         let port = resolved.advertise.rsplit(':').next();
-        // A joining node may remain a worker, which is never dialed.
+        // Only a new cluster rejects port 0: a joining node may remain a worker, which is never
+        // dialed.
         let creates_cluster = matches!(config.start, Start::Init | Start::Restore { .. });
         if creates_cluster && port.is_some_and(|port| port.parse() == Ok(0u16)) {
             let why = "others cannot reach port 0; give a port here or with --listen-addr";
@@ -58,12 +59,14 @@ impl Addresses {
         if let Some(addr) = config.advertise_addr.as_deref().or(given) {
             let named = with_port(addr, listen.port())?;
             let was_interface = saved.advertise_interface.as_deref() == Some(addr);
-            // An interface may get its address after this node has started.
+            // Fall back to the saved address, because an interface may get its address after this
+            // node has started.
             let before = was_interface.then(|| saved.advertise_addr.clone());
             let of_interface = of_interface(&named).or(before);
             let interface = of_interface.is_some().then(|| addr.to_owned());
             let advertise = of_interface.unwrap_or(named);
-            // A node may restart before DNS is available.
+            // Only a new node checks that the name resolves, because a node may restart before DNS
+            // is available.
             let is_new = !matches!(config.start, Start::Run { .. });
             if is_new && advertise.to_socket_addrs().is_err() {
                 let why = "it is not an IP address, a network interface that has one, or a known \
@@ -342,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_over_ipv6_is_reached_there() {
+    fn joining_over_ipv6_advertises_and_listens_on_ipv6() {
         if UdpSocket::bind("[::1]:0").is_err() {
             test_skip::skip("needs IPv6");
             return;

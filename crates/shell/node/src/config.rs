@@ -127,7 +127,7 @@ pub struct ExecutorSettings {
     pub docker_host: Option<String>,
     /// Whether to check the registry even if the image is present.
     pub always_pulls: bool,
-    /// The file with its own registry credentials, if one was named.
+    /// The file with the node's own registry credentials, if one was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_config: Option<std::path::PathBuf>,
 }

@@ -25,14 +25,15 @@ use crate::session::with_each_session;
 /// How often a report is repeated while the node waits for its effect.
 const PENDING_PERIOD: Duration = Duration::from_secs(1);
 
-/// How often it is repeated otherwise. The leader then finds keys that are due for rotation.
+/// How often a report is repeated when no change is pending. Each report makes the leader check
+/// whether the node's key is due for rotation.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The polling interval until the data plane has received its networks.
 const START_PERIOD: Duration = Duration::from_millis(200);
 
 /// Resolves an IP address or interface name to a local address, preferring IPv4.
-fn local(given: &str) -> Option<IpAddr> {
+fn local_address(given: &str) -> Option<IpAddr> {
     let all = if_addrs::get_if_addrs().ok()?.into_iter();
     let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
     let found = usable.filter(|it| it.name == given || given.parse() == Ok(it.ip()));
@@ -90,9 +91,12 @@ pub(crate) fn resolve(
 ) -> Result<(), NodeError> {
     match config.data_path.addr.as_deref() {
         Some("") => saved.data_path_addr = None,
-        // An interface may get its address after this node has started.
+        // The saved value is not validated again, because an interface may get its address after
+        // this node has started.
         Some(given) if saved.data_path_addr.as_deref() == Some(given) => {}
-        Some(given) if local(given).is_some() => saved.data_path_addr = Some(given.to_owned()),
+        Some(given) if local_address(given).is_some() => {
+            saved.data_path_addr = Some(given.to_owned());
+        }
         Some(given) => {
             return Err(NodeError::Address {
                 flag: "--data-path-addr",
@@ -101,7 +105,7 @@ pub(crate) fn resolve(
             });
         }
         None if matches!(config.start, Start::Run { .. }) && !has_moved(addresses, saved) => {}
-        None => saved.data_path_addr = of_new_node(addresses),
+        None => saved.data_path_addr = default_address(addresses),
     }
     Ok(())
 }
@@ -121,14 +125,15 @@ fn has_moved(addresses: &Addresses, saved: &SavedState) -> bool {
     addresses.advertise != saved.advertise_addr && before.any(is_saved)
 }
 
-/// An advertised address that is not the machine's belongs to NAT or a proxy, which may forward
-/// nothing but the manager's port.
-fn of_new_node(addresses: &Addresses) -> Option<String> {
+/// Returns the default data path address: the configured advertise address or its interface, if the
+/// address is local and not loopback. An address that is not local belongs to NAT or a proxy, which
+/// may forward only the manager's port.
+fn default_address(addresses: &Addresses) -> Option<String> {
     if addresses.is_detected {
         return None;
     }
     let resolved = addresses.advertise.to_socket_addrs().ok()?;
-    let own = resolved.filter_map(|addr| local(&addr.ip().to_string()));
+    let own = resolved.filter_map(|addr| local_address(&addr.ip().to_string()));
     let ip = own.min_by_key(IpAddr::is_ipv6);
     let ip = ip.filter(|ip| !ip.is_loopback())?;
     let interface = addresses.interface.as_deref();
@@ -172,7 +177,7 @@ async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Re
     let mut client = NetworksClient::new(channel);
     loop {
         let report = tunnel.borrow_and_update().clone();
-        let ip = addr.and_then(|addr| addr.parse().ok().or_else(|| local(addr)));
+        let ip = addr.and_then(|addr| addr.parse().ok().or_else(|| local_address(addr)));
         let request = ReportDataPathRequest {
             addr: ip.map(|ip| ip.to_string()).unwrap_or_default(),
             tunnel: report.as_ref().map(Into::into),
@@ -205,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_data_path_address_that_was_the_advertised_one_moves_with_it() {
+    fn data_path_address_follows_the_advertise_address_only_if_they_were_equal() {
         let moves = |addr: Option<&str>, now: &str| {
             let saved = SavedState {
                 advertise_addr: "192.0.2.1:2377".to_owned(),

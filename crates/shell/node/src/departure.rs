@@ -18,10 +18,12 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why a machine's shutdown was not announced to the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AnnounceError {
-    /// The node has had no session.
+    /// No manager is known, because the node has not had a session.
     #[error("no manager is known")]
     NoManager,
-    /// A cluster without a quorum replaces nothing, so the tasks restart here, with their data.
+    /// The cluster loses its quorum without this node, and tasks here have writable volumes or bind
+    /// mounts. The cluster could not replace the tasks during the shutdown anyway, so they are left
+    /// to restart here with their data.
     #[error(
         "the cluster has no quorum without this node, and tasks here have volumes or bind mounts"
     )]

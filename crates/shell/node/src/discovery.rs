@@ -21,7 +21,7 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    /// The first round is due at once.
+    /// Creates a discovery whose first round is due at once.
     pub(crate) fn new() -> Self {
         Self {
             probes: JoinSet::new(),
@@ -59,7 +59,8 @@ impl Discovery {
         self.probes.spawn(async move {
             let answer = dialer.connect_to(&addr, own).await;
             let is_other_root = match &answer {
-                // That handshake was aborted before the manager verified this node's certificate.
+                // The first handshake was aborted before the manager verified this node's
+                // certificate, so dial again to learn whether the manager trusts it.
                 Err(DialError::OtherNode { .. }) => {
                     (dialer.connect(&addr).await).is_err_and(|error| error.is_other_root())
                 }

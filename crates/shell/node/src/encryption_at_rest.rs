@@ -1,8 +1,8 @@
 //! Reconciles a manager's encryption at rest and storage format with the cluster state. The format
 //! version follows the feature level, so that an older release fails with a clear error.
 //!
-//! A key rotation has three idempotent steps: add the new key to the vault, re-encrypt all data,
-//! and remove the old key.
+//! A key rotation has three idempotent steps: add the new key to the key store, re-encrypt all
+//! data, and remove the old key.
 
 use std::io;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl EncryptionReconciler {
         }
     }
 
-    /// Returns whether nothing is left to do.
+    /// Applies the settings and advances any key rotation. Returns whether nothing is left to do.
     async fn reconcile(&self, leads: bool) -> io::Result<bool> {
         let (vault, state) = (self.vault.clone(), self.store.state());
         blocking(move || apply_settings(&vault, &state, leads)).await?;
@@ -106,7 +106,7 @@ impl EncryptionReconciler {
     }
 }
 
-/// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
+/// Raises the format version, adds the new key to the key store, and re-encrypts the node's private
 /// key.
 fn apply_settings(vault: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
     disk_storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;

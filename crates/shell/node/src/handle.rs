@@ -35,7 +35,8 @@ pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infal
 /// The manager of this node.
 #[derive(Clone)]
 pub struct LocalManager {
-    /// Private, so that every read names a peer: see [`Self::reader`].
+    /// The replicated store. It is private so that all reads go through [`Self::reader`], which
+    /// applies the caller's permissions.
     store: Arc<ReplicatedStore>,
     /// The problems of the cluster.
     pub alerts: Alerts,
@@ -81,7 +82,7 @@ impl LocalManager {
         }
     }
 
-    /// Waits until its cluster state has reached a version.
+    /// Waits until this manager's cluster state has reached `version`.
     pub async fn reached(&self, version: u64) {
         let (_, mut cursor) = self.store.subscribe();
         while cursor.seen() < version && cursor.next().await.is_some() {}
@@ -155,7 +156,8 @@ pub struct Handle {
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
     pub(crate) running_manager: watch::Receiver<Option<RunningManager>>,
-    /// These two are weak, because the next node in this process needs their resources.
+    /// `executor` and `plane` are weak references, so that a leftover handle does not hold
+    /// resources that the next node in this process needs.
     pub(crate) executor: Weak<dyn Executor>,
     pub(crate) plane: Weak<LazyPlane>,
     pub(crate) proxy_dir: PathBuf,

@@ -46,7 +46,8 @@ pub(crate) fn dir(worker_dir: &Path) -> PathBuf {
     worker_dir.join("proxy")
 }
 
-/// A node that listens only on loopback also binds its ingress to loopback.
+/// Returns the proxy's listen addresses. A node that listens only on loopback also binds its
+/// ingress to loopback.
 fn addresses(listen: SocketAddr) -> Addresses {
     let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
     Addresses {
@@ -55,7 +56,7 @@ fn addresses(listen: SocketAddr) -> Addresses {
     }
 }
 
-/// Runs until it is dropped. The proxy continues after that.
+/// Supervises the proxy until the future is dropped. The proxy process keeps running afterwards.
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
     let (config_tx, config) = watch::channel(IngressState::Unknown);
     let (report, reported) = watch::channel(None);
@@ -149,7 +150,8 @@ async fn supervise(
                 tracing::warn!(problem, "the ingress proxy has a problem");
             }
         }
-        // The leader forgets all proxies when the ingress is disabled, however briefly.
+        // Resend an unchanged report if the routing table lacks this node, because the leader
+        // forgets all proxies when the ingress is disabled, however briefly.
         if is_new || !table.peers.contains_key(&table.node) {
             report.send_replace(Some(new));
         }

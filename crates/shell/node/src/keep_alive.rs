@@ -26,8 +26,8 @@ use wire::swarm::v1::NetworkNews;
 /// The heartbeat interval: the shortest period that a cluster can configure.
 const HEARTBEAT_INTERVAL: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
 
-/// The timeout of a dial or a call. It can be generous, because managers are called independently.
-/// It must be, because the machine is busiest while the next daemon starts.
+/// The timeout of a dial or a call. It is long because the machine is busiest while the next daemon
+/// starts. Managers are called independently, so a slow one does not delay the others.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The main process of a running task.
@@ -144,7 +144,7 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Starts both. DNS is being served when this returns.
+    /// Starts the heartbeats and the DNS server. DNS is being served when this returns.
     ///
     /// # Errors
     /// If the certificate has expired, or the handover cannot be read.

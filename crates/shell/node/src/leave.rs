@@ -75,7 +75,7 @@ pub async fn leave(
     }
     ingress_proxy::retire_all(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;
-    forget(&dir, tasks_left.is_none())?;
+    remove_cluster_files(&dir, tasks_left.is_none())?;
     Ok(Left {
         cluster,
         had_others: !had_log || !others.is_empty(),
@@ -99,7 +99,7 @@ async fn remove_tasks(executor: &Arc<dyn Executor>, node: NodeId) -> Result<usiz
     let mut ending = tokio::task::JoinSet::new();
     for task in found.into_iter().map(|found| found.task_id) {
         let executor = executor.clone();
-        ending.spawn(async move { end(executor.as_ref(), task).await });
+        ending.spawn(async move { stop_and_remove(executor.as_ref(), task).await });
     }
     while let Some(ended) = ending.join_next().await {
         ended.map_err(|e| e.to_string())??;
@@ -107,14 +107,14 @@ async fn remove_tasks(executor: &Arc<dyn Executor>, node: NodeId) -> Result<usiz
     Ok(count)
 }
 
-async fn end(executor: &dyn Executor, task: TaskId) -> Result<(), String> {
+async fn stop_and_remove(executor: &dyn Executor, task: TaskId) -> Result<(), String> {
     executor.stop(task).await.map_err(|e| e.to_string())?;
     executor.remove(task).await.map_err(|e| e.to_string())
 }
 
 /// Removes the cluster's files. If tasks could not be stopped, their records are kept so that they
 /// can be found later.
-fn forget(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeError> {
+fn remove_cluster_files(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeError> {
     let names = [
         ROOT_FILE,
         CHAIN_FILE,

@@ -128,7 +128,7 @@ fn peer(addr: &str) -> Peer {
 
 /// Creates, joins, resumes or restores a cluster. The configuration is saved before the directory
 /// is bound to the cluster. Otherwise a crash in between would lose the managers' addresses.
-async fn begin(
+async fn prepare_startup(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
@@ -158,7 +158,8 @@ async fn begin(
         }
         Start::Join { token, addr } => {
             require_no_cluster(dir, "join")?;
-            // A worker needs the port as soon as it is promoted.
+            // Check the port whatever the role, because a worker needs it as soon as it is
+            // promoted.
             let port = addresses.bind()?;
             let credentials = enroll::first(addr, token, config.availability, None).await?;
             // An interrupted `init` may have left a root key, with which a manager that fails to
@@ -243,7 +244,7 @@ async fn resume(
     mut force: Option<ForceOptions>,
 ) -> Result<Startup, NodeError> {
     let credentials = credentials(dir, config, saved, force.is_some()).await?;
-    // The files may have been taken from another node's directory.
+    // This fails if the certificate files were copied from a node of a different cluster.
     dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
     let own = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
@@ -342,7 +343,7 @@ fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Address
     addresses.save_to(saved);
 }
 
-/// The join token is a secret, and a node that has its certificate does not need it.
+/// Clears the join token, which is a secret and is not needed once the node has its certificate.
 fn forget_token(start: &mut Start) {
     if let Start::Join { token, .. } = start {
         *token = String::new();
@@ -411,7 +412,7 @@ impl Node {
         merge_config(&mut saved, &config, &addresses);
         let data_path = saved.data_path_addr.clone();
         // Boxed to keep this future small.
-        let startup = Box::pin(begin(&dir, &config, &addresses, &mut saved)).await?;
+        let startup = Box::pin(prepare_startup(&dir, &config, &addresses, &mut saved)).await?;
         let credentials = Credentials::new(startup.credentials)?;
         saved.node_id = credentials.identity().node_id.to_string();
         forget_token(&mut config.start);
@@ -637,8 +638,8 @@ impl Node {
     }
 }
 
-/// Runs `server` until `work` completes. It has its own task, so it responds even while `work`
-/// blocks on a hung disk. Its port is released when this returns.
+/// Runs `server` until `work` completes. The server has its own task, so it responds even while
+/// `work` blocks on a hung disk. The server's port is released when this returns.
 async fn with_background<T>(
     work: impl Future<Output = T>,
     server: impl Future<Output = Infallible> + Send + 'static,

@@ -6,7 +6,8 @@ use agent::SessionError;
 pub(crate) const MOVED_HINT: &str =
     "if the managers have new addresses, name them with `swarmd run --manager`";
 
-/// The node's tasks keep running, because an unauthenticated peer must not be able to stop them.
+/// Explains that the manager at `addr` has a different root CA. The node only reports this and
+/// keeps its tasks running, because an unauthenticated peer must not be able to stop them.
 fn has_other_root(addr: &str) -> String {
     format!(
         "the manager at {addr} uses a different root CA than this node: the root was rotated after \

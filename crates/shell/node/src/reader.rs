@@ -19,17 +19,17 @@ type Result<T> = std::result::Result<T, ControlError>;
 #[derive(Clone)]
 pub struct Reader {
     pub(crate) store: Arc<ReplicatedStore>,
-    /// `None` for a peer on a local socket.
+    /// The user's credential, or `None` for a peer on a local socket.
     pub(crate) login: Option<Login>,
     pub(crate) masks: Masks,
 }
 
 /// Commits as a peer may see them.
 pub struct Commits {
-    /// Oldest first.
+    /// The commits, oldest first.
     pub commits: Vec<Arc<Commit>>,
-    /// The state after them, for the names of nodes and the time. It is not masked, since that
-    /// would cost a pass over all tasks for each commit.
+    /// The state after the commits, for looking up node names and the time. It is not masked, since
+    /// that would cost a pass over all tasks for each commit.
     pub state: Arc<State>,
 }
 

@@ -273,7 +273,7 @@ impl Supervisor {
         tokio::select! {
             () = stop.cancelled() => Event::Stop,
             ended = ended => Event::ManagerEnded(ended),
-            rejected = rejected(state) => rejected,
+            rejected = wait_for_rejection(state) => rejected,
             found = self.discovery.next(), if self.managing.is_some() => Event::Discovery(found),
             changed = facts.changed() => match changed {
                 Ok(()) => Event::Facts,
@@ -392,7 +392,7 @@ impl Supervisor {
         self.credentials.replace_roots(&facts.root_ca)?;
         self.save();
         tracing::info!("this node trusts the cluster's new root");
-        // The next session reports it.
+        // Reconnect, because the node reports its trusted root when it opens a session.
         agent.reconnect();
         Ok(())
     }
@@ -579,8 +579,8 @@ impl Supervisor {
             return self.serve_worker_control().await;
         }
         match self.start_manager(origin, port).await {
-            // The node was demoted while it was down, or its peers are unavailable. The session
-            // will tell.
+            // The node was demoted while it was down, or its peers are unavailable. The agent's
+            // session will report the node's role, and the join is retried if needed.
             Err(NodeError::Manager(manager::StartError::Join(why))) => {
                 tracing::warn!(
                     why,
@@ -632,7 +632,7 @@ impl Supervisor {
 }
 
 /// Waits until a manager reports that this node was removed or is a duplicate.
-async fn rejected(state: &mut watch::Receiver<AgentState>) -> Event {
+async fn wait_for_rejection(state: &mut watch::Receiver<AgentState>) -> Event {
     loop {
         if let AgentState::Connecting { last: Some(why) } = &*state.borrow_and_update() {
             if why.is_node_removed() {

@@ -41,13 +41,14 @@ impl Unlocker {
         }
     }
 
-    /// Unlocks the vault, which lets the node start.
+    /// Unlocks the key store, which lets the node start.
     ///
     /// # Errors
     /// If the key is not the right one.
     pub fn unlock(&self, key: Key) -> Result<(), WrongKey> {
         let mut outcome = Ok(());
-        // Serialize attempts, because an unlocked vault accepts any key.
+        // Serialize attempts and compare with the accepted key, because an unlocked key store
+        // accepts any key.
         self.given.send_if_modified(|given| {
             outcome = match given {
                 Some(right) if *right != key => Err(WrongKey),

@@ -72,8 +72,8 @@ impl Config {
             id,
             seed,
             retention: Retention::default(),
-            // This is four log files. Recovery reads them, and the four since the previous
-            // snapshot, in well under a second.
+            // 64 MiB is four log files. Recovery reads these files, and the four that are kept for
+            // the previous snapshot, in well under a second.
             snapshot_bytes: 64 << 20,
             tick: Duration::from_millis(consensus::TICK_MS),
             threads: Arc::new(SystemThreads),
@@ -95,7 +95,7 @@ pub struct Retention {
 }
 
 impl Default for Retention {
-    /// SwarmKit's numbers, and one more snapshot.
+    /// Returns SwarmKit's defaults, except that one more snapshot is kept.
     fn default() -> Self {
         Self {
             snapshot_entries: 10_000,

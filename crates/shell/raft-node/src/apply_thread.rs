@@ -17,7 +17,7 @@ pub(crate) type OnApplied = Box<dyn FnOnce(u64) + Send>;
 
 /// Work for the state machine.
 pub(crate) enum ApplyTask {
-    /// Apply these, then answer their callers.
+    /// Apply committed entries or snapshots, then answer the proposers.
     Apply(Vec<(Apply, Option<OnApplied>)>),
     /// Capture the state.
     Capture,
@@ -42,7 +42,7 @@ impl<S: StateMachine> ApplyThread<S> {
         }
     }
 
-    /// Returns `false` after a fatal error.
+    /// Runs one task. Returns `false` after a fatal error.
     fn work(&mut self, task: ApplyTask) -> bool {
         match task {
             ApplyTask::Apply(work) => {

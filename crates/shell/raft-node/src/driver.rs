@@ -45,8 +45,9 @@ const DRAIN_MAX: usize = 1_024;
 /// Proposals are rejected while more committed entries than this wait to be applied. This bounds
 /// memory when the state machine cannot keep up.
 const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
-/// With this many uncommitted entries, a leader holds new proposals until those commit or until the
-/// next tick. The batch then shares one write and one message on every member.
+/// With this many uncommitted entries, a leader delays new proposals until earlier entries commit
+/// or until the next tick. The delayed proposals then share one write and one message on every
+/// member.
 const BATCH_FROM_ENTRIES: u64 = 8;
 /// After the state shrinks, the compacted entries kept in memory are limited to the snapshot's
 /// size, or to this if it is larger.
@@ -79,7 +80,7 @@ pub(crate) struct Driver {
     pub(crate) policy: SnapshotPolicy,
     /// The newest snapshot that is durable.
     pub(crate) newest: Option<SnapshotInfo>,
-    /// Whether the state has shrunk substantially since that snapshot.
+    /// Whether the state has shrunk substantially since the newest snapshot.
     pub(crate) has_shrunk: bool,
     pub(crate) applied: u64,
     pub(crate) delivered: u64,
@@ -346,7 +347,8 @@ impl Driver {
         let mut keep_entries = self.entries_to_keep(meta.index);
         let keep_from = meta.index.saturating_sub(keep_entries) + 1;
         if std::mem::take(&mut self.has_shrunk) {
-            // For a follower that lags further, the snapshot is the smaller transfer.
+            // Keep no more bytes of entries than the snapshot has. For a follower that lags
+            // further, the snapshot is the smaller transfer.
             let bytes = info.id.file_bytes.max(KEPT_BYTES_MIN);
             keep_entries = keep_entries.min(self.consensus.entries_within(meta.index, bytes));
         }

@@ -83,12 +83,12 @@ pub struct Closed;
 // === impl PeerReports ===
 
 impl PeerReports {
-    /// Messages to this member could not be sent.
+    /// Reports that messages to `member` could not be sent.
     pub fn unreachable(&self, member: RaftId) {
         self.events.send(Event::Unreachable(member));
     }
 
-    /// A snapshot transfer is over; `ok` when the member has the whole file.
+    /// Reports the end of a snapshot transfer. `ok` means that the member has the whole file.
     pub fn snapshot(&self, member: RaftId, ok: bool) {
         self.events.send(Event::SnapshotSent { to: member, ok });
     }
@@ -102,7 +102,7 @@ impl PeerReports {
 // === impl Handle ===
 
 impl Handle {
-    /// This member.
+    /// Returns this member's raft ID.
     pub fn id(&self) -> RaftId {
         self.id
     }
@@ -305,7 +305,7 @@ impl Handle {
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), ChangeError> {
         let mut status = self.status();
         let stopped = async {
-            // Already stopped is fine.
+            // Errors mean that the raft node has already stopped, and are ignored.
             let _sent = self.controls.send(Control::Shutdown).await;
             let _closed = status.wait_for(|s| s.stopped.is_some()).await;
         };

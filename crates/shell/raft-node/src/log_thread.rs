@@ -31,9 +31,9 @@ const HEADROOM_BYTES: u64 = 16 << 20;
 
 /// Work for the log.
 pub(crate) enum LogTask {
-    /// Make this durable.
+    /// Write and sync entries and hard state.
     Persist(Persist),
-    /// Drop what a durable snapshot covers.
+    /// Drop the entries that a durable snapshot covers.
     Truncate { mark: SnapshotMark, keep_from: u64 },
     /// Re-encrypt the whole log with the current key.
     Reseal(oneshot::Sender<std::io::Result<()>>),
@@ -48,7 +48,7 @@ impl DiskGauge {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the value changed.
+    /// Sets whether the disk is full. Returns whether the value changed.
     fn set(&self, full: bool) -> bool {
         self.0.swap(full, Ordering::Relaxed) != full
     }

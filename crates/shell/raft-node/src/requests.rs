@@ -54,7 +54,7 @@ impl Requests {
     /// thread calls. A membership change is answered by [`applied`](Self::applied).
     pub(crate) fn delivered(&mut self, id: ProposalId, index: u64) -> Option<OnApplied> {
         match self.proposals.remove(&id)? {
-            // A caller that gave up has dropped its end.
+            // The send fails if the caller has stopped waiting.
             Waiter::Proposal(reply) => Some(Box::new(move |index| drop(reply.send(Ok(index))))),
             Waiter::Change(reply) => {
                 self.changes.push((index, reply));

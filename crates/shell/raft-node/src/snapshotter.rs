@@ -21,11 +21,11 @@ const RETRY_MAX: Duration = Duration::from_secs(180);
 /// Buffers the small writes of the snapshot source.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// With a snapshot interval of at least this default, the interval grows with the state. A shorter
-/// configured interval is used exactly.
+/// If the configured snapshot interval is at least this many entries (the default), the actual
+/// interval grows with the state. A shorter configured interval is used exactly.
 const STRETCHED_FROM_ENTRIES: u64 = 10_000;
-/// The log must then reach this multiple of the last snapshot's size, so that the snapshot cost per
-/// entry stays constant (Ongaro's dissertation, 5.1.2).
+/// When the interval grows with the state, the log must reach this multiple of the last snapshot's
+/// size, so that the snapshot cost per entry stays constant (Ongaro's dissertation, 5.1.2).
 const EXPANSION: u64 = 2;
 /// The memory overhead of an entry.
 const ENTRY_BYTES: u64 = 128;
@@ -115,7 +115,7 @@ impl SnapshotPolicy {
         self.failures == 1
     }
 
-    /// A received snapshot replaced the state.
+    /// Resets the counters after a received snapshot has replaced the state.
     pub(crate) fn restored(&mut self) {
         self.entries = 0;
         self.bytes = 0;
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_after_each_failed_snapshot_is_twice_the_one_before_up_to_minutes() {
+    fn failed_snapshots_back_off_exponentially_up_to_a_limit() {
         let mut now = Instant::now();
         let mut policy = policy();
         policy.want();

@@ -137,7 +137,8 @@ impl Storage {
             return Err(StartError::LogMissing(id));
         }
         if found.is_none() {
-            // Once the marker exists, an empty log means data loss, and the member must not vote.
+            // Write to the log before creating the marker. Once the marker exists, an empty log
+            // means data loss, and the member must not vote.
             log.append(LogBatch {
                 hard_state: Some(loaded.hard_state),
                 ..LogBatch::default()
@@ -166,7 +167,8 @@ impl Storage {
         self.is_new
     }
 
-    /// The last entry, committed or not, and the members after it.
+    /// Returns the position of the last entry, committed or not, and the membership as of that
+    /// entry.
     pub fn end(&mut self) -> Result<(consensus::LogPosition, consensus::Membership), StartError> {
         let loaded = self.loaded.clone();
         let recovered = self.recover();

@@ -82,7 +82,7 @@ async fn the_cluster_survives_a_leader_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_there_after_all_members_stopped() {
+async fn entries_survive_a_restart_of_all_members() {
     let mut cluster = Cluster::of(3, many_snapshots).await;
     for n in 0..120 {
         cluster.propose(format!("{n}")).await;
@@ -458,7 +458,7 @@ async fn an_idle_member_detects_a_full_disk_and_keeps_voting() {
     cluster.join(3).await;
     let last = cluster.propose("before").await;
     cluster.agree_on(last).await;
-    // The last thing to be written; from then on the member is idle.
+    // Wait for the commit index, which is the member's last write before it is idle.
     until(|| disk.content().hard_state.commit >= last).await;
 
     disk.faults().set_full(true);
@@ -501,7 +501,7 @@ async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_proposal_takes_the_later_ones_of_its_chain_with_it() {
+async fn rejecting_a_proposal_rejects_the_rest_of_its_chain() {
     let cluster = Cluster::of(1, plain).await;
     let leader = cluster.leader().await;
     let term = leader.status_now().term;
@@ -649,7 +649,8 @@ async fn a_log_without_its_snapshot_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_member_whose_newest_snapshot_is_damaged_has_lost_nothing() {
-    // With one snapshot the log still has everything, with two all that came after the first.
+    // After one snapshot, the log still has all entries. After two, it has all entries since the
+    // first snapshot.
     for proposals in [70, 120] {
         let mut cluster = Cluster::of(1, many_snapshots).await;
         let mut last = 0;

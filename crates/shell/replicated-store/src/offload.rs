@@ -2,7 +2,8 @@
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Reading this many rows takes a few milliseconds.
+/// The maximum number of rows to read directly on a runtime thread. Reading them takes a few
+/// milliseconds.
 const ROWS_MAX: usize = 2_000;
 
 /// Runs CPU-heavy or blocking work, after moving this thread's other tasks elsewhere. A blocked

@@ -78,7 +78,7 @@ pub enum WriteError<E> {
     Log(ProposeFailure),
 }
 
-struct Drafted<R, E> {
+struct DraftResult<R, E> {
     /// The edit's result, with the proposal if the edit changed anything.
     outcome: Result<(R, Option<Proposal>), E>,
     basis: Basis,
@@ -182,7 +182,7 @@ impl ReplicatedStore {
         (state, cursor)
     }
 
-    /// Returns the commits after version `apply_entry` and up to version `upto`, unless they are
+    /// Returns the commits after version `after` and up to version `upto`, unless they are
     /// compacted.
     pub fn history(&self, after: u64, upto: u64) -> Resume {
         match lock(&self.feed).after(after, usize::MAX) {
@@ -304,7 +304,7 @@ impl ReplicatedStore {
     fn draft<R, E>(
         &self,
         edit: &mut Option<impl FnOnce(&mut Draft) -> Result<R, E>>,
-    ) -> Result<Option<Drafted<R, E>>, WriteError<E>> {
+    ) -> Result<Option<DraftResult<R, E>>, WriteError<E>> {
         let mut guard = self.leading();
         let leading = guard.as_mut().ok_or(WriteError::NotLeader)?;
         let Some(mut draft) = leading.core.draft(leading.clock.now()) else {
@@ -323,10 +323,11 @@ impl ReplicatedStore {
             }
             Err(refusal) => Err(refusal),
         };
-        Ok(Some(Drafted { outcome, basis }))
+        Ok(Some(DraftResult { outcome, basis }))
     }
 
-    /// The caller must hold the head's lock, so that entries reach the log in order.
+    /// Proposes an entry to the log. The caller must hold the head's lock, so that entries reach
+    /// the log in order.
     fn propose(&self, leadership: Leadership, data: Bytes) -> Proposal {
         let outcome = self.log.propose(leadership, data);
         self.moved.notify_waiters();
@@ -465,8 +466,8 @@ impl ReplicatedStore {
         CommittedState { state, commit }
     }
 
-    /// Records a digest mismatch with the leader. The manager keeps running: the leader's state may
-    /// be the wrong one, and then all followers would stop.
+    /// Records a digest mismatch with the leader. The manager keeps running, because the leader's
+    /// state may be the wrong one. Stopping on a mismatch would then stop all followers.
     fn check_digest(&self, state: &State, tx: &Transaction) {
         if !tx.matches_digest(state) && self.diverged_since().is_none() {
             self.diverged_since.store(tx.version, Ordering::Relaxed);
@@ -525,7 +526,8 @@ impl ReplicatedStore {
     }
 }
 
-/// Ignores poisoning. The holder's panic stops the manager, and readers may continue until then.
+/// Locks a mutex and ignores poisoning. The holder's panic stops the manager, and readers may
+/// continue until then.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(|e| e.into_inner())
 }

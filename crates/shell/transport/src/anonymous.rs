@@ -14,7 +14,8 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-/// The most concurrent calls. Further ones wait. A legitimate call takes milliseconds.
+/// The maximum number of concurrent calls. Further calls wait. A legitimate call takes
+/// milliseconds.
 const CALLS_MAX: usize = 64;
 /// The timeout of a call, including its wait. Joining nodes and stock engines retry after 5 s.
 const CALL_MS_MAX: u64 = 10_000;

@@ -40,8 +40,9 @@ use crate::interruptible_body::{Interrupt, InterruptibleBody};
 use crate::login::on_behalf_of;
 use crate::metadata;
 
-/// The time for a deposed leader to be re-elected, or for its services to end their streams with
-/// their own status. It is longer than an election.
+/// How long leader-only streams stay open after this manager loses leadership. It is longer than an
+/// election, so the manager can be re-elected, or its services can end the streams with their own
+/// status.
 const DEPOSED_MS: u64 = 2_000;
 
 /// How often a user's open calls are authorized again, because the credential may have expired.
@@ -60,7 +61,7 @@ pub struct Caller {
     pub remote_addr: Option<SocketAddr>,
 }
 
-/// Puts a [`Authorization`] in front of a server's services.
+/// Puts an [`Authorization`] in front of a server's services.
 #[derive(Clone, Debug)]
 pub struct AuthorizationLayer<V> {
     shared: Arc<Shared<V>>,
@@ -92,7 +93,7 @@ struct CallInfo {
 }
 
 /// An authorized call.
-struct Admitted {
+struct AuthorizedCall {
     call_info: CallInfo,
     decision: Decision,
     /// Signals that the decision may have changed.
@@ -120,7 +121,7 @@ impl Caller {
             .ok_or_else(missing)
     }
 
-    /// Whether it is a viewer or a deployer.
+    /// Returns whether the caller is a user with a restricted role: a viewer or a deployer.
     #[must_use]
     pub fn is_confined(&self) -> bool {
         matches!(self.kind, CallerKind::User(role) if role < Role::Admin)
@@ -205,7 +206,7 @@ fn route<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
     request: Request<Body>,
-    admitted: Admitted,
+    admitted: AuthorizedCall,
 ) -> Pin<Box<dyn Future<Output = Answer<S>> + Send>>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Send + 'static,
@@ -230,7 +231,7 @@ async fn answer<S, V>(
     shared: Arc<Shared<V>>,
     mut inner: S,
     mut request: Request<Body>,
-    admitted: Admitted,
+    admitted: AuthorizedCall,
 ) -> Answer<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
@@ -270,7 +271,7 @@ async fn reauthorize_and_serve<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
     request: Request<Body>,
-    admitted: Admitted,
+    admitted: AuthorizedCall,
 ) -> Answer<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
@@ -290,7 +291,7 @@ async fn forward<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
     request: Request<Body>,
-    admitted: Admitted,
+    admitted: AuthorizedCall,
 ) -> Answer<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
@@ -318,8 +319,11 @@ where
 }
 
 /// Completes with an error status when the caller loses access.
-async fn access_revoked<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> Status {
-    let Admitted {
+async fn access_revoked<V: ClusterView>(
+    shared: Arc<Shared<V>>,
+    admitted: AuthorizedCall,
+) -> Status {
+    let AuthorizedCall {
         call_info,
         mut access_changes,
         ..
@@ -380,7 +384,7 @@ impl CallInfo {
     }
 }
 
-impl Admitted {
+impl AuthorizedCall {
     fn caller(&self) -> Caller {
         let policy::Caller {
             kind,
@@ -398,7 +402,7 @@ impl Admitted {
 
 impl<V: ClusterView> Shared<V> {
     /// Authorizes a call, and strips its forwarding metadata.
-    fn admit(&self, request: &mut Request<Body>) -> Result<Admitted, Status> {
+    fn admit(&self, request: &mut Request<Body>) -> Result<AuthorizedCall, Status> {
         let received = metadata::take(request.headers_mut());
         let info = request
             .extensions()
@@ -431,7 +435,7 @@ impl<V: ClusterView> Shared<V> {
         self.decide(call_info).map_err(|denied| status(&denied))
     }
 
-    fn decide(&self, call_info: CallInfo) -> Result<Admitted, Denied> {
+    fn decide(&self, call_info: CallInfo) -> Result<AuthorizedCall, Denied> {
         let mut access_changes = self.view.access_changes();
         access_changes.mark_unchanged();
         let call = call_info.call();
@@ -440,7 +444,7 @@ impl<V: ClusterView> Shared<V> {
             leads: *self.view.leader().borrow() == Leader::Here,
         };
         let decision = decide(&call, &facts)?;
-        Ok(Admitted {
+        Ok(AuthorizedCall {
             call_info,
             decision,
             access_changes,
@@ -453,7 +457,8 @@ impl<V: ClusterView> Shared<V> {
             PeerInfo::User { login, .. } => Ok(Peer::User(*login)),
             PeerInfo::Local { .. } => Ok(Peer::LocalSocket(subject(&self.credentials.identity()))),
             PeerInfo::Node { identity, .. } => {
-                // The handshake may have been long ago. Callers reconnect with a newer certificate.
+                // Check expiry on every call, because the handshake may have been long ago. A
+                // rejected caller reconnects with a newer certificate.
                 match validity_problem(identity.not_before, identity.not_after, clock::now()) {
                     Some(ClockProblem::Expired { .. }) => Err(Status::unauthenticated(
                         "the certificate of this connection has expired; connect again with a \
@@ -583,7 +588,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_leader_to_reach_a_call_is_answered_within_five_seconds() {
+    async fn call_fails_within_five_seconds_without_a_reachable_leader() {
         let nowhere = Leader::Elsewhere(crate::LeaderAddress {
             node_id: NodeId::MAX,
             addr: "nowhere".to_owned(),

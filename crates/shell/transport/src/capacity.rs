@@ -16,7 +16,7 @@ use types::NodeRole;
 
 /// The minimum number of reserved descriptors: slightly more than an idle manager uses.
 const RESERVE_MIN: usize = 32;
-/// The most anonymous connections, regardless of the descriptor limit.
+/// The maximum number of anonymous connections, regardless of the descriptor limit.
 const ANONYMOUS_MAX: usize = 1_024;
 /// The minimum interval between repeated warnings.
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
@@ -25,13 +25,13 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(crate) struct Capacity {
     descriptors: usize,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<OpenConnections>>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct OpenConnections {
     nodes: usize,
-    /// By serial number: the oldest first.
+    /// The anonymous connections, keyed by serial number so that the oldest comes first.
     anonymous: BTreeMap<u64, (IpAddr, CancellationToken)>,
     serial: u64,
     warnings: Throttle,
@@ -76,7 +76,8 @@ impl Capacity {
         }
     }
 
-    /// Returns the descriptor budget for handshakes: half of the reserved quarter.
+    /// Returns the descriptor budget for handshakes. A quarter of all descriptors is not available
+    /// to established connections, and handshakes may use half of that quarter.
     pub(crate) fn handshakes(&self) -> usize {
         self.descriptors / 8
     }
@@ -120,12 +121,12 @@ impl Capacity {
         })
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn open(&self) -> MutexGuard<'_, OpenConnections> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Open {
+impl OpenConnections {
     /// Closes a connection without a certificate, if there is one.
     fn evict(&mut self) -> bool {
         let position = first_of_busiest(self.anonymous.values().map(|(from, _)| *from));

@@ -113,7 +113,8 @@ impl Closer {
         self.accepting.wait().await;
     }
 
-    /// Each connection waits on a token of its own, so that they do not share a lock.
+    /// Returns a token for one connection. Each connection has its own token, so that they do not
+    /// contend for a lock.
     fn token(&self) -> CancellationToken {
         self.token.child_token()
     }
@@ -200,7 +201,8 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // HTTP/2 is always reading: an error here ends the connection whatever else it does.
+        // Checking only on reads is enough: HTTP/2 is always reading, and a read error ends the
+        // connection.
         if this.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -246,7 +248,8 @@ impl AsyncWrite for Connection {
         }
     }
 
-    /// Without vectored writes, the HTTP server copies each body into a buffer that it never frees.
+    /// Enables vectored writes on local sockets. Without them, the HTTP server copies each body
+    /// into a buffer that it never frees.
     fn is_write_vectored(&self) -> bool {
         matches!(self.io, Io::Local(_))
     }
@@ -271,7 +274,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_without_a_certificate_is_closed_soon_if_silent_and_later_if_not() {
+    async fn anonymous_connection_has_a_first_data_timeout_and_a_lifetime() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         for (words, life) in [("", FIRST_DATA_TIMEOUT), ("PRI", ANONYMOUS_LIFETIME)] {
             let (ours, mut theirs) = UnixStream::pair().expect("sockets");

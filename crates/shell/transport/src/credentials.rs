@@ -112,7 +112,8 @@ impl Credentials {
     /// Replaces the trusted roots. The node's own certificate must chain to one of them.
     ///
     /// # Errors
-    /// [`ReplaceError::Check`] if it does not, or the PEM is invalid. Nothing changes then.
+    /// [`ReplaceError::Check`] if the certificate does not chain to the new roots, or the PEM is
+    /// invalid. The credentials are then unchanged.
     pub fn replace_roots(&self, roots_pem: &[u8]) -> Result<(), ReplaceError> {
         let current = self.current();
         let NodeCredentials { chain, key, .. } = &current.node;

@@ -117,7 +117,7 @@ pub enum DialError {
 /// A certificate is outside its validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValidityError {
-    /// By a known amount.
+    /// It has expired or is not valid yet, by a known amount.
     #[error("its {0}")]
     By(#[from] ClockProblem),
     /// It is not valid yet, by an unknown amount.
@@ -173,7 +173,7 @@ impl DialError {
         )
     }
 
-    /// A failed TCP connection.
+    /// Classifies a failed TCP connection.
     pub(crate) fn tcp(addr: &str, error: &io::Error) -> Self {
         let addr = addr.to_owned();
         match error.kind() {
@@ -185,7 +185,7 @@ impl DialError {
         }
     }
 
-    /// A failed handshake, or an alert that came right after it.
+    /// Classifies a failed TLS handshake, or an alert that came right after the handshake.
     pub(crate) fn tls(addr: &str, error: &io::Error, now: Timestamp) -> Self {
         let addr = addr.to_owned();
         let tls = error

@@ -38,9 +38,9 @@ const KEEP_ALIVE_TIMEOUT_MS: u64 = 3_000;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// The flow-control window of a stream, and so the most that a stalled reader can tie up.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// Largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of
-/// 16 KiB slows down the transfer of volumes and images. Probes wait behind a frame, so on a slow
-/// link one must take well under [`KEEP_ALIVE_TIMEOUT_MS`].
+/// The largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of
+/// 16 KiB slows down the transfer of volumes and images. Keep-alive pings queue behind frames, so
+/// even on a slow link a frame must take well under [`KEEP_ALIVE_TIMEOUT_MS`].
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// The most calls with slow readers that may share a connection. Together they cannot fill its
 /// window, so they do not block each other.

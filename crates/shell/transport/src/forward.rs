@@ -161,13 +161,13 @@ pub(crate) struct Forwarder {
 /// A shared channel to the leader.
 #[derive(Debug, Default)]
 struct LeaderChannel {
-    cached: Mutex<Option<Cached>>,
+    cached: Mutex<Option<CachedChannel>>,
     /// A new connection is opened after this many calls. The old one closes with its last call.
     calls_max: Option<u32>,
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CachedChannel {
     leader: LeaderAddress,
     /// The generation of the credentials that opened the channel.
     generation: u64,
@@ -311,7 +311,7 @@ impl Forwarder {
         *cached = None;
         let channel = self.dialer.connect_to(&leader.addr, leader.node_id).await?;
         let leader = leader.clone();
-        *cached = Some(Cached {
+        *cached = Some(CachedChannel {
             leader,
             generation,
             channel: channel.clone(),
@@ -379,7 +379,8 @@ fn is_not_leader_response(answer: &Response<Body>) -> bool {
     answer.headers().contains_key(metadata::NOT_LEADING)
 }
 
-/// Waits briefly for a leader other than `to`, which may itself be about to become ready.
+/// Waits for a leader other than `to`. The wait is short, because `to` may have just been elected
+/// and be ready for a retry soon.
 async fn wait_for_another(leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     tokio::select! {
         () = leader_changed(leader, to) => {}

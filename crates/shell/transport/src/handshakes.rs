@@ -10,11 +10,12 @@ use tracing::debug;
 
 use crate::capacity::first_of_busiest;
 
-/// The most concurrent handshakes. Each holds a socket and about 50 KiB. A thousand nodes that
-/// reconnect at once pass in a few rounds.
+/// The maximum number of concurrent handshakes. Each holds a socket and about 50 KiB. A thousand
+/// nodes that reconnect at once are handled in a few rounds.
 const HANDSHAKES_MAX: usize = 256;
-/// A handshake cannot be evicted before this time. It is several times what a full set takes on two
-/// busy cores. Otherwise a slow manager would start them all and finish none. Dialers wait for 3 s.
+/// The minimum age of a handshake before it can be evicted. Without it, a slow manager would keep
+/// evicting handshakes and finish none. It is several times as long as `HANDSHAKES_MAX` handshakes
+/// take on two busy cores, and shorter than the dialers' timeout of 3 s.
 const EVICTION_GRACE_MS: u64 = 1_500;
 
 /// The pending handshakes of a listener. Dropping it aborts them.
@@ -22,7 +23,7 @@ const EVICTION_GRACE_MS: u64 = 1_500;
 pub(crate) struct Handshakes {
     max: usize,
     tasks: JoinSet<()>,
-    /// The oldest first.
+    /// The handshakes in progress, oldest first.
     pending: VecDeque<Handshake>,
 }
 

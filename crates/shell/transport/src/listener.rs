@@ -155,7 +155,7 @@ impl Listener {
         Incoming::start(|ready, closer| self.accept(ready, closer))
     }
 
-    /// Runs until it is aborted; its handshakes end with it.
+    /// Accepts connections until the task is aborted, which also aborts the pending handshakes.
     async fn accept(self, ready: mpsc::Sender<Connection>, closer: Closer) {
         let capacity = Capacity::of_process();
         let mut handshakes = Handshakes::new(capacity.handshakes());

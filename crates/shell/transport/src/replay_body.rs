@@ -23,7 +23,7 @@ pub(crate) enum ReplayBody {
 }
 
 /// A partly or fully buffered body.
-struct Read {
+struct BufferedBody {
     first: VecDeque<Bytes>,
     rest: Option<Body>,
 }
@@ -45,7 +45,7 @@ impl ReplayBody {
             }
             if bytes > KEPT_BYTES_MAX || !is_data {
                 let rest = is_data.then_some(body);
-                let body = Body::new(Read { first: kept, rest });
+                let body = Body::new(BufferedBody { first: kept, rest });
                 return Ok(Self::Once(Request::from_parts(parts, body)));
             }
         }
@@ -58,7 +58,7 @@ impl ReplayBody {
             Self::Once(request) => (request, None),
             Self::Again(parts, kept) => {
                 let (first, rest) = (kept.clone(), None);
-                let body = Body::new(Read { first, rest });
+                let body = Body::new(BufferedBody { first, rest });
                 let request = Request::from_parts(parts.clone(), body);
                 (request, Some(Self::Again(parts, kept)))
             }
@@ -75,7 +75,7 @@ async fn frame(body: &mut Body) -> Option<Result<Frame<Bytes>, Status>> {
     std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await
 }
 
-impl HttpBody for Read {
+impl HttpBody for BufferedBody {
     type Data = Bytes;
     type Error = Status;
 

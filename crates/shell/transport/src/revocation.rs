@@ -36,7 +36,7 @@ pub(crate) async fn watch(
 ) {
     let why = tokio::select! {
         Some(()) = root_replaced(&credentials, &chain) => "its root CA was replaced",
-        Some(()) = removed(members, node) => "it was removed",
+        Some(()) = wait_for_removal(members, node) => "it was removed",
         else => return,
     };
     tokio::time::sleep(GRACE).await;
@@ -44,7 +44,7 @@ pub(crate) async fn watch(
     close.cancel();
 }
 
-async fn removed(members: Members, node: NodeId) -> Option<()> {
+async fn wait_for_removal(members: Members, node: NodeId) -> Option<()> {
     let view = members.0?;
     let mut access_changes = view.access_changes();
     access_changes.mark_unchanged();
@@ -56,7 +56,8 @@ async fn removed(members: Members, node: NodeId) -> Option<()> {
 
 async fn root_replaced(credentials: &Credentials, chain: &[CertificateDer<'_>]) -> Option<()> {
     let mut changes = credentials.changes();
-    // Credentials that were never replaced have the roots of the handshake.
+    // If the credentials were ever replaced, that may have happened since the handshake, so check
+    // at once.
     if *changes.borrow_and_update() > 0 {
         changes.mark_changed();
     }
@@ -75,6 +76,7 @@ fn is_revoked(credentials: &Credentials, chain: &[CertificateDer<'_>]) -> bool {
     let current = credentials.current();
     let roots = &current.node().roots;
     let verified = roots.verify(leaf, intermediates, clock::now(), Usage::Client);
-    // Ignore expiry: it blocks new calls, but open streams must survive this node's own renewal.
+    // Ignore an expired peer certificate. Expiry blocks new calls, but this check also runs when
+    // this node renews its own certificate, which must not end the peer's open streams.
     verified.is_err_and(|error| !matches!(error, ChainError::Clock(_)))
 }

@@ -19,7 +19,8 @@ type Handler = Arc<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
 pub struct Routes(Arc<Vec<(&'static str, Handler)>>);
 
 impl Routes {
-    /// Adds a generated server; those are always ready for a call.
+    /// Adds a server that tonic has generated. Such servers are always ready, so `poll_ready` is
+    /// not called.
     #[must_use]
     pub fn with<S>(mut self, server: S) -> Self
     where

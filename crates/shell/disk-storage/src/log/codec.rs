@@ -41,7 +41,7 @@ const STATE_DAMAGED_MAX: usize = 3;
 /// A record that cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BadRecord {
-    /// Its check fails.
+    /// The record is malformed or fails its checksum.
     Damaged,
     /// Its version or entry kind is unknown.
     Newer,

@@ -27,7 +27,7 @@ use super::{AppendError, LoadedLog, LogBatch, LogStore, OpenLogError, SnapshotMa
 use crate::disk;
 use crate::keys::Keys;
 
-/// The engine serves many raft groups; a manager has one.
+/// The ID of the only raft group. The engine supports many groups, but a manager has one.
 const GROUP: u64 = 1;
 const STATE_KEY: &[u8] = b"state";
 /// The size at which the engine starts a new file. Space is reclaimed in whole files.
@@ -116,7 +116,8 @@ pub struct EngineLog {
     sealer: Option<Sealer>,
     /// A write failed in a way that leaves the files in an unknown state.
     failed: bool,
-    /// A batch was synced since the log was opened. What was only read may not be on the device.
+    /// Whether a batch was synced since the log was opened. The end mark is written only then,
+    /// because data that was merely read may not be on the device.
     synced: bool,
     /// The last write ran out of file descriptors, which has been logged.
     is_out_of_descriptors: bool,
@@ -413,8 +414,8 @@ fn catch_engine_panic<T>(
     })
 }
 
-/// The engine reports a full disk as `TryAgain` after it tries to switch to a new file, or as an
-/// I/O error while it writes that file's header.
+/// Returns whether an error means a full disk. The engine reports that as `TryAgain` after it tries
+/// to switch to a new file, or as an I/O error while it writes that file's header.
 fn is_full(error: &raft_engine::Error) -> bool {
     match error {
         raft_engine::Error::TryAgain(_) => true,

@@ -36,7 +36,7 @@ impl DiskFaults {
         self.flags.full.store(full, Ordering::SeqCst);
     }
 
-    /// From now on every sync fails.
+    /// Makes every later sync fail.
     pub fn fail_syncs(&self) {
         self.flags.fail_sync.store(true, Ordering::SeqCst);
     }
@@ -108,7 +108,8 @@ impl FileSystem for GuardedFs {
     type Writer = GuardedWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
-        // The engine opens the directory next, and panics if no descriptor is left for that.
+        // Reserve a descriptor. The engine opens the directory next, and panics if no descriptor is
+        // left for that.
         let _spare = std::fs::File::open(crate::disk::parent(path.as_ref()))?;
         let created = DefaultFileSystem.create(path).map_err(|error| {
             // The engine's error lacks the errno.
@@ -167,7 +168,7 @@ impl Handle for GuardedHandle {
 impl Write for GuardedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.faults.is_full() {
-            // Half of it reaches the file, as on a real full disk.
+            // Write half of the bytes, as a real full disk might.
             self.inner.write_all(&bytes[..bytes.len() / 2])?;
             return Err(no_space());
         }

@@ -29,7 +29,8 @@ pub struct MemoryLog {
 // === impl MemoryDisk ===
 
 impl MemoryDisk {
-    /// The next append fails as if the process died in it; its batch survives or not.
+    /// Makes the next append fail as if the process had crashed. `batch_survives` selects whether
+    /// its batch is stored anyway.
     pub fn crash_in_next_append(&self, batch_survives: bool) {
         *lock(&self.next_crash) = Some(Crash { batch_survives });
     }

@@ -55,14 +55,14 @@ pub struct LoadedLog {
     pub entries: Vec<Entry>,
 }
 
-/// A raft log. One owner; calls block on the disk.
+/// A raft log. It has a single owner, and its calls block on disk I/O.
 pub trait LogStore: Send {
     /// Makes a batch durable. After [`AppendError::Full`] nothing was changed and the same call may
     /// be tried again; after any other error the log is unusable.
     fn append(&mut self, batch: LogBatch<'_>) -> Result<(), AppendError>;
 
-    /// Drops entries before `keep_from`, which a durable snapshot `mark` covers. Does nothing if
-    /// the log knows of a newer one: it may have been installed while this one was being written.
+    /// Drops entries before `keep_from`, which the durable snapshot `mark` covers. Does nothing if
+    /// the log has a newer snapshot, which may have been received while `mark` was being written.
     fn truncate_prefix(&mut self, mark: SnapshotMark, keep_from: u64) -> Result<(), AppendError>;
 
     /// Re-encrypts all data with the current key. After an error, the log is either unchanged or
@@ -152,9 +152,9 @@ pub enum OpenLogError {
         path: PathBuf,
         /// The end mark's file.
         mark: PathBuf,
-        /// Its last entry.
+        /// The index of the log's last entry.
         found: u64,
-        /// Its last entry when it was closed.
+        /// The index of the log's last entry when it was closed.
         expected: u64,
         /// Batches that are missing.
         writes: u64,

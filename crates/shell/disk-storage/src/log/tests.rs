@@ -15,7 +15,8 @@ mod faults;
 mod new_file;
 mod sealed;
 
-/// Memory-backed where possible: these tests open thousands of logs.
+/// Creates a temporary directory, in memory where possible, because these tests open thousands of
+/// logs.
 fn scratch() -> TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())
@@ -191,7 +192,7 @@ fn every_flipped_byte_is_reported() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_header_is_reported_or_does_no_harm_where_the_process_was_killed() {
+fn header_bit_flips_in_a_preallocated_file_cause_no_silent_loss() {
     let log = small_log(2);
     // A killed process leaves the preallocated space in the file.
     let mut left = log.bytes.clone();
@@ -237,7 +238,7 @@ fn every_flipped_byte_of_a_last_batch_that_begins_at_the_end_of_a_sector_is_repo
 }
 
 #[test]
-fn a_torn_batch_that_begins_at_the_end_of_a_sector_is_cut_off_whatever_arrived() {
+fn drops_a_torn_batch_that_begins_at_the_end_of_a_sector() {
     for (start, log) in logs_with_a_batch_at_the_end_of_a_sector(1_200) {
         let sectors: Vec<usize> = (start / 512..log.bytes.len().div_ceil(512)).collect();
         for arrived in 0..1_u32 << sectors.len() {
@@ -273,7 +274,7 @@ fn reports_a_bad_header_in_a_rewrite_file() {
 }
 
 #[test]
-fn a_missing_sector_is_a_torn_batch_at_the_end_and_damage_before_it() {
+fn missing_sector_counts_as_a_torn_write_only_in_the_last_batch() {
     let dir = scratch();
     let path = dir.path().join("log");
     let (mut log, _) = open(&path);
@@ -613,7 +614,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn any_history_reads_back_as_the_memory_log_has_it(steps in steps()) {
+    fn random_history_matches_the_in_memory_log(steps in steps()) {
         let dir = scratch();
         let disk = MemoryDisk::default();
         let (mut model, _) = MemoryLog::open(&disk).unwrap();

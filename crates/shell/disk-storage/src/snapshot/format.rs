@@ -29,7 +29,8 @@ pub(super) const CHUNK_HEADER_BYTES: usize = 8;
 /// Payload bytes in one chunk: large enough that the framing costs nothing, small enough that a
 /// resumed transfer repeats little.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
-/// A trailer holds the membership; a hundred managers take a few kilobytes.
+/// The size limit of a trailer. It holds the membership, which takes a few kilobytes for a hundred
+/// managers.
 const TRAILER_BYTES_MAX: u64 = 1 << 20;
 const TRAILER_FIXED_BYTES: usize = 24;
 

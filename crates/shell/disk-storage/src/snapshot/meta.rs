@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_round_trips() {
+    fn snapshot_metadata_round_trips() {
         let id = |n| RaftId::new(n).unwrap();
         let member = |n| Member {
             raft_id: id(n),

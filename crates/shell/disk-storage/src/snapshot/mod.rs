@@ -228,8 +228,8 @@ impl SnapshotStore {
         Ok(found)
     }
 
-    /// The newest file up to `index_max` whose every byte passes its checks. Damaged newer ones are
-    /// renamed and returned beside it.
+    /// Returns the newest snapshot up to `index_max` that passes full verification, and the damaged
+    /// files that were found and renamed during the search.
     pub fn newest_valid(
         &self,
         index_max: u64,
@@ -273,9 +273,9 @@ impl SnapshotStore {
         })
     }
 
-    /// Removes all but the newest `keep` files (at least one) up to `index_max`, and transfers that
-    /// can no longer be of use. Newer files do not count and stay: they were received and may not
-    /// be accepted yet. The newest valid one up to `index_max` is never removed.
+    /// Removes all but the newest `keep` valid snapshots (at least one) up to `index_max`, and
+    /// outdated partial transfers. Snapshots after `index_max` are neither counted nor removed,
+    /// because they were received and raft may not have accepted them yet.
     pub fn prune(&self, index_max: u64, keep: usize) -> Result<(), SnapshotError> {
         let paths = self.paths()?;
         let mut kept = 0;
@@ -310,7 +310,7 @@ impl SnapshotStore {
         Ok(info)
     }
 
-    /// Finished files, oldest first (names sort by term, then index).
+    /// Returns the paths of finished files, oldest first.
     fn paths(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let mut names =
             file_names(&self.dir).map_err(|source| io_error("list", &self.dir, source))?;

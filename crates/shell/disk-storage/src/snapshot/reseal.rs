@@ -13,7 +13,8 @@ use super::{
 };
 use crate::disk;
 
-/// Numbers the copies: one may outlive the store that began it.
+/// Gives each temporary copy a unique name. The counter is global because a copy may outlive the
+/// store that started it.
 static COPIES: AtomicU64 = AtomicU64::new(0);
 
 impl SnapshotStore {
@@ -26,7 +27,7 @@ impl SnapshotStore {
         let failed = |e| io_error("seal", &self.dir, e);
         for name in file_names(&self.dir).map_err(failed)? {
             match self.reseal_file(&name) {
-                // It was finished or pruned meanwhile.
+                // The file was renamed or pruned after the directory was listed.
                 Err(SnapshotError::Io { source, .. })
                     if source.kind() == io::ErrorKind::NotFound => {}
                 other => other?,

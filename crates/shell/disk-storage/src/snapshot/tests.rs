@@ -72,7 +72,7 @@ fn an_empty_payload_is_a_snapshot_too() {
 }
 
 #[test]
-fn every_flipped_byte_and_every_cut_is_reported_and_the_file_is_kept() {
+fn corrupt_or_truncated_snapshot_is_reported_and_set_aside() {
     let (_dir, store) = store();
     let old = write(&store, 1, b"old");
     let new = write(&store, 2, &content(300, 1));
@@ -262,7 +262,7 @@ fn a_snapshot_needs_space_for_the_last_size_plus_half_the_reserve() {
 }
 
 #[test]
-fn snapshots_before_the_newest_make_room_for_the_next() {
+fn prunes_older_snapshots_to_free_space_for_a_new_one() {
     let (_dir, store) = store_on_small_disk();
     for index in 1..=3 {
         write(&store, index, &content(600_000, 1));

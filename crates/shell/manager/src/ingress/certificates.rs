@@ -26,7 +26,8 @@ use crate::controller::{Controller, Next};
 /// The most hosts that are processed concurrently.
 const HOSTS_IN_FLIGHT_MAX: usize = 8;
 
-/// The longest timer, because the wall clock may jump.
+/// The maximum delay between passes. Due times are recomputed this often, because the wall clock
+/// may jump.
 const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Time for a new route or account to reach all proxies before the CA asks one of them.

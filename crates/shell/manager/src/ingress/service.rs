@@ -62,7 +62,7 @@ impl IngressApi {
     }
 }
 
-fn encoded(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
+fn encode_table(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
     let json = table::of_node(state, node).map(|table| serde_json::to_vec(&table));
     let json = json.unwrap_or(Ok(Vec::new()));
     json.map_err(|error| Status::internal(error.to_string()))
@@ -78,7 +78,7 @@ async fn stream_tables(
     loop {
         let routed = state.enabled_ingress().map(|_| table::routed(&state));
         let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
-        let json = blocking_if_large(rows, || encoded(&state, node));
+        let json = blocking_if_large(rows, || encode_table(&state, node));
         // Do not retain an old state while waiting.
         drop(state);
         if sent.as_ref() != json.as_ref().ok() {
@@ -162,7 +162,8 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         request: Request<pb::WatchProxyTableRequest>,
     ) -> Reply<Self::WatchStream> {
         let node = Caller::of(&request)?.node_id()?;
-        // A proxy must not go back to an older table.
+        // Wait for a read barrier, so that a proxy never receives an older routing table than it
+        // already has.
         self.control.read().await?;
         let (out, stream) = mpsc::channel(1);
         tokio::spawn(stream_tables(node, self.store.subscribe(), out));

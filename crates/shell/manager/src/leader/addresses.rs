@@ -17,7 +17,8 @@ use tokio::sync::watch;
 use crate::controller::{Controller, Next};
 use crate::services::membership::is_reachable;
 
-/// The polling interval. Members change without a commit.
+/// The polling interval. Polling is needed because raft membership changes do not appear in the
+/// store's change feed.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Returns the members, including this one, whose recorded address differs from the advertised one.

@@ -29,7 +29,7 @@ impl Autoscaler {
         }
     }
 
-    /// If the write fails, the next pass decides again.
+    /// Writes one change to a service. If the write fails, the next pass decides again.
     async fn execute(&self, store: &ReplicatedStore, order: ServiceChange) {
         let edit = |draft: &mut Draft| {
             let step = order.step(draft.state()).ok_or(())?;

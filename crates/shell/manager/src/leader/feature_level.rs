@@ -39,7 +39,8 @@ impl Controller for FeatureLevel {
         let raise = |draft: &mut Draft| -> Result<_, ControlError> {
             // Read the members under the head's lock. See `leadership::level`.
             let mut members = support(&*self.quorum);
-            // A report is seconds old, and its member may have been stopped since.
+            // Ignore the levels of unreachable members. A report is seconds old, and its member may
+            // have been stopped since.
             for (support, member) in members.iter_mut().zip(self.quorum.members()) {
                 support.level_max = support.level_max.filter(|_| member.reachable);
             }

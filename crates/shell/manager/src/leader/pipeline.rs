@@ -67,7 +67,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Returns `None` if the leadership has ended.
+    /// Feeds the head's new commits to the pipeline. Returns `None` if the leadership has ended.
     fn catch_up(&mut self) -> Option<()> {
         let head = self
             .store
@@ -129,9 +129,9 @@ mod tests {
     }
 
     /// A stage that counts its passes, and requests one more after `LATER`.
-    struct Counting(Arc<AtomicUsize>);
+    struct CountingStage(Arc<AtomicUsize>);
 
-    impl Stage for Counting {
+    impl Stage for CountingStage {
         fn kind(&self) -> StageKind {
             StageKind::Reaper
         }
@@ -165,7 +165,7 @@ mod tests {
         let (of_run, counter) = (store.clone(), passes.clone());
         let running = tokio::spawn(async move {
             let create_stages = move |_: &State, _: Timestamp| {
-                let stage: Box<dyn Stage> = Box::new(Counting(counter.clone()));
+                let stage: Box<dyn Stage> = Box::new(CountingStage(counter.clone()));
                 vec![stage]
             };
             run(&of_run, LEADERSHIP, Arc::new(create_stages), &proposals).await;

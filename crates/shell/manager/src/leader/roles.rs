@@ -12,7 +12,8 @@ use types::{NodeId, NodeRole};
 
 use crate::controller::{Controller, Next};
 
-/// The polling interval. Raft members change without a commit.
+/// The polling interval. Polling is needed because raft membership changes do not appear in the
+/// store's change feed.
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Reconciles node roles and raft membership with the desired roles.
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demoted_manager_leaves_the_log_before_it_loses_its_role() {
+    fn demoted_manager_leaves_the_raft_group_before_its_role_changes() {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Manager, Worker)]);
         let both = [member(1), member(2)];
@@ -143,9 +144,9 @@ mod tests {
 
     /// A log that commits each proposal when it is awaited.
     #[derive(Clone, Default)]
-    struct Committing(Arc<OnceLock<Weak<ReplicatedStore>>>);
+    struct AutoCommitLog(Arc<OnceLock<Weak<ReplicatedStore>>>);
 
-    impl Log for Committing {
+    impl Log for AutoCommitLog {
         fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
             let store = self.0.get().and_then(Weak::upgrade).expect("a store");
             Box::pin(async move {
@@ -191,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn leader_does_not_step_down_if_that_loses_the_quorum() {
-        let log = Committing::default();
+        let log = AutoCommitLog::default();
         let store = ReplicatedStore::new(State::default(), Box::new(log), |_| Bytes::new());
         let mut members = vec![member(1), member(2), member(3)];
         members[2].reachable = false;
@@ -212,7 +213,7 @@ mod tests {
             (2, Manager, Worker),
             (3, Manager, Manager),
         ]);
-        let log = Committing::default();
+        let log = AutoCommitLog::default();
         let store = ReplicatedStore::new(state, Box::new(log.clone()), |_| Bytes::new());
         assert!(log.0.set(Arc::downgrade(&store)).is_ok());
         store.become_leader(Leadership { term: 1, epoch: 1 });

@@ -69,9 +69,9 @@ impl Barrier {
     }
 }
 
-struct Held(StoreStateMachine, Arc<Barrier>);
+struct BlockingStateMachine(StoreStateMachine, Arc<Barrier>);
 
-impl StateMachine for Held {
+impl StateMachine for BlockingStateMachine {
     fn apply(&mut self, committed: &[Applied]) {
         self.1.pass();
         self.0.apply(committed);
@@ -144,7 +144,7 @@ impl SingleManager {
         let mut config = Config::new(id, 1);
         config.threads = threads.clone();
         let storage = Storage::open(dir.path(), id, &Default::default()).unwrap();
-        let machine = Held(machine, barrier.clone());
+        let machine = BlockingStateMachine(machine, barrier.clone());
         let handle =
             RaftNode::bootstrap(config, machine, storage, Arc::new(NoPeers), &first_member)
                 .unwrap();

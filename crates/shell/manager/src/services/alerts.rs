@@ -63,7 +63,7 @@ impl Alerts {
         }
     }
 
-    /// The managers as this one sees them.
+    /// Returns the managers' reachability, quorum and problems, as seen by this manager.
     pub fn managers(&self) -> Managers {
         let (mut members, reports) = (self.quorum.members(), self.quorum.reports());
         let has_quorum = control::recovery::has_quorum(&members, self.own);

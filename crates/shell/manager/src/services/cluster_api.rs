@@ -30,7 +30,7 @@ use control::service::rebalance::{self, RebalanceOptions};
 use control::service::removal::Removal;
 use control::task::standalone;
 
-/// Messages waiting for a slow reader.
+/// The number of messages that are buffered for a slow reader.
 const QUEUE: usize = 4;
 
 /// The minimum interval between progress messages. Users cannot read faster.
@@ -346,7 +346,8 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let request = request.into_inner();
         let state = self.control.read().await?;
         let service = crud::find(state.services(), &request.service_id).or_status()?;
-        // Progress quotes the output of health checks.
+        // Require access to the service, because progress messages quote the output of its health
+        // checks.
         let principal = crate::services::control_api::access::principal(&self.store.state())?;
         principal.require_service(&state, service).or_status()?;
         let id = service.id;

@@ -36,7 +36,8 @@ impl MembershipApi {
     /// Checks that a manager that supports level `known` can read all entries, including those in
     /// flight.
     async fn check_level(&self, known: u32) -> Result<(), Status> {
-        // A leader never proposes a level that it does not support.
+        // The caller supports every level that this leader does, and a leader never proposes a
+        // higher one.
         if known >= types::level::NEWEST {
             return Ok(());
         }
@@ -113,7 +114,8 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
             .join(node, addr)
             .await
             .map_err(Status::failed_precondition)?;
-        // The level may have risen during the join. The new member then never learns its raft ID.
+        // Check again, because the level may have risen during the join. A rejected member never
+        // learns its raft ID, so it cannot start even if the removal fails.
         if let Err(refusal) = self.check_level(known).await {
             let _or_when_it_asks_again = self.quorum.remove(joined).await;
             return Err(refusal);
@@ -201,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unspecified_host_takes_the_one_the_call_came_from() {
+    fn replaces_an_unspecified_host_with_the_callers_ip() {
         let from = "10.1.2.3:55".parse().ok();
         assert_eq!(with_host("0.0.0.0:2377", from), "10.1.2.3:2377");
         assert_eq!(

@@ -27,7 +27,7 @@ use wire::swarm::v1 as pb;
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::{OrStatus, error_status};
 
-/// Messages waiting for a slow node.
+/// The number of messages that are buffered for a slow node.
 const QUEUE: usize = 4;
 
 /// Changes within this interval are sent together, because each update costs every node on the
@@ -37,8 +37,8 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a call waits for the allocator, which takes milliseconds while there is a leader.
 const ALLOCATION_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long one call waits for a drain. The next call reads a newer state, in which a silent node
-/// may be down.
+/// How long one call waits for a drain. The caller's retry reads a newer state, in which a node
+/// that has not confirmed the drain may be marked as down.
 const DRAIN_CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Serves `swarm.v1.Networks`.

@@ -26,7 +26,7 @@ pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
     }
 }
 
-/// Applies the encryption settings of a join response to the local vault.
+/// Applies the encryption settings of a join response to the local key store.
 pub(crate) fn save_from_join_response(
     answer: &MetadataMap,
     vault: &KeyStore,
@@ -46,8 +46,11 @@ pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status
     request.get_bin(CHOSEN_KEY_METADATA).map(read).transpose()
 }
 
-/// Returns the unlock key, or an empty one. Waits briefly until a new key unlocks this manager,
-/// which may be restarted right away. It never withholds the key, which other managers may need.
+/// Returns the unlock key, or an empty key if autolock is disabled.
+///
+/// It first waits briefly until the local key store uses that key, because the operator may restart
+/// this manager right away. After the timeout the key is returned anyway, because other managers
+/// may already need it.
 pub(crate) async fn get(state: &State, vault: &KeyStore) -> Response<api::GetUnlockKeyResponse> {
     let protection = state.cluster().and_then(|c| KeyProtection::of(c));
     let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));

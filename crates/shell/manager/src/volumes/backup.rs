@@ -35,7 +35,8 @@ fn stream<T: Send + 'static>(all: Vec<T>) -> Response<BoxStream<T>> {
     Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok))))
 }
 
-/// Sends a node all of its orders whenever one may have changed.
+/// Sends a node the full list of its orders (the volume operations that it must run) whenever one
+/// may have changed.
 async fn stream_orders(
     node: NodeId,
     (mut state, mut cursor): (Arc<State>, Cursor),

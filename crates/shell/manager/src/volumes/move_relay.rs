@@ -25,7 +25,8 @@ struct End {
 pub(crate) struct Transfers(Arc<Mutex<BTreeMap<OperationId, End>>>);
 
 impl Transfers {
-    /// Returns the other node's frames. A node's new stream replaces its waiting one.
+    /// Connects a node to a move, and returns the frames from the other node. If the same node
+    /// already has a stream waiting, the new stream replaces it.
     pub(crate) fn join(
         &self,
         (id, is_source): (OperationId, bool),
@@ -47,7 +48,7 @@ impl Transfers {
     }
 }
 
-/// Ends both streams when one of them ends.
+/// Forwards frames in both directions. Ends both streams when one of them ends.
 async fn relay(a: End, b: End) {
     tokio::select! {
         () = forward(a.incoming, b.outgoing) => {}

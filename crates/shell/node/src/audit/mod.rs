@@ -59,7 +59,7 @@ struct Refusals {
 struct Call {
     method: &'static str,
     peer: PeerInfo,
-    /// The request of a change, if changes are logged.
+    /// The request message, if the call is a change and changes are logged.
     request: Option<Arc<Mutex<FirstMessage>>>,
     answer: Option<Status>,
     refusals: Arc<Mutex<Refusals>>,
@@ -69,7 +69,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn short(text: &str) -> &str {
+fn truncate_text(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
@@ -138,7 +138,8 @@ where
         Box::pin(async move {
             let answer = answered.await?;
             if let Some(mut call) = call {
-                // An error status is in the headers. A success status only follows the message.
+                // An error status is in the headers, while a success status is in the trailers.
+                // Headers without a status therefore count as success.
                 call.answer =
                     Status::from_header_map(answer.headers()).or_else(|| Some(Status::ok("")));
             }
@@ -148,7 +149,8 @@ where
 }
 
 impl Refusals {
-    /// Returns `None` to suppress a refusal, or else the number suppressed since the last one.
+    /// Applies the rate limit. Returns `None` if this refusal must not be logged, or else the
+    /// number of refusals that were suppressed since the last logged one.
     fn admit(&mut self) -> Option<u64> {
         if self.since.is_none_or(|since| since.elapsed() >= WINDOW) {
             (self.since, self.logged) = (Some(Instant::now()), 0);
@@ -203,14 +205,17 @@ impl Drop for Call {
         let outcome = format!("{code:?}");
         if !is_refused {
             let object = request.and_then(|first| locked(first).object(self.method));
-            let object = object.as_deref().map(short);
+            let object = object.as_deref().map(truncate_text);
             tracing::info!(target: AUDIT_TARGET, who, from, call, object, outcome, "change");
             return;
         }
         let Some(omitted) = locked(&self.refusals).admit() else {
             return;
         };
-        let reason = self.answer.as_ref().map(|status| short(status.message()));
+        let reason = self
+            .answer
+            .as_ref()
+            .map(|status| truncate_text(status.message()));
         tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, reason, omitted, "refusal");
     }
 }

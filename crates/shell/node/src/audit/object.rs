@@ -4,7 +4,7 @@ use policy::{CallerKind, Row, Serve};
 use prost::Message;
 use wire::{api, swarm::v1 as pb};
 
-/// In front of each gRPC message: a flag, and its length in four bytes.
+/// The size of the prefix of each gRPC message: a flag byte and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
 /// The managers' size limit for requests.
@@ -28,7 +28,7 @@ pub(super) fn is_change(row: &Row) -> bool {
         )
 }
 
-/// A method without its package.
+/// Strips the package from a method's path, which leaves `Service/Method`.
 pub(super) fn short_name(method: &str) -> &str {
     method.rsplit('.').next().unwrap_or(method)
 }

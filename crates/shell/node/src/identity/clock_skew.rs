@@ -18,7 +18,8 @@ use wire::api::GetRootCaCertificateRequest;
 
 use crate::error::{ClockSkewError, NodeError};
 
-/// The maximum skew. It is half of what certificates tolerate, to leave a margin for later steps.
+/// The maximum skew. It is half of what certificates tolerate, to leave a margin for later clock
+/// adjustments.
 pub(crate) const SKEW_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// How long a starting manager waits for the others' time. Unreachable ones must not delay the
@@ -91,7 +92,7 @@ fn check_majority(answers: &[Clocks]) -> Result<(), ClockSkewError> {
 /// Compares this manager's clock with those of the other managers that respond.
 ///
 /// # Errors
-/// If most of them agree that it is wrong.
+/// If most of the responding managers agree that the local clock is wrong.
 pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> {
     // Skip certificate verification, which needs a correct clock. Only the time is read.
     let dialer = Dialer::root_download()?;
@@ -120,7 +121,7 @@ pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> 
 /// How often the wall clock is checked for jumps.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Smaller jumps are routine NTP corrections, and are ignored.
+/// The smallest clock jump that is reported. Smaller jumps are routine NTP corrections.
 const STEP_MIN: Duration = Duration::from_secs(60);
 
 /// Detects jumps of the wall clock.
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_is_wrong_only_if_most_others_agree_on_it() {
+    fn reports_skew_only_if_most_other_managers_agree() {
         let (right, wrong) = (clocks(1, 1), clocks(6, 1));
         assert!(check_majority(&[]).is_ok());
         assert!(check_majority(&[wrong]).is_err());

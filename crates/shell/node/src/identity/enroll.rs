@@ -25,16 +25,17 @@ use crate::identity::clock_skew::Clocks;
 /// The timeout of each RPC, as in SwarmKit.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the certificate's status is polled. It is nearly always issued at once.
+/// The maximum number of polls of the certificate's status. A certificate is nearly always issued
+/// at once.
 const STATUS_ROUNDS_MAX: u32 = 6;
 
 /// How long a join is retried while the cluster is busy or has no leader.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long it is retried before the address is known to be a manager's.
+/// How long the first contact is retried, when the address is not yet known to be a manager's.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long it is retried while the port is closed. The manager may be restarting.
+/// How long the first contact is retried while the port is closed. The manager may be restarting.
 const CLOSED_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delays between attempts. The jitter spreads out machines that join at the same time.
@@ -224,8 +225,8 @@ async fn obtain(
             node_id: issued.node_id.clone(),
         };
         let reply = with_timeout(addr, client.node_certificate_status(asked)).await?;
-        if let Some(chain) = signed(addr, reply.into_inner(), &csr)? {
-            return checked(roots, &chain, key.clone());
+        if let Some(chain) = issued_chain(addr, reply.into_inner(), &csr)? {
+            return verify_credentials(roots, &chain, key.clone());
         }
     }
     let text = "the certificate was not signed in time; try again".to_owned();
@@ -237,7 +238,7 @@ async fn obtain(
 }
 
 /// Returns the chain if it was issued for `csr`.
-fn signed(
+fn issued_chain(
     addr: &str,
     reply: api::NodeCertificateStatusResponse,
     csr: &[u8],
@@ -261,7 +262,7 @@ fn signed(
     }
 }
 
-fn checked(
+fn verify_credentials(
     roots: &RootBundle,
     chain: &str,
     key: PrivateKeyPem,

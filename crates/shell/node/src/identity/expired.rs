@@ -17,7 +17,8 @@ use wire::swarm::v1::ComeBackRequest;
 use crate::error::NodeError;
 use crate::identity::{bootstrap, clock_skew};
 
-/// The request timeout. A manager without a leader reports that after five seconds.
+/// The request timeout. It exceeds the five seconds after which a manager reports that it has no
+/// leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns whether a certificate has expired according to the local clock.
@@ -47,7 +48,8 @@ pub(crate) async fn request_from_leader(
         csr: csr.pem().to_owned(),
     };
     let dialer = Dialer::first_certificate(own.roots.clone())?;
-    // Ask all managers concurrently, since most may be down. All responses are for the same key.
+    // Ask all managers concurrently, since most may be down. Every issued certificate is for the
+    // node's existing key, so any response can be used.
     let mut asked = JoinSet::new();
     for addr in managers {
         let (dialer, request) = (dialer.clone(), request.clone());

@@ -18,7 +18,7 @@ use crate::identity::key_files;
 /// The root key, which is kept only until it is in the cluster state.
 pub(crate) const ROOT_KEY_FILE: &str = "swarm-root-ca.key";
 
-/// Holds a new chain until its key is in place.
+/// The file that holds a new certificate chain until the matching key has been written.
 pub(crate) const STAGED_CHAIN_FILE: &str = "swarm-node.crt.next";
 
 /// Checks that the state directory exists, so that a mistyped path is not created.

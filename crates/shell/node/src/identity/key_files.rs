@@ -57,14 +57,14 @@ fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
         .ok()
 }
 
-/// Encrypts or decrypts the files to match the vault.
+/// Encrypts or decrypts the key files to match the key store's autolock setting and current key.
 pub(crate) fn reseal(vault: &KeyStore) -> Result<(), NodeError> {
     let _turn = vault.write_lock();
     convert(vault, sealing_key(vault))
 }
 
-/// Decrypts the files and removes the vault after a demotion, since a worker starts without an
-/// unlock key. A vault that was never unlocked remains until `leave`.
+/// Decrypts the key files and removes the key store after a demotion, since a worker starts without
+/// an unlock key. A key store that was never unlocked remains until `leave`.
 pub(crate) fn release(vault: &KeyStore) -> Result<(), NodeError> {
     if vault.keys().current().is_none() {
         return Ok(());
@@ -75,12 +75,12 @@ pub(crate) fn release(vault: &KeyStore) -> Result<(), NodeError> {
     discard(vault)
 }
 
-/// Removes the vault, which makes everything that it encrypts unreadable.
+/// Removes the key store, which makes all data encrypted with its keys unreadable.
 pub(crate) fn discard(vault: &KeyStore) -> Result<(), NodeError> {
     vault.remove().map_err(|source| failed(vault, source))
 }
 
-/// The error for a vault that cannot be written.
+/// Returns the error for a key store that cannot be written.
 pub(crate) fn failed(vault: &KeyStore, source: std::io::Error) -> NodeError {
     NodeError::File {
         file: vault.root().join(KEYS_FILE).display().to_string(),

@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(CHECK_PERIOD, Duration::from_secs(60
 /// The number of chunks that are buffered between the engine and the disk.
 const CHUNKS_MAX: usize = 4;
 
-/// Keeps copies while the cluster's settings ask for them.
+/// Copies images into the image store while the cluster's settings enable that.
 pub(crate) struct ImageCopier {
     images: ImageStore,
     store: Arc<ReplicatedStore>,

@@ -11,7 +11,8 @@ use wire::swarm::v1 as pb;
 
 /// Serves `swarm.v1.Images`.
 pub(crate) struct Images {
-    /// Weak, because the next node in this process needs the executor's resources.
+    /// A weak reference, so that this service does not hold resources of the executor that the next
+    /// node in this process needs.
     executor: Weak<dyn Executor>,
 }
 

@@ -8,7 +8,8 @@ use std::path::Path;
 /// The size at which the log is rotated.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Reopens the file for each call, so that external log rotation works.
+/// Appends lines to the access log. The file is reopened for each call, so that external log
+/// rotation works.
 pub(super) fn append(dir: &Path, lines: &str) -> io::Result<()> {
     let path = dir.join("access.log");
     if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {

@@ -69,7 +69,8 @@ impl Tasks {
         for (id, task) in &table.tasks {
             let inner = self.inner().addresses.get(id).copied();
             let address = match inner {
-                // The proxy reaches it without an address.
+                // The proxy reaches the web console through a Unix socket, so this address is only
+                // a placeholder.
                 _ if ingress_routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
                 _ if !self.runs(&task.container, task.pid) => None,
                 Some(address) => Some(address),

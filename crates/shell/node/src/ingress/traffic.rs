@@ -26,7 +26,8 @@ const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_PERIOD: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most unsent routes or tasks. More would not fit into a message.
+/// The maximum number of routes or tasks with unreported statistics. More would not fit into one
+/// report.
 const UNSENT_MAX: usize = 20_000;
 
 /// A route's host and path, and the ID of its service.
@@ -52,7 +53,7 @@ pub(crate) struct Total {
 
 #[derive(Default)]
 struct Inner {
-    /// Empty unless this is an entry node.
+    /// The totals by route. Empty unless this is an entry node, which accepts client requests.
     totals: BTreeMap<Key, Total>,
     log_dropped: u64,
     unsent: Option<Unsent>,
@@ -212,7 +213,8 @@ impl Traffic {
         }
     }
 
-    /// Also sends empty reports, because the leader does not treat a missing report as no traffic.
+    /// Reports the statistics to the leader periodically. Empty reports are sent too, because the
+    /// leader does not treat a missing report as zero traffic.
     pub(super) async fn report(&self, channel: Channel) -> Result<(), Status> {
         let mut client = ScalingClient::new(channel);
         loop {

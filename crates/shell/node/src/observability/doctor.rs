@@ -22,7 +22,7 @@ use wire::swarm::v1 as pb;
 
 use crate::config::NodeConfig;
 
-/// Most managers, and most other nodes, that one request probes.
+/// The maximum number of addresses of each kind that one request probes.
 const TARGETS_MAX: usize = 64;
 
 /// How long each measurement may take. They run at the same time.
@@ -35,7 +35,7 @@ pub(crate) struct Doctor {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) store: watch::Receiver<Option<Arc<ReplicatedStore>>>,
     pub(crate) managers: watch::Receiver<Vec<String>>,
-    /// The advertised address, if it was chosen and no data path address was.
+    /// The advertise address, if the operator configured it and the node has no data path address.
     pub(crate) advertised: Option<std::net::IpAddr>,
 }
 

@@ -41,7 +41,8 @@ type ManagerWatch = watch::Receiver<Option<crate::handle::RunningManager>>;
 /// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
-/// The most concurrent connections. They are unauthenticated, so the oldest is evicted.
+/// The maximum number of concurrent connections. At the limit the oldest is closed, so that
+/// unauthenticated clients cannot block scrapes by holding connections open.
 const CONNECTIONS_MAX: usize = 16;
 
 /// The time limit of a connection, which serves one request.

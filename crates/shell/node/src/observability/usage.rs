@@ -1,4 +1,5 @@
-//! Samples what this machine and its tasks use, keeps an hour of it, and reports it to the leader.
+//! Samples the CPU and memory usage of this machine and its tasks, keeps an hour of history, and
+//! reports the usage to the leader.
 
 mod kernel;
 
@@ -19,7 +20,7 @@ use wire::swarm::v1::UsageReport;
 
 use kernel::{Cgroup, Counters};
 
-/// Runs until it is dropped. Without a session it still samples.
+/// Samples and reports until the future is dropped. Sampling continues while there is no session.
 pub(crate) async fn run(
     executor: Arc<dyn Executor>,
     processes: Processes,

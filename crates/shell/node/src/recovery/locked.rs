@@ -18,8 +18,8 @@ pub struct Locked {
     unlocker: Unlocker,
 }
 
-/// Returns whether a directory needs the unlock key. A vault without a cluster is only a leftover
-/// of an interrupted `init` or `restore`.
+/// Returns whether a directory needs the unlock key. A key store without a cluster is only a
+/// leftover of an interrupted `init` or `restore`.
 fn needs_key(dir: &StateDir) -> bool {
     let is_unused = |cluster| {
         matches!(
@@ -30,7 +30,7 @@ fn needs_key(dir: &StateDir) -> bool {
     dir.key_store().is_locked() && !is_unused(repair::cluster(dir))
 }
 
-/// Opens the vault of a directory, if that is needed.
+/// Unlocks the directory's key store, if that is needed.
 pub(crate) fn unlock(dir: &StateDir, key: Option<&Key>) -> Result<(), NodeError> {
     match key {
         _ if !needs_key(dir) => Ok(()),

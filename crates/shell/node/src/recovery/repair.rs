@@ -18,8 +18,9 @@ use crate::error::{LEAVE_WARNING, NodeError, RESTORE_HINT};
 use crate::identity::{bootstrap, files};
 use crate::saved_state::{STATE_FILE, SavedState};
 
-/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
-/// the node whose identity is kept, since their files are moved away; otherwise it is empty.
+/// The marker file that exists while a restore changes the state directory. If the node keeps its
+/// identity, the marker holds the cluster ID and the node ID, because the restore moves the files
+/// with those IDs away. Otherwise the marker is empty.
 pub(super) const MARKER_FILE: &str = "restore-in-progress";
 
 fn replay(dir: &StateDir) -> Result<Option<ReplayedLog>, manager::StartError> {

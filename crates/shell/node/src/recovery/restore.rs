@@ -33,7 +33,7 @@ pub struct Restored {
     pub taken_at: String,
     /// Whether the restore was a drill, which creates a separate cluster.
     pub is_drill: bool,
-    /// The node that this machine was before and still is.
+    /// The machine's previous node ID, if the restore kept it.
     pub kept_node: Option<NodeId>,
     /// Where the previous content of the state directory is now.
     pub replaced: Option<PathBuf>,
@@ -149,8 +149,8 @@ impl StateBackup {
         Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
 
-    /// Checks that the former managers run no cluster. Uses the ID of one, since they reject other
-    /// nodes.
+    /// Checks that the backup's cluster is not still running at `addrs`. The check dials with the
+    /// node ID of a former manager, because managers reject unknown nodes.
     async fn require_lost(&self, addrs: &BTreeSet<String>) -> Result<(), NodeError> {
         let mut nodes = self.state.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager);

@@ -77,7 +77,7 @@ fn request(csr: &pki::Csr) -> tonic::Request<api::IssueNodeCertificateRequest> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_renews_by_itself_until_its_node_is_removed() {
+async fn renews_a_certificate_without_a_token_until_the_node_is_removed() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;

@@ -12,7 +12,7 @@ use crate::support::{
     with_timeout,
 };
 
-fn chatty(name: &str, replicas: u64) -> api::ServiceSpec {
+fn logging_spec(name: &str, replicas: u64) -> api::ServiceSpec {
     let mut spec = spec(name, replicas);
     let labels = &mut spec
         .annotations
@@ -68,7 +68,7 @@ async fn reads_all_tasks_and_warns_of_an_unavailable_node() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
-    let web = create(&mut control, chatty("web", 4)).await.unwrap();
+    let web = create(&mut control, logging_spec("web", 4)).await.unwrap();
     let tasks = running(&mut control, &web.id, 4).await;
     let stream = subscribe(&cluster, &web.id, false).await.unwrap();
     let (seen, end) = read(stream).await;
@@ -97,7 +97,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     cluster.voters(&cluster.first, 2).await;
-    let web = create(&mut control, chatty("web", 1)).await.unwrap();
+    let web = create(&mut control, logging_spec("web", 1)).await.unwrap();
     running(&mut control, &web.id, 1).await;
     let mut stream = subscribe(&cluster, &web.id, true).await.unwrap();
     let mut seen = Vec::new();
@@ -114,7 +114,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     };
     lines(1).await;
     let found = service(&mut control, &web.id).await;
-    update(&mut control, &found, chatty("web", 3))
+    update(&mut control, &found, logging_spec("web", 3))
         .await
         .unwrap();
     lines(3).await;
@@ -134,7 +134,7 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
-    let web = create(&mut control, chatty("web", 1)).await.unwrap();
+    let web = create(&mut control, logging_spec("web", 1)).await.unwrap();
     let [task] = &running(&mut control, &web.id, 1).await[..] else {
         panic!("one task");
     };

@@ -160,7 +160,7 @@ async fn certificate_rotation_does_not_restart_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_cannot_be_stored_is_used_and_is_stored_when_that_is_possible() {
+async fn retries_storing_a_renewed_certificate_without_requesting_another() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (worker, ready) = cluster.join("w1", NodeRole::Worker).await;

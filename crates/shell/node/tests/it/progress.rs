@@ -9,7 +9,7 @@ use wire::swarm::v1 as pb;
 
 use crate::support::{Cluster, create, eventually, service, spec, update, with_timeout};
 
-fn placed(name: &str, replicas: u64, constraint: &str) -> api::ServiceSpec {
+fn constrained_spec(name: &str, replicas: u64, constraint: &str) -> api::ServiceSpec {
     let mut spec = spec(name, replicas);
     let placement = api::Placement {
         constraints: vec![constraint.into()],
@@ -43,11 +43,11 @@ async fn settled(watcher: &mut ClusterClient<Channel>, id: &str) -> pb::ServiceP
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
+async fn reports_why_a_task_is_unschedulable_until_it_is_scheduled() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
-    let nowhere = placed("web", 2, "node.hostname == nowhere");
+    let nowhere = constrained_spec("web", 2, "node.hostname == nowhere");
     let web = create(&mut control, nowhere).await.unwrap();
     let request = pb::WatchServiceRequest {
         service_id: web.id.clone(),
@@ -84,7 +84,7 @@ async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
     assert_eq!(explained.waiting_for(), pb::Stage::Scheduler);
     assert_eq!(explained.filters[0].examples[0].hostname, "m1");
     let web = service(&mut control, &web.id).await;
-    let mut here = placed("web", 2, "node.hostname == m1");
+    let mut here = constrained_spec("web", 2, "node.hostname == m1");
     here.update = Some(api::UpdateConfig {
         monitor: Some(wire::convert::duration(Duration::from_millis(1))),
         ..Default::default()
@@ -96,14 +96,14 @@ async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_whose_tasks_may_stay_under_another_placement_has_converged() {
+async fn placement_change_converges_without_replacing_matching_tasks() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
     let web = create(&mut control, spec("web", 1)).await.unwrap();
     let tasks = crate::support::running(&mut control, &web.id, 1).await;
     let web = service(&mut control, &web.id).await;
-    let here = placed("web", 1, "node.hostname == m1");
+    let here = constrained_spec("web", 1, "node.hostname == m1");
     update(&mut control, &web, here).await.unwrap();
     let last = settled(&mut watcher, &web.id).await;
     assert!(last.converged, "{last:?}");
@@ -123,7 +123,7 @@ async fn global_service_converges_only_when_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
+async fn service_fails_only_after_its_last_restart_attempt() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;

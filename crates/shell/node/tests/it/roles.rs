@@ -108,7 +108,7 @@ async fn a_worker_that_was_killed_while_it_was_demoted_removes_the_log_when_it_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_leaders_keeps_everything() {
+async fn leadership_transfer_preserves_services_tasks_and_tokens() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (second, two) = cluster.join("m2", NodeRole::Manager).await;
@@ -212,8 +212,8 @@ async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
     assert_ne!(before, after);
 }
 
-/// Avoids spawning `cp`: between fork and exec, the child would hold the other tests' ports and
-/// locks.
+/// Copies a directory recursively. It does not spawn `cp`, because between fork and exec the child
+/// would hold the other tests' ports and locks.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -279,7 +279,7 @@ async fn rejects_a_demotion_that_would_lose_the_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_was_switched_off_comes_back_with_everything() {
+async fn full_cluster_restart_preserves_tasks() {
     let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;

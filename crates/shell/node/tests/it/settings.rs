@@ -49,7 +49,7 @@ async fn raft_ticks_cannot_be_changed_but_may_be_omitted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_that_name_no_log_driver_get_that_of_the_cluster() {
+async fn tasks_default_to_the_clusters_log_driver() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let driver = api::Driver {
@@ -75,7 +75,7 @@ async fn tasks_that_name_no_log_driver_get_that_of_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshots_are_made_as_often_and_kept_as_long_as_the_settings_say() {
+async fn applies_snapshot_interval_and_retention_settings() {
     let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let set = change(&mut control, |spec| {

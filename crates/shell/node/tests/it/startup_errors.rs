@@ -83,7 +83,7 @@ async fn a_node_that_has_stopped_holds_none_of_its_ports() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_files_are_named() {
+async fn startup_errors_report_damaged_or_missing_files() {
     let mut cluster = Cluster::init().await;
     let (mut machine, _) = cluster.join("w1", NodeRole::Worker).await;
     machine.stop().await;
@@ -188,7 +188,7 @@ async fn interrupted_join_leaves_no_cluster_and_no_root_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_leaves_by_force_only_and_anyone_can_join_again() {
+async fn worker_can_leave_and_rejoin_but_manager_needs_force_to_leave() {
     let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_back_where_it_was_has_not_moved() {
+    fn advertising_the_original_address_clears_the_move() {
         let mut book = AddressBook::default();
         book.set_membership(&membership(&[(1, "a")]));
         book.record_advertised(id(1), "b");

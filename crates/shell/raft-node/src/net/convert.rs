@@ -9,10 +9,10 @@ use wire::swarm::v1 as proto;
 /// Why a message of a peer is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
-    /// A kind this release does not know, or none.
+    /// The message kind is unset, or unknown to this release.
     #[error("cannot accept a raft message of unknown kind {0}: update this manager")]
     UnknownMessageKind(i32),
-    /// An entry kind this release does not know, or none.
+    /// The entry kind is unset, or unknown to this release.
     #[error("cannot accept a log entry of unknown kind {0}: update this manager")]
     UnknownEntryKind(i32),
     /// An id is zero.
@@ -28,7 +28,7 @@ pub fn payload_bytes(message: &Message) -> usize {
     message.entries.iter().map(|e| e.data.len()).sum()
 }
 
-/// A message for the wire. Payloads are shared, not copied.
+/// Converts a message to protobuf. Payloads are shared, not copied.
 pub fn to_wire(message: Message) -> proto::RaftMessage {
     proto::RaftMessage {
         kind: kind_to_wire(message.kind).into(),
@@ -47,7 +47,7 @@ pub fn to_wire(message: Message) -> proto::RaftMessage {
     }
 }
 
-/// A message from the wire.
+/// Converts a message from protobuf.
 pub fn from_wire(message: proto::RaftMessage) -> Result<Message, ConvertError> {
     let entries = message.entries.into_iter().map(entry_from_wire);
     Ok(Message {
@@ -67,7 +67,7 @@ pub fn from_wire(message: proto::RaftMessage) -> Result<Message, ConvertError> {
     })
 }
 
-/// The identity of a snapshot file for the wire.
+/// Converts a snapshot file's ID to protobuf.
 pub fn snapshot_id_to_wire(id: SnapshotId) -> proto::RaftSnapshotId {
     let SnapshotId {
         term,
@@ -83,7 +83,7 @@ pub fn snapshot_id_to_wire(id: SnapshotId) -> proto::RaftSnapshotId {
     }
 }
 
-/// The identity of a snapshot file from the wire.
+/// Converts a snapshot file's ID from protobuf.
 pub fn snapshot_id_from_wire(id: &proto::RaftSnapshotId) -> SnapshotId {
     let proto::RaftSnapshotId {
         term,

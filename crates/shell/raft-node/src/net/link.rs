@@ -24,7 +24,7 @@ pub(super) const QUEUE_MESSAGES: usize = 4_096;
 /// The number of batches buffered in the stream. It is small, so that any backlog stays in the
 /// queue, which is cleared when the connection is lost.
 const STREAM_BATCHES: usize = 4;
-/// Entries of a batch stay below this unless one message alone is larger.
+/// The size of entries at which no more messages are added to a batch.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_MESSAGES: usize = 256;
 
@@ -47,8 +47,8 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
     let mut first = None;
     loop {
         match connect_and_send(&context, first, &mut queue, &mut backoff).await {
-            Ended::QueueClosed => return,
-            Ended::Lost => {}
+            StreamEnd::QueueClosed => return,
+            StreamEnd::Lost => {}
         }
         context.reports.unreachable(context.metadata.to);
         tokio::time::sleep(reconnect::next_delay(&mut backoff)).await;
@@ -61,7 +61,7 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
     }
 }
 
-enum Ended {
+enum StreamEnd {
     QueueClosed,
     Lost,
 }
@@ -71,13 +71,13 @@ async fn connect_and_send(
     mut next: Option<Message>,
     queue: &mut mpsc::Receiver<Message>,
     backoff: &mut Backoff,
-) -> Ended {
+) -> StreamEnd {
     let channel = match context.dial.dial(&context.addr).await {
         Ok(channel) => channel,
         Err(e) => {
             let (peer, addr) = (context.metadata.to, &context.addr);
             tracing::debug!(%peer, addr, error = %e, "dial failed");
-            return Ended::Lost;
+            return StreamEnd::Lost;
         }
     };
     let mut client = RaftTransportClient::new(channel);
@@ -94,18 +94,18 @@ async fn connect_and_send(
                     None => {
                         drop(batches);
                         let _answer = tokio::time::timeout(FLUSH_TIMEOUT, &mut call.0).await;
-                        return Ended::QueueClosed;
+                        return StreamEnd::QueueClosed;
                     }
                 },
-                answer = &mut call.0 => return lost(context, answer),
+                answer = &mut call.0 => return handle_stream_end(context, answer),
             },
         };
         let batch = fill_batch(message, queue);
         tokio::select! {
             sent = batches.send(batch) => if sent.is_err() {
-                return lost(context, (&mut call.0).await);
+                return handle_stream_end(context, (&mut call.0).await);
             },
-            answer = &mut call.0 => return lost(context, answer),
+            answer = &mut call.0 => return handle_stream_end(context, answer),
         }
         backoff.reset();
     }
@@ -116,7 +116,7 @@ type Answer = Result<
     tokio::task::JoinError,
 >;
 
-fn lost(context: &LinkContext, answer: Answer) -> Ended {
+fn handle_stream_end(context: &LinkContext, answer: Answer) -> StreamEnd {
     if let Ok(Err(status)) = answer {
         if let Some(notice) = metadata::notice(&status, context.metadata.to) {
             context.reports.events.send(notice);
@@ -124,7 +124,7 @@ fn lost(context: &LinkContext, answer: Answer) -> Ended {
         let (peer, addr) = (context.metadata.to, &context.addr);
         tracing::debug!(%peer, addr, %status, "stream to peer ended");
     }
-    Ended::Lost
+    StreamEnd::Lost
 }
 
 /// Builds a batch from `first` and the queued messages, in order.
@@ -139,7 +139,7 @@ fn fill_batch(first: Message, queue: &mut mpsc::Receiver<Message>) -> RaftMessag
     RaftMessageBatch { messages }
 }
 
-/// A call that ends with its link.
+/// Aborts a link's gRPC call when dropped.
 struct AbortOnDrop(tokio::task::JoinHandle<CallResult>);
 
 type CallResult = Result<tonic::Response<wire::swarm::v1::RaftMessagesEnd>, tonic::Status>;

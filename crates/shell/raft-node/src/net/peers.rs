@@ -68,9 +68,10 @@ impl std::fmt::Debug for GrpcPeers {
 // === impl GrpcPeers ===
 
 impl GrpcPeers {
-    /// Links of one member. Must be called inside a tokio runtime, which then runs the links.
+    /// Creates the peer set of one member. Must be called inside a tokio runtime, which then runs
+    /// the links.
     pub fn new(identity: Identity, dial: Arc<dyn Dial>) -> Result<Self, InvalidMetadataValue> {
-        // Checked here so that no request can fail on it later.
+        // Check now that the identity is valid gRPC metadata, so that no request fails on it later.
         CallMetadata::new(&identity, identity.raft_id)?;
         Ok(Self {
             identity,
@@ -157,7 +158,8 @@ impl GrpcPeers {
         self.notifiable.subscribe()
     }
 
-    /// Takes the locked table, so that updates are published in order.
+    /// Publishes the changed addresses. It takes the locked table, so that updates are published in
+    /// order.
     fn publish_moved(&self, table: &Table) {
         self.moved.send_if_modified(|shown| {
             let differs = shown != table.book.moved();
@@ -253,7 +255,8 @@ impl Peers for GrpcPeers {
     }
 
     fn notify_removed(&self, member: RaftId) {
-        // The service answers on the removed member's own stream.
+        // `RaftService` watches this set, and sends the notice on the removed member's incoming
+        // stream.
         self.notifiable
             .send_if_modified(|notifiable| notifiable.insert(member));
     }

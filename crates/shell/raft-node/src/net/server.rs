@@ -32,9 +32,9 @@ pub type NodeOf = fn(&Extensions) -> Option<String>;
 pub type Forks = std::collections::BTreeMap<RaftId, consensus::LogPosition>;
 
 /// Probes the leader when its stream ends, even if the handler is dropped with the connection.
-struct Incoming<'a>(&'a RaftService, RaftId);
+struct ProbeOnDrop<'a>(&'a RaftService, RaftId);
 
-impl Drop for Incoming<'_> {
+impl Drop for ProbeOnDrop<'_> {
     fn drop(&mut self) {
         let Self(service, from) = *self;
         if service.handle.status_now().leader_id == Some(from) {
@@ -52,7 +52,8 @@ pub struct RaftService {
     node_of: NodeOf,
     forks: Arc<Forks>,
     snapshots: SnapshotStore,
-    /// One transfer at a time: there is one leader, and a newer transfer replaces an older one.
+    /// Held during a snapshot transfer. One at a time is enough, because there is one leader, and a
+    /// newer transfer replaces an older one.
     receiving: Arc<Mutex<()>>,
 }
 
@@ -96,7 +97,7 @@ impl RaftService {
     }
 
     /// Records a third party's report of a node's address. If this member and its peers have all
-    /// moved, that lets it call them and advertise its own address.
+    /// moved, the hint lets this member call a peer and advertise its own new address.
     pub fn record_address_hint(&self, node_id: &str, addr: &str) {
         let status = self.handle.status_now();
         let own = status.id;
@@ -192,7 +193,7 @@ impl RaftTransport for RaftService {
     ) -> Result<Response<RaftMessagesEnd>, Status> {
         let from = self.check(request.metadata(), request.extensions());
         let from = from.await?;
-        let _incoming = Incoming(self, from);
+        let _incoming = ProbeOnDrop(self, from);
         let mut notifiable = self.peers.notifiable();
         let mut batches = request.into_inner();
         loop {

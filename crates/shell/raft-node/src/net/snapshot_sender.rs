@@ -24,7 +24,7 @@ const CHUNKS_AHEAD: usize = 4;
 /// Consecutive attempts without progress after which the transfer fails. Raft then starts over,
 /// possibly with a newer snapshot.
 const ATTEMPTS_WITHOUT_PROGRESS: u32 = 8;
-/// A peer that takes no chunk for this long is stuck.
+/// How long the peer may take to accept a chunk before the attempt fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Checking and installing a complete file may take the peer this long after the last chunk.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +44,7 @@ struct TransferProgress {
     backoff: Backoff,
     /// The highest offset that the peer has reported.
     furthest: Option<u64>,
-    /// Broken streams since then.
+    /// The number of failed attempts since `furthest` last advanced.
     failures: u32,
 }
 
@@ -119,8 +119,8 @@ async fn attempt(
     Ok(progress.installed)
 }
 
-/// Feeds the stream. The reads are short and come from the page cache most of the time, yet they
-/// are moved off the async threads.
+/// Reads the file from `offset` and sends it to `chunks`. The reads run on blocking threads,
+/// although they are short and mostly come from the page cache.
 async fn read_chunks(
     file: Arc<SnapshotFile>,
     message: RaftMessage,

@@ -43,7 +43,7 @@ impl Recorded {
     }
 }
 
-/// Entries that say `panic` make it panic.
+/// A state machine that records its entries. It panics on an entry whose data is `panic`.
 pub(crate) struct Recorder(pub Recorded);
 
 struct Capture(Vec<(u64, Bytes)>);

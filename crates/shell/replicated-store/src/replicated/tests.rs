@@ -185,7 +185,7 @@ async fn a_follower_refuses_to_write() {
 }
 
 /// Spawns a write. `confirmed` is the result of its leadership check.
-fn writing(
+fn spawn_write(
     store: &Arc<ReplicatedStore>,
     name: &'static str,
     confirmed: bool,
@@ -204,7 +204,7 @@ async fn edit_error_waits_until_its_base_state_commits() {
     let (log, store) = setup();
     store.become_leader(FIRST);
     let _first = draft(&store, "a").unwrap();
-    let again = writing(&store, "a", true);
+    let again = spawn_write(&store, "a", true);
     tokio::task::yield_now().await;
     assert!(!again.is_finished());
     commit_one(&log, &store);
@@ -216,7 +216,7 @@ async fn edit_error_is_withheld_if_its_base_state_never_commits() {
     let (_log, store) = setup();
     store.become_leader(FIRST);
     let _first = draft(&store, "a").unwrap();
-    let again = writing(&store, "a", true);
+    let again = spawn_write(&store, "a", true);
     tokio::task::yield_now().await;
     store.step_down();
     assert!(matches!(again.await.unwrap(), Err(WriteError::NotLeader)));
@@ -228,7 +228,7 @@ async fn edit_error_is_withheld_if_leadership_is_unconfirmed() {
     store.become_leader(FIRST);
     let _first = draft(&store, "a").unwrap();
     commit_one(&log, &store);
-    let again = writing(&store, "a", false).await.unwrap();
+    let again = spawn_write(&store, "a", false).await.unwrap();
     assert!(matches!(again, Err(WriteError::NotLeader)));
 }
 

@@ -170,7 +170,7 @@ async fn a_node_of_another_cluster_under_the_same_root_is_refused() {
 }
 
 #[tokio::test]
-async fn a_removed_node_is_refused_on_the_connection_it_has() {
+async fn rejects_a_removed_node_on_its_existing_connection() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let dialer = Dialer::member(shared(&ca, manager(7)));
@@ -408,7 +408,7 @@ async fn h2_is_negotiated_with_tls_1_2_and_1_3() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_does_not_keep_others_out() {
+async fn stalled_handshakes_do_not_block_new_connections() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let mut silent = Vec::new();

@@ -225,30 +225,31 @@ async fn a_large_body_passes_in_both_directions() {
     assert_eq!(answer.body.len(), 200 * 64 * 1024);
 }
 
-/// Unit tests of the authorization layer check the timing, with a simulated clock.
-async fn given_up(channel: &Channel) -> Status {
+/// Makes a call that cannot reach a leader, and returns its error. The timing is checked by the
+/// unit tests of the authorization layer, with a simulated clock.
+async fn call_without_leader(channel: &Channel) -> Status {
     let answer = with_timeout(call(channel, HEARTBEAT)).await;
     answer.expect_err("no leader")
 }
 
 #[tokio::test]
-async fn without_a_leader_a_call_is_answered() {
+async fn call_fails_as_unavailable_without_a_leader() {
     let ca = authority();
     let lonely = serve(shared(&ca, manager(FOLLOWER)), Leader::Unknown).await;
     let channel = dial(&ca, worker(7), &lonely).await;
-    let status = given_up(&channel).await;
+    let status = call_without_leader(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("no leader"), "{status}");
 }
 
 #[tokio::test]
-async fn with_an_unreachable_leader_a_call_is_answered_and_says_why() {
+async fn call_reports_an_unreachable_leader() {
     let ca = authority();
     let gone = serve(shared(&ca, manager(LEADER)), Leader::Here).await.addr;
     let follows = View::follows(LEADER, gone);
     let follower = serve(shared(&ca, manager(FOLLOWER)), follows).await;
     let channel = dial(&ca, worker(7), &follower).await;
-    let status = given_up(&channel).await;
+    let status = call_without_leader(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(
         status.message().contains("the leader cannot be reached"),
@@ -526,7 +527,7 @@ async fn two_managers_that_take_each_other_for_the_leader_do_not_loop() {
         .leader
         .send_replace(View::follows(FOLLOWER, second.addr));
     let channel = dial(&ca, worker(7), &second).await;
-    let status = given_up(&channel).await;
+    let status = call_without_leader(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(
         status.message().contains("forwarded once already"),

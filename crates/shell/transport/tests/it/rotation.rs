@@ -107,7 +107,7 @@ async fn rejects_roots_that_would_lock_the_node_out() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_the_root_of_its_certificate() {
+async fn closes_a_connection_whose_root_is_no_longer_trusted() {
     let (old, new) = (authority(), authority());
     let crossed = old.cross_sign(new.certificate_pem(), Serial::new([6; 16]));
     let signer = RootCa::from_pem(new.certificate_pem(), new.key_pem()).expect("load");

@@ -26,7 +26,7 @@ const OLD: &str = "old";
 /// raft-engine's lock file, which it creates if it is missing.
 const LOCK_FILE: &str = "LOCK";
 
-/// Entries of one batch of the copy; each has 1.5 MiB at most, and most have 1 KiB.
+/// The number of entries per batch of the copy. An entry has at most 1.5 MiB, and most have 1 KiB.
 const BATCH_ENTRIES: usize = 256;
 
 /// Completes or rolls back an interrupted replacement of the log in `dir`.
@@ -60,7 +60,8 @@ impl EngineLog {
             Ok(batch)
         });
         let batch = copied.inspect_err(|_| drop(recover_replacement(&dir)))?;
-        // From here on the open files are not the log any more.
+        // The open files now belong to the old log, so reject writes unless the copy is opened
+        // successfully.
         self.failed = true;
         disk::sync_dir(disk::parent(&dir))?;
         fs::rename(dir.with_extension(NEXT), &dir)?;
@@ -80,11 +81,12 @@ impl EngineLog {
         };
         let (mut copy, _) = Self::open_recovered(config).map_err(io::Error::other)?;
         copy.state = self.state.clone();
-        // The empty batch at the end is for a log without entries.
+        // The final empty batch writes the state record even if the log has no entries.
         for entries in entries.chunks(BATCH_ENTRIES).chain([&[][..]]) {
             copy.append_copies(entries).map_err(io::Error::other)?;
         }
-        // A child process that is being spawned shares the lock, which would block the next open.
+        // Remove the lock file. A child process that is being spawned may have inherited its lock,
+        // which would block the next open.
         fs::remove_file(copy.config.dir.join(LOCK_FILE))?;
         Ok(copy.state.batch)
     }

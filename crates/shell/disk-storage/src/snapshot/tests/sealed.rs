@@ -18,7 +18,7 @@ fn holds(store: &SnapshotStore, payload: &[u8]) -> bool {
 }
 
 #[test]
-fn every_flipped_byte_and_every_cut_is_damage_and_a_missing_key_is_not() {
+fn distinguishes_corruption_and_truncation_from_a_missing_key() {
     let (_dir, store) = sealed_store();
     let info = write(&store, 2, &content(100, 1));
     let good = fs::read(&info.path).unwrap();
@@ -38,7 +38,7 @@ fn every_flipped_byte_and_every_cut_is_damage_and_a_missing_key_is_not() {
 }
 
 #[test]
-fn a_transfer_resumes_between_other_keys_and_is_never_on_a_disk_in_clear() {
+fn transfer_between_stores_with_different_keys_resumes_and_stays_encrypted() {
     let ((_from, from), (_to, to)) = (sealed_store(), sealed_store());
     let payload = content(700_000, 5);
     let info = write(&from, 40, &payload);

@@ -8,7 +8,8 @@ use http::uri::{Authority, Uri};
 use http::{Request, StatusCode};
 use https_client::Client;
 
-/// Shorter than the timeout of `swarmctl` for a webhook test.
+/// The timeout of a delivery. It is shorter than the timeout of `swarmctl`, so that a webhook test
+/// can report the error.
 const POST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// An HTTP or HTTPS URL. No error quotes its path, which may be secret.
@@ -47,7 +48,7 @@ impl Url {
         format!("{scheme}://{}", self.authority)
     }
 
-    /// Fails unless the receiver answers with success in time.
+    /// Posts `json`. Fails unless the receiver returns a success status in time.
     pub(super) async fn post(&self, json: String) -> Result<(), String> {
         let origin = self.origin();
         match tokio::time::timeout(POST_TIMEOUT, Box::pin(self.send(json))).await {

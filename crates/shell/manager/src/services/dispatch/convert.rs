@@ -138,7 +138,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
     })
 }
 
-/// A removal names the object by its id alone.
+/// Returns an item with only its ID set, which is all that a removal needs.
 fn item_reference(id: ItemId) -> Choice {
     match id {
         ItemId::Task(id) => Choice::Task(api::Task {

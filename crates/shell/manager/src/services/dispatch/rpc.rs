@@ -95,7 +95,8 @@ fn decode_updates(
     updates.into_iter().zip(reasons).filter_map(read).collect()
 }
 
-/// Docker Engine reports an identical entry for each address family of a published port.
+/// Removes duplicate ports. Docker Engine reports an identical entry for each address family of a
+/// published port.
 fn dedup_ports(ports: &mut Vec<PortConfig>) {
     let mut seen = Vec::with_capacity(ports.len());
     ports.retain(|port| {

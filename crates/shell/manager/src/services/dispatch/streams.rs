@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_ends_with_its_error_after_the_message_that_waits() {
+    async fn close_delivers_the_buffered_message_before_the_error() {
         let mut streams = Streams::default();
         let (out, mut agent) = mpsc::channel(1);
         let id = streams.add_session(out);

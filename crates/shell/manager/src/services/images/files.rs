@@ -28,11 +28,12 @@ const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
 const PARTIAL: &str = "partial-";
 
-/// The directory of blobs. It is created with the first one.
+/// The directory of blobs. It is created when the first blob is stored.
 pub(super) struct Files {
     dir: PathBuf,
     partials: AtomicU64,
-    /// Counts the calls of `claim`, each of which relies on the existing files.
+    /// Counts the calls of `claim`. A caller of `claim` relies on the existing files, so `delete`
+    /// does nothing if the count has changed since the deletion was decided.
     claims: Mutex<u64>,
 }
 
@@ -52,7 +53,8 @@ pub(super) struct Writer<'a> {
     written_bytes: u64,
 }
 
-/// The chunks of a blob. A damaged one ends with an error before its last chunk, and is deleted.
+/// Iterates over the chunks of a blob. If the blob is damaged, the last chunk is replaced by an
+/// error and the file is deleted.
 pub(super) struct Reader {
     file: File,
     path: PathBuf,
@@ -116,7 +118,7 @@ impl Files {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Deletes a blob if the claim count is still `claims`, and returns whether it was.
+    /// Deletes a blob if the claim count still equals `claims`. Returns whether the count matched.
     pub(super) fn delete(&self, blob: Blob, claims: u64) -> bool {
         // Keep the file open, so that its blocks are freed outside the lock.
         let _open = File::open(self.path(blob));
@@ -194,7 +196,7 @@ impl Partial<'_> {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
             self.file.sync_data().map_err(disk_error)?;
-            // Others write to the same disk.
+            // Check the free space again, because other processes write to the same disk.
             self.files.require_free_space(1)?;
         }
         Ok(())

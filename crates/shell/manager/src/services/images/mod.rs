@@ -37,7 +37,7 @@ use crate::services::control_api::status::error_status;
 /// How long the blobs of an unfinished push are kept after its last activity.
 const LEASE: Duration = Duration::from_secs(60 * 60);
 
-/// The most unfinished pushes.
+/// The maximum number of unfinished pushes.
 const PUSHES_MAX: usize = 256;
 
 /// The blobs of each unfinished push, with the end of its lease.
@@ -110,7 +110,7 @@ impl ImageStore {
         blocking(|| self.peers.files.claim(&blobs))
     }
 
-    /// Extends the lease of the pushes that have a blob.
+    /// Extends the lease of every push that includes `blob`. Fails if there is no such push.
     fn renew(&self, blob: Blob) -> Result<(), Status> {
         let mut result = Err(());
         for (_, until) in self.pushes().iter_mut().filter(|(b, _)| b.contains(&blob)) {
@@ -140,14 +140,16 @@ impl ImageStore {
 
     /// Returns the blobs that belong to no image and no push. Runs only on the leader.
     async fn select_unused(&self, mut blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
-        // Pushes first: one that ends meanwhile is in the state that is read afterwards.
+        // Read the pushes before the state. A push that finishes in between then appears in the
+        // state, so its blobs are not missed.
         let pushed: BTreeSet<_> = self.pushes().keys().flatten().copied().collect();
         let used = control::image::blobs(&*self.control.read().await?);
         blobs.retain(|blob| !pushed.contains(blob) && !used.contains(blob));
         Ok(blobs)
     }
 
-    /// Stores a copy of a registry image from the output of `docker save`. Only the leader can.
+    /// Stores a copy of a registry image from the output of `docker save`. This works only on the
+    /// leader.
     ///
     /// # Errors
     /// If the archive is incomplete, a disk is full, or this manager is not the leader.
@@ -185,7 +187,8 @@ impl ImageStore {
         self.finish(manifest, ImageKind::Copy).await.map(drop)
     }
 
-    /// Replaces the reasons why registry images could not be copied, which the list shows.
+    /// Replaces the reasons why registry images could not be copied. The image list shows them as
+    /// warnings.
     pub fn set_copy_errors(&self, errors: BTreeMap<String, String>) {
         *locked(&self.copy_errors) = errors;
     }

@@ -28,7 +28,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a transfer may stall.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Large enough for a list of the maximum number of blobs.
+/// The size limit of a response, which fits a list of the maximum number of blobs.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// This manager's blobs, and its access to the other managers.

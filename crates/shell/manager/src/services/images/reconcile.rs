@@ -28,7 +28,8 @@ impl ImageStore {
                 Ok(false) | Err(_) => RETRY_PERIOD,
             };
             let error = passed.err();
-            // The message may name the free space, which changes all the time.
+            // Log only when the error code changes. The message may include the free space, which
+            // changes all the time.
             if let Some(error) = error.as_ref().filter(|e| Some(e.code()) != last_error) {
                 let error = error.message();
                 tracing::warn!(error, "cannot fetch all stored images; retrying");

@@ -15,7 +15,7 @@ use super::{ImageStore, locked};
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Reads the manifest of a push, whose name is a tag.
-fn pushed(request: Request<pb::ImageManifest>) -> Result<Manifest, Status> {
+fn parse_push_manifest(request: Request<pb::ImageManifest>) -> Result<Manifest, Status> {
     let mut manifest = Manifest::try_from(request.into_inner()).map_err(malformed)?;
     if manifest.name.contains('@') {
         return Err(malformed("the name of a pushed image cannot have a digest"));
@@ -29,7 +29,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 
     async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {
-        let missing = self.begin(&pushed(request)?)?;
+        let missing = self.begin(&parse_push_manifest(request)?)?;
         Ok(Response::new(missing.into_iter().collect()))
     }
 
@@ -52,7 +52,9 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
-        let reference = self.finish(pushed(request)?, ImageKind::Tagged).await?;
+        let reference = self
+            .finish(parse_push_manifest(request)?, ImageKind::Tagged)
+            .await?;
         Ok(Response::new(pb::CommitImageResponse { reference }))
     }
 

@@ -98,7 +98,8 @@ impl LogBroker {
     /// Disconnects nodes that were removed from the cluster.
     pub(crate) fn forget_removed(&self) {
         let mut inner = self.inner();
-        // Read under the lock, so that it has every node that was admitted.
+        // Read the state under the lock, so that it is recent enough to contain every admitted
+        // node.
         let state = self.store.state();
         let known = inner.listeners.keys().chain(inner.publishing.keys());
         let gone: Vec<_> = known

@@ -63,7 +63,7 @@ pub(super) async fn run(
 }
 
 impl Forwarder {
-    /// Returns whether the subscription continues.
+    /// Waits for one event and handles it. Returns whether the subscription continues.
     async fn step(&mut self, cursor: &mut Cursor) -> bool {
         let due = self.relay.due().map(|due| self.began + due);
         let late = async {
@@ -102,7 +102,7 @@ impl Forwarder {
         }
     }
 
-    /// Returns whether the reader is still there.
+    /// Handles an event from a node. Returns whether the reader is still connected.
     async fn take(&mut self, event: Event) -> bool {
         let asks_again = match event {
             Event::Lines(source, _) if self.relay.is_superseded(source) => false,

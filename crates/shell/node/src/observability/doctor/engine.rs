@@ -10,7 +10,7 @@ use wire::swarm::v1::EngineFacts;
 
 use super::{MEASUREMENT_TIME_MAX, machine};
 
-/// `None` if there is no engine, or it does not answer.
+/// Queries the engine. Returns `None` if there is no engine, or it does not answer.
 pub(super) async fn facts(executor: &dyn Executor) -> Option<EngineFacts> {
     let proxy = executor.engine()?.proxy()?;
     let ask = async {

@@ -15,7 +15,7 @@ use super::{MEASUREMENT_TIME_MAX, too_slow};
 const SYNCS: usize = 9;
 const SYNCS_TIME: Duration = Duration::from_secs(2);
 
-/// Runs work that a broken disk can block.
+/// Runs disk I/O on a blocking thread with a timeout, because a broken disk can hang.
 async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
@@ -69,7 +69,7 @@ pub(super) fn firewall() -> &'static str {
     if ufw.lines().any(|line| line.trim() == "ENABLED=yes") {
         return "ufw";
     }
-    // The runtime directory of its unit exists while it runs.
+    // The runtime directory of firewalld's systemd unit exists only while firewalld runs.
     match Path::new("/run/firewalld").exists() {
         true => "firewalld",
         false => "",

@@ -27,7 +27,8 @@ pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
     probes
 }
 
-/// Verifies no certificate, since a wrong clock would reject it. Only the time is taken.
+/// Returns how many milliseconds the local clock is ahead of a manager's. The manager's certificate
+/// is not verified, since a wrong clock would make that fail. Only the time is used.
 async fn compare_clocks(addr: &str) -> Result<i64, String> {
     let dialer = Dialer::root_download().map_err(|why| why.to_string())?;
     let channel = dialer.connect(addr).await.map_err(|why| why.to_string())?;
@@ -37,8 +38,9 @@ async fn compare_clocks(addr: &str) -> Result<i64, String> {
     Ok(Clocks::of(reply.metadata()).map_or(0, |clocks| ahead_ms(asked, clocks)))
 }
 
-/// The manager read its clock between the request and the response, so latency does not count as
-/// skew.
+/// Returns how far the local clock is ahead, or a negative value if it is behind. The manager read
+/// its clock between the request (`asked`) and the response, so any time in that interval counts as
+/// zero skew.
 fn ahead_ms(asked: Timestamp, clocks: Clocks) -> i64 {
     let millis = |later: Timestamp, earlier| {
         i64::try_from(later.since(earlier).as_millis()).unwrap_or(i64::MAX)

@@ -9,7 +9,7 @@ use types::Timestamp;
 
 use crate::prometheus::{gauge, head};
 
-/// Most services and problems that get series of their own.
+/// The maximum number of services or problems that get their own time series.
 const SERIES_MAX: usize = 5_000;
 
 /// Labels in braces, with their values escaped.

@@ -37,7 +37,8 @@ pub(super) fn machine(root: &Path) -> Option<Counters> {
     })
 }
 
-/// The sums over the processes of each session. A host process leads a session of its own.
+/// Sums the counters of all processes by Unix session ID. A task that runs as a host process leads
+/// its own session, so the sum includes its children.
 pub(super) fn sessions(root: &Path) -> BTreeMap<i32, Counters> {
     let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
     let page = page.and_then(|size| u64::try_from(size).ok());
@@ -57,7 +58,8 @@ pub(super) fn sessions(root: &Path) -> BTreeMap<i32, Counters> {
     sums
 }
 
-/// Session, CPU time with that of ended children, and resident pages.
+/// Parses `/proc/PID/stat`. Returns the session ID, the CPU ticks including those of exited
+/// children, and the resident pages.
 fn process(stat: &str) -> Option<(i32, u64, u64)> {
     // The name in parentheses may contain anything.
     let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
@@ -78,7 +80,7 @@ impl Cgroup {
         let dir = |controller: &str| {
             text.lines().find_map(|line| {
                 let (names, path) = line.split_once(':')?.1.split_once(":/")?;
-                // The root group counts the whole machine.
+                // Skip the root group (an empty path), which counts the whole machine.
                 let is_it = names.split(',').any(|name| name == controller) && !path.is_empty();
                 is_it.then(|| root.join("sys/fs/cgroup").join(controller).join(path))
             })
@@ -89,7 +91,7 @@ impl Cgroup {
         }
     }
 
-    /// Memory is counted as `docker stats` counts it: without the inactive page cache.
+    /// Reads the group's counters. As in `docker stats`, memory excludes the inactive page cache.
     pub(super) fn read(&self) -> Option<Counters> {
         let text = |dir: &Path, file: &str| read_to_string(dir.join(file)).ok();
         let number = |dir: &Path, file: &str| text(dir, file)?.trim().parse::<u64>().ok();

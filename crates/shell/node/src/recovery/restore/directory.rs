@@ -15,7 +15,7 @@ use crate::recovery::repair::{self, MARKER_FILE};
 /// What a state directory held before a restore.
 #[derive(Default)]
 pub(super) struct Previous {
-    /// The node that it belonged to, if that was one of the backup's cluster.
+    /// The directory's node ID, if the directory belonged to the backup's cluster.
     pub node: Option<NodeId>,
     /// The saved node ID, if the directory's cluster is unknown.
     pub remembered: Option<NodeId>,
@@ -23,7 +23,7 @@ pub(super) struct Previous {
     pub is_empty: bool,
 }
 
-fn shown(dir: &StateDir) -> String {
+fn display_path(dir: &StateDir) -> String {
     dir.root().display().to_string()
 }
 
@@ -49,7 +49,9 @@ impl Previous {
             }),
             Ok(found) if found == cluster => {
                 if !force && may_have_intact_log(dir, key) {
-                    return Err(NodeError::IntactLog { dir: shown(dir) });
+                    return Err(NodeError::IntactLog {
+                        dir: display_path(dir),
+                    });
                 }
                 Ok(Self {
                     node: repair::node(dir),
@@ -58,7 +60,7 @@ impl Previous {
             }
             Ok(Some(cluster)) => Err(NodeError::AlreadyMember {
                 action: "restore",
-                dir: shown(dir),
+                dir: display_path(dir),
                 cluster,
             }),
             Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => Ok(Self {
@@ -78,14 +80,15 @@ impl Previous {
             }),
             Some((marked, _)) => Err(NodeError::AlreadyMember {
                 action: "restore",
-                dir: shown(dir),
+                dir: display_path(dir),
                 cluster: marked.to_owned(),
             }),
         }
     }
 }
 
-/// A log that opens is newer than any backup of it, and one that is locked may be.
+/// Returns whether the directory has a raft log that may be intact, and so newer than the backup. A
+/// locked log cannot be checked, and counts as intact.
 fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if !dir.raft_log().exists() {
         return false;
@@ -95,7 +98,7 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
         return true;
     }
     match ReplayedLog::read(dir) {
-        // A start that found no log has left an empty one.
+        // An empty log does not count. It was left by a start that found no log.
         Ok(replayed) => replayed.state.cluster().is_some(),
         Err(error) => !error.is_data_loss() && !error.lacks_key(),
     }

@@ -39,7 +39,8 @@ fn choose(
     let is_of_cluster = |c: &TaskContainer| {
         row(c).is_some() || c.service.is_some_and(|id| state.services().contains(id))
     };
-    // A stopped container may have come with a disk image, from a node that lives elsewhere.
+    // A stopped container identifies this machine only if the host name matches too, because it may
+    // have been cloned from another node with a disk image.
     let proves = |c: &&TaskContainer| match c.is_running {
         true => is_of_cluster(c),
         false => row(c).is_some_and(|node| node.hostname() == hostname),
@@ -52,7 +53,7 @@ fn choose(
     let proofs = containers.iter().filter(proves);
     let found = proofs.filter(|c| may_return(&c.node)).max_by_key(rank);
     let own = stated.filter(may_return).or(found.map(|c| c.node));
-    // A service that was created again has a new id and the same volumes.
+    // Compare names too, because a recreated service has a new ID but uses the same volumes.
     let has_same_name = |c: &TaskContainer| state.services().by_name(&c.service_name).count() > 0;
     let conflicting = containers
         .iter()
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_stays_the_node_whose_containers_it_has() {
+    fn reuses_the_node_id_of_existing_containers() {
         let chosen = |stated: Option<u128>, containers: &[_], hostname| {
             choose(&state(), stated.map(id), containers, hostname).unwrap()
         };
