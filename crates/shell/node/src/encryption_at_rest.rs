@@ -76,7 +76,7 @@ impl EncryptionReconciler {
         }
     }
 
-    /// Returns whether nothing is left to do.
+    /// Applies the settings and advances any key rotation. Returns whether nothing is left to do.
     async fn reconcile(&self, leads: bool) -> io::Result<bool> {
         let (vault, state) = (self.vault.clone(), self.store.state());
         blocking(move || apply_settings(&vault, &state, leads)).await?;

@@ -47,7 +47,8 @@ impl Unlocker {
     /// If the key is not the right one.
     pub fn unlock(&self, key: Key) -> Result<(), WrongKey> {
         let mut outcome = Ok(());
-        // Serialize attempts, because an unlocked key store accepts any key.
+        // Serialize attempts and compare with the accepted key, because an unlocked key store
+        // accepts any key.
         self.given.send_if_modified(|given| {
             outcome = match given {
                 Some(right) if *right != key => Err(WrongKey),

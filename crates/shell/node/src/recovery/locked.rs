@@ -30,7 +30,7 @@ fn needs_key(dir: &StateDir) -> bool {
     dir.key_store().is_locked() && !is_unused(repair::cluster(dir))
 }
 
-/// Opens the key store of a directory, if that is needed.
+/// Unlocks the directory's key store, if that is needed.
 pub(crate) fn unlock(dir: &StateDir, key: Option<&Key>) -> Result<(), NodeError> {
     match key {
         _ if !needs_key(dir) => Ok(()),
