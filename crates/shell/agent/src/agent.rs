@@ -32,7 +32,7 @@ use crate::session_loop::{AgentState, SessionLoop};
 pub struct Config {
     /// This node.
     pub node: NodeId,
-    /// Runs its tasks.
+    /// The executor that runs the node's tasks.
     pub executor: Arc<dyn Executor>,
     /// Stores the tasks across restarts; `None` for simulated nodes.
     pub database: Option<LocalDb>,
@@ -185,7 +185,8 @@ impl Agent {
         self.state.clone()
     }
 
-    /// The connection of the session while there is one, for work that outlives sessions.
+    /// Watches the connection of the current session, which is `None` between sessions. Work that
+    /// outlives a session uses this to find the next connection.
     pub fn channel(&self) -> watch::Receiver<Option<Channel>> {
         self.channel.clone()
     }
@@ -233,7 +234,7 @@ impl Agent {
         !self.stop.is_cancelled() && self.tasks.iter().any(JoinHandle::is_finished)
     }
 
-    /// Begins to stop.
+    /// Signals the agent to stop, without waiting for it.
     pub(crate) fn cancel(&self) {
         self.stop.cancel();
     }

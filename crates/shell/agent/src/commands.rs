@@ -17,7 +17,8 @@ use crate::ingress::{self, Traffic};
 use crate::networks::NetworkSink;
 
 /// How long a task may finish its requests if it got its routes after it had started. The worker
-/// allows for a drain only by the task's own spec, so this must be less than `STOP_SLACK`.
+/// computes its stop deadline from the task's own spec, which has no drain time in that case. This
+/// wait must therefore fit into the deadline's margin, `STOP_SLACK`.
 const LATE_ROUTE_DRAIN: Duration = Duration::from_secs(20);
 
 /// The parts of a task's spec that commands depend on.
@@ -27,7 +28,7 @@ pub(crate) struct CommandSettings {
     grace: Option<Duration>,
     /// How long the task may finish its requests before the stop signal.
     drain: Option<Duration>,
-    /// Whether other nodes may send it connections.
+    /// Whether the load balancers of other nodes may send connections to the task.
     is_balanced: bool,
     /// Whether to report the exit without its code while the engine is unreachable.
     ends_early: bool,
@@ -228,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_task_that_gets_requests_and_may_run_again_ends_without_its_exit_code() {
+    fn reports_exits_early_only_for_restartable_tasks_that_get_requests() {
         let task = |condition| {
             let mut task = executor::testing::task_of("web", |spec| {
                 spec.task.restart = Some(RestartPolicy {

@@ -35,7 +35,7 @@ pub enum MessageError {
     Empty(&'static str),
 }
 
-/// Wraps an error of a conversion.
+/// Returns a function that converts a [`ConvertError`] into a [`MessageError`] about `what`.
 pub(crate) fn unreadable(what: &'static str) -> impl Fn(ConvertError) -> MessageError {
     move |source| MessageError::Convert { what, source }
 }

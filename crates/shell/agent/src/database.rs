@@ -48,7 +48,7 @@ const INCOMPLETE: u8 = 2;
 #[error("cannot read the node's tasks from its database")]
 pub struct DatabaseError(#[from] LocalDbError);
 
-/// The trees of one agent.
+/// The agent's two key-value trees in the node's local database.
 #[derive(Debug, Clone)]
 pub(crate) struct Database {
     db: LocalDb,
@@ -156,7 +156,7 @@ impl Database {
     }
 
     /// Rewrites the files without the deleted records. Returns `None` if that lost the database.
-    fn compacted(self) -> Option<Self> {
+    fn compact_files(self) -> Option<Self> {
         if let Err(error) = self.db.write_copy() {
             tracing::warn!(%error, "tasks that are gone stay in the files of the node's database");
             return Some(self);
@@ -170,7 +170,7 @@ impl Database {
     }
 
     /// Applies the writes. Returns `None` if the database had to be discarded.
-    fn written(self, writes: Pending) -> Option<Self> {
+    fn write_or_discard(self, writes: Pending) -> Option<Self> {
         self.write(writes)
             .inspect_err(|error| self.discard(error))
             .ok()?;
@@ -206,7 +206,7 @@ impl Database {
                 biased;
                 () = due, if compact_at.is_some() => {
                     let began = Instant::now();
-                    let compacted = spawn_blocking(move || self.compacted()).await;
+                    let compacted = spawn_blocking(move || self.compact_files()).await;
                     (compact_at, delay) = (None, compact_delay(began.elapsed()));
                     compacted
                 }
@@ -219,7 +219,7 @@ impl Database {
                         compact_at.get_or_insert_with(|| Instant::now() + delay);
                     }
                     let pause = writes.pause();
-                    let written = spawn_blocking(move || self.written(writes)).await;
+                    let written = spawn_blocking(move || self.write_or_discard(writes)).await;
                     finishing.run_until_cancelled(sleep(pause)).await;
                     written
                 }

@@ -1,5 +1,8 @@
-//! Delays the stop of a task until the other nodes have removed it from load balancing, and
-//! confirms the same for their tasks. See decision 0188.
+//! Drains connections before a task stops. See decision 0188.
+//!
+//! This node delays the stop of a task until the other nodes have removed the task from their load
+//! balancers. It also confirms each version of the network state that it has applied, so that the
+//! other nodes can stop their own tasks.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,8 +15,9 @@ use tonic::{Code, Status};
 use types::TaskId;
 use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
 
-/// How long a task waits for a node that does not confirm. With all other waits before the stop
-/// signal, it must be less than `STOP_SLACK`.
+/// How long a stopping task waits for the other nodes to confirm that they no longer send it
+/// connections. The sum of this timeout and all other waits before the stop signal must be less
+/// than `STOP_SLACK`, the margin of the worker's stop deadline.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause between two confirmations, and before a failed call is repeated.
@@ -31,7 +35,8 @@ pub(crate) async fn wait(session: &watch::Receiver<Option<Channel>>, task: TaskI
     }
 }
 
-/// Whether the wait is over. A leader of an earlier release does not track the nodes.
+/// Asks the leader to respond once the task is drained. Returns `false` if the call must be
+/// repeated. A leader of an earlier release does not implement the call, which counts as drained.
 async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
     let Some(channel) = session.borrow().clone() else {
         return false;

@@ -36,7 +36,7 @@ pub trait Examiner: Send + Sync {
 pub(crate) struct ExecServer {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) examiner: Option<Arc<dyn Examiner>>,
-    /// The session's connection, which receives the offers.
+    /// The session's connection, on which the manager offers commands for this node to accept.
     pub(crate) session: Channel,
     /// The connections for the input and output of commands.
     pub(crate) streams: Arc<StreamPool>,

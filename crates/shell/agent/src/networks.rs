@@ -27,8 +27,8 @@ pub trait NetworkSink: Send + Sync {
     /// unavailable.
     fn state(&self) -> Option<&watch::Sender<Option<NodeNetworks>>>;
 
-    /// Watches the [`Attached::version`] that has been applied to the kernel. Returns `None` while
-    /// networking is unavailable.
+    /// Watches the version of the [`NodeNetworks`] that has been applied to the kernel. Returns
+    /// `None` while networking is unavailable.
     fn applied(&self) -> Option<watch::Receiver<u64>>;
 }
 
@@ -68,14 +68,14 @@ async fn listen(
         return Ok(());
     };
     tokio::select! {
-        ended = learn(first, stream, node, known) => ended,
+        ended = apply_updates(first, stream, node, known) => ended,
         // Confirm only after the first message, because the leader ignores a version that it has
         // not sent.
         never = drain::confirm(session, applied), if confirms => match never {},
     }
 }
 
-async fn learn(
+async fn apply_updates(
     first: NetworkNews,
     mut stream: Streaming<NetworkNews>,
     node: NodeId,

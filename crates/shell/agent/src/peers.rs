@@ -13,7 +13,8 @@ pub struct Peer {
     pub addr: String,
 }
 
-/// The observation for a successful session. A failure counts as its negative.
+/// The score of a successful session; a failed session scores the negative value. A manager's
+/// weight is a moving average of these scores, which are called observations.
 pub(crate) const OBSERVATION: f64 = 10.0;
 
 /// Share of an observation in the new weight.
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_are_bad_they_take_turns_and_the_only_one_is_tried_again() {
+    fn alternates_between_failing_managers_and_retries_a_single_one() {
         let mut peers = Peers::new([peer("a"), peer("b"), peer("c")]);
         for addr in ["a", "b", "c"] {
             for _ in 0..5 {

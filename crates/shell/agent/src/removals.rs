@@ -1,8 +1,8 @@
 //! Tracks the tasks whose removal a manager has explicitly ordered.
 //!
-//! A task that is only missing from a complete set may have been lost in a restore or a forced new
-//! cluster. It is stopped like any other, but its data is not deleted. The orders are not stored,
-//! because losing one only keeps data that could have been deleted.
+//! A task that is merely missing from a complete set of assignments may have been lost in a restore
+//! or a forced new cluster. Such a task is stopped, but its data is not deleted. Removal orders are
+//! kept in memory only: at worst, a lost order keeps data that could have been deleted.
 
 use std::collections::BTreeSet;
 

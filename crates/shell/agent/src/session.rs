@@ -29,7 +29,7 @@ pub enum SessionError {
     /// The manager could not be reached.
     #[error("cannot connect to manager {addr}")]
     Connect {
-        /// Address.
+        /// The manager's address.
         addr: String,
         /// The cause.
         source: ConnectError,
@@ -37,7 +37,7 @@ pub enum SessionError {
     /// The manager refused a call or ended a stream.
     #[error("manager refused {call}: {}", status.message())]
     Refused {
-        /// Call.
+        /// The name of the call.
         call: &'static str,
         /// The manager's response.
         status: Box<Status>,
@@ -163,7 +163,7 @@ async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, Ses
     message.ok_or(SessionError::Ended(call))
 }
 
-// === impl Opened ===
+// === impl OpenSession ===
 
 impl OpenSession {
     /// Opens a session, and waits for the manager's first message.

@@ -146,8 +146,8 @@ impl SessionLoop {
 
     /// Adopts the existing tasks and describes the node, while sending keep-alive heartbeats.
     async fn start(&mut self) -> DescriptionCache {
-        // With the same random numbers, these calls go to the manager that the first session will
-        // try.
+        // Clone the random number generator, so that the heartbeats go to the manager that the
+        // first session will try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
         let keep_alive = keep_alive::keep_alive(self.connect.clone(), peers);
         let answers = async {

@@ -14,15 +14,16 @@ use wire::swarm::v1::ReportVolumesRequest;
 /// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
-/// An unchanged inventory is reported again after this time, because `volume rm` edits the stored
-/// one.
+/// An unchanged inventory is reported again after this time, because `volume rm` edits the
+/// managers' copy of the inventory.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 
-/// The engine asks every volume plugin for its list, and a plugin may hang.
+/// The timeout for listing the volumes. The engine queries every volume plugin, and a plugin may
+/// hang.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reports over the connection of a session. Never returns, so that a failure does not end the
-/// session.
+/// Reports the node's volumes to the manager of a session. Never returns, so that a failure does
+/// not end the session.
 pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
     let Some(volumes) = executor.volumes() else {
         return std::future::pending().await;

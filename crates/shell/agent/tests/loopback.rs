@@ -330,7 +330,7 @@ impl Connect for WithOwnManager {
 }
 
 #[tokio::test]
-async fn the_nodes_own_manager_comes_first_and_another_gets_a_turn_when_it_fails() {
+async fn prefers_the_local_manager_and_falls_back_to_a_remote_one() {
     let node = Node::new().await;
     let own = Manager::start(node.id).await;
     let mut config = node.config();

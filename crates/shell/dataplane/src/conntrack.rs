@@ -53,7 +53,7 @@ const NFGENMSG_BYTES: usize = 4;
 const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
 
-/// The kernel sends at most 32 KiB at a time.
+/// The size of the receive buffer. The kernel sends at most 32 KiB at a time.
 const BUFFER_BYTES: usize = 64 << 10;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_connections_that_have_ended_at_the_container_are_closed() {
+    fn matches_only_closed_connections_of_the_container() {
         let (container, other) = (Ipv4Addr::new(172, 18, 0, 2), Ipv4Addr::new(172, 18, 0, 3));
         let entry = |at, state| {
             let tcp = nested(CTA_PROTOINFO_TCP, &attribute(1, &[state]));

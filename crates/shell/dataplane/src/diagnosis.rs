@@ -1,8 +1,9 @@
 //! Measurements of the data path for `swarmctl doctor`. They change nothing.
 //!
 //! A probe is a UDP datagram to a closed port, which the peer's kernel answers with an ICMP error.
-//! Nodes that share a network exchange it in the segment of [`crate::probe`]. Others send it to the
-//! data path port itself, which is closed until a node has a network.
+//! Between nodes that share a network, the probe travels through the VXLAN segment of
+//! [`crate::probe`]. Otherwise it is sent directly to the peer's data path port. That port is
+//! closed only while the peer has no network, so only such a peer answers a direct probe.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,10 +24,11 @@ use crate::segment::{device_of, namespace_of};
 /// The IPv4 and UDP headers.
 const HEADER_BYTES: u16 = 28;
 
-/// Networks send no larger packets between nodes unless their MTU is raised.
+/// The size of the largest probe. Networks send larger packets only if their MTU is raised.
 const ETHERNET_MTU: u16 = 1_500;
 
-/// The kernel sends one ICMP error a second to a host, after a short burst.
+/// How long to wait for each response. After a short burst, the kernel sends only one ICMP error
+/// per second to a host.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const ATTEMPTS: usize = 3;
 
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_in_use_only_if_it_is_the_local_one() {
+    fn is_bound_matches_only_the_local_port() {
         let table = "sl local_address rem_address\n 7: 00000000:12B5 0100007F:0035 07\n";
         assert!(is_bound(table, 4789));
         assert!(!is_bound(table, 53));

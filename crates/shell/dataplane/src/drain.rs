@@ -14,14 +14,14 @@ use crate::mesh;
 /// How long to wait for the update that removes a stopping task from load balancing.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time for requests in flight. Nodes of earlier releases, which confirm nothing, use the first
-/// second to take the task out.
+/// How long requests in flight may take to finish. Nodes of earlier releases do not confirm that
+/// they have removed a task from load balancing, so this includes a second for them to do so.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The load balancing state of a task on one network, or in the mesh.
 struct Balancing {
     serves: bool,
-    /// Whether another task takes its clients.
+    /// Whether another task can serve this task's clients.
     is_covered: bool,
 }
 

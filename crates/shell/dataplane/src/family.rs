@@ -68,8 +68,9 @@ impl Family {
     }
 }
 
-/// `ip` does not show the family of a device without a local address, so those of IPv6 have this
-/// option. It also accepts packets without a checksum, as VXLAN over IPv4 does.
+/// An option that is set only on IPv6 VXLAN devices, and so identifies them: `ip` does not show the
+/// family of a device without a local address. The option makes the device accept packets without a
+/// checksum, as VXLAN over IPv4 does.
 const IPV6_MARKER: &str = "udp6zerocsumrx";
 
 /// Maps an IPv4 address into the IPv6 prefix of the mesh.

@@ -11,7 +11,8 @@ const FLUSHED: &str = "the firewall rules of the Docker Engine were flushed, so 
 /// Monitors the engine's rules.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Firewall {
-    /// An engine may be configured to create no rules, so only their disappearance is a problem.
+    /// Whether the engine's rules have ever been seen. An engine may be configured to create no
+    /// rules, so missing rules are a problem only if they existed before.
     had_rules: bool,
 }
 
@@ -24,7 +25,9 @@ impl Firewall {
             .then(|| FLUSHED.to_owned())
     }
 
-    /// `iptables -F` leaves the policy that drops everything. `nft flush ruleset` leaves nothing.
+    /// Returns whether the rules were flushed. There are two signs: the engine's NAT rules have
+    /// disappeared (`nft flush ruleset`), or the mesh is blocked by a `FORWARD` chain that has only
+    /// its `DROP` policy left (`iptables -F`).
     fn is_flushed(&mut self, forward: &str, nat: &str, has_mesh: bool) -> bool {
         let has_rules = nat.lines().any(|rule| rule.ends_with("-j DOCKER"));
         self.had_rules |= has_rules;

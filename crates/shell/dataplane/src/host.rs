@@ -23,7 +23,7 @@ const LISTEN: &str = "0A";
 /// State of a socket in `/proc/net/udp` that takes datagrams from anywhere.
 const UNCONNECTED: &str = "07";
 
-/// The word that follows another in what `ip` prints.
+/// Returns the word after `key` in the output of `ip`.
 pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let mut words = text.split_whitespace().skip_while(|word| *word != key);
     words.nth(1)
@@ -77,8 +77,8 @@ pub(crate) fn bridge_port_of<'a>(link: &str, ports: &'a str) -> Option<&'a str> 
     rest.split(['@', ':', ' ']).next()
 }
 
-/// The subnets that this machine has routes to, the largest first. Default routes are left out,
-/// also the halves that VPNs make of them, and so are link-local ones.
+/// Returns the subnets that this machine has routes to, largest first. Omits link-local routes and
+/// prefixes shorter than /8, such as the default route and the two /1 routes of a VPN.
 pub fn routes() -> Vec<Subnet> {
     routes_in(&fs::read_to_string("/proc/net/route").unwrap_or_default())
 }
@@ -127,7 +127,7 @@ fn listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
 }
 
 /// Whether an address and port belong to the machine's own resolver, such as systemd's at
-/// 127.0.0.53. A published DNS server must not take the place of that on every node.
+/// 127.0.0.53. A service that publishes port 53 must not intercept queries to that resolver.
 pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
     port == u32::from(DNS_PORT) && address.is_loopback() && address != Ipv4Addr::LOCALHOST
 }
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_seen() {
+    fn detects_a_listening_socket() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port().into();
         assert!(listening(Protocol::Tcp).contains(&(Ipv4Addr::LOCALHOST, port)));

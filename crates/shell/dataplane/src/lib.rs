@@ -19,8 +19,7 @@
 //! | `probe`, `firewall`, `problems` | detection of network problems |
 //! | `diagnosis` | measurements for `swarmctl doctor` |
 //! | `script` | pure generators of `ip`, `bridge` and `nft` scripts |
-//! | `host`, `reserved` | the host's configuration, and the names and marks that swarmd uses there
-//! |
+//! | `host`, `reserved` | the host's configuration, and swarmd's reserved names and marks |
 //! | `namespace` | runs commands, optionally in another network namespace |
 //!
 //! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.

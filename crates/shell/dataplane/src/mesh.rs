@@ -35,7 +35,7 @@ const LOOSE: &str = "2";
 /// The mesh state that was applied to the kernel.
 #[derive(Debug, Default)]
 pub(crate) struct Gateway {
-    /// Nothing is left of the mesh.
+    /// Whether the mesh has been completely removed from the kernel.
     is_clean: bool,
     own: Option<Device>,
     /// The address that the tunnels start from.
@@ -227,7 +227,7 @@ impl Gateway {
         }
     }
 
-    /// Whether the device was set up since the last call.
+    /// Returns whether the device was set up since the last call, and resets that flag.
     pub(crate) fn take_opened(&mut self) -> bool {
         std::mem::take(&mut self.was_opened)
     }
@@ -283,7 +283,7 @@ pub(crate) async fn forget_connections(pid: i32) {
     if let Some(address) = address_of(pid).await
         && let Err(error) = on_own_thread(move || Ok(conntrack::forget_closed(address)?)).await
     {
-        // A kernel that refuses this refuses the engine too.
+        // This is harmless: if the kernel refuses the deletion, it also refuses the engine's.
         tracing::debug!(%error, "ended connections of a task stay in connection tracking");
     }
 }
@@ -358,7 +358,7 @@ impl Device {
 
     /// Corrects the MTU, which depends on the link, and `rp_filter`, which other programs change.
     fn tune(&self, host: Option<IpAddr>) -> Result<(), CommandError> {
-        // Not every link passes fragments.
+        // Fit the MTU to the underlying link, because some links drop fragments.
         if let Some(link) = host.and_then(host::mtu_at) {
             let wireguard = u16::from(self.is_encrypted) * wireguard::OVERHEAD_BYTES;
             let overhead = self.family.vxlan_bytes() + wireguard;
@@ -367,7 +367,8 @@ impl Device {
                 Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
             }
         }
-        // Client addresses arrive through the tunnel, although the route to them points elsewhere.
+        // Use loose reverse-path filtering: packets from clients arrive through the tunnel,
+        // although the route to those clients points elsewhere.
         let setting = format!("ipv4/conf/{TUNNEL}/rp_filter");
         match std::fs::read_to_string(format!("/proc/sys/net/{setting}")) {
             Ok(value) if value.trim() == LOOSE => Ok(()),

@@ -17,7 +17,7 @@ const NAMESPACES_DIR: &str = "/run/netns";
 /// The failure of a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// It cannot be started.
+    /// The program could not be started.
     #[error("cannot run {program}: {source}; install {package}")]
     NotRun {
         /// The program.
@@ -27,7 +27,7 @@ pub enum CommandError {
         /// The error from starting it.
         source: io::Error,
     },
-    /// It failed.
+    /// The program exited with an error.
     #[error("{program} failed: {stderr}")]
     Failed {
         /// The program.
@@ -43,17 +43,17 @@ pub enum CommandError {
 /// An external program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tool {
-    /// Links, addresses and neighbours.
+    /// `ip`, for links, addresses and neighbours.
     Ip,
-    /// The same for IPv6.
+    /// `ip -6`.
     Ip6,
-    /// Bridges and what they forward.
+    /// `bridge`, for bridge ports and forwarding entries.
     Bridge,
-    /// Address translation.
+    /// `nft`, for address translation and filtering.
     Nft,
-    /// The engine's firewall rules.
+    /// `iptables`, for the engine's firewall rules.
     Iptables,
-    /// The same for IPv6.
+    /// `ip6tables`, for the IPv6 firewall rules.
     Ip6tables,
     /// Keys and peers of WireGuard, in the kernel or in userspace.
     Wg,
@@ -80,7 +80,7 @@ impl Tool {
         }
     }
 
-    /// Runs it and returns what it prints.
+    /// Runs the program and returns its standard output.
     pub(crate) fn run(self, args: &[&str]) -> Result<String, CommandError> {
         self.feed(args, "")
     }
@@ -105,7 +105,7 @@ impl Tool {
         let _some_failed = self.feed(&["-force", "-batch", "-"], script);
     }
 
-    /// Runs it with this on its standard input, and returns what it prints.
+    /// Runs the program with `input` on its standard input, and returns its standard output.
     pub(crate) fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
         let mut command = Command::new(self.name());
         command.args((self == Self::Ip6).then_some("-6"));

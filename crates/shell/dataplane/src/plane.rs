@@ -42,8 +42,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(30);
 /// udev applies `sysctl.d` to it.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(2);
 
-/// How long a task waits for the local rules to reflect its stage. Together with the other waits
-/// before the stop signal, it must be less than `STOP_SLACK`.
+/// How long a task waits for the local mesh rules to reflect its [`ProcessStage`]. The sum of this
+/// timeout and all other waits before the stop signal must be less than `STOP_SLACK`, the margin of
+/// the worker's stop deadline.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause between two rounds of probes.
@@ -367,13 +368,15 @@ async fn reconcile(
             let mesh = DesiredMesh::of(&attached, uplinks.tasks());
             let error = gateway.apply(mesh, &running).await.err();
             is_done &= error.is_none();
-            // A device that a check has repaired must not trigger a check every two seconds.
+            // Check a new device early, unless a check has just caused its setup. Otherwise a
+            // recurring fault would trigger a check every two seconds.
             if gateway.take_opened() && !has_checked {
                 checks.reset_after(FIRST_CHECK_DELAY);
             }
             let text = error.map(|error| format!("published ports are not up to date: {error}"));
             problems.set(Topic::Mesh, text);
-            // Confirm even after an error, which is reported: waiting for this node would not help.
+            // Confirm the version even after an error, which is reported as a problem. Stopping
+            // tasks wait for this confirmation, and a longer wait would not help them.
             let version = attached.version;
             version_tx.send_if_modified(|last| std::mem::replace(last, version) != version);
             processes_tx.send_replace(running);
@@ -480,7 +483,8 @@ async fn apply_networks(
         let is_cut_off =
             underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
         match apply_network(attached.node, directory, &underlay, open, desired).await {
-            // No container starts before the peers know this node's key.
+            // Do not publish the network as applied yet, so that no container starts before the
+            // peers know this node's WireGuard key.
             Ok(()) if is_cut_off => {}
             Ok(()) => networks_tx.send_modify(|known| drop(known.insert(*id, directory.clone()))),
             Err(error) => {

@@ -45,7 +45,7 @@ pub const NETWORK_OPTION: &str = "swarmd.network";
 /// Endpoint option with the address of the task, in CIDR notation.
 pub const ADDRESS_OPTION: &str = "swarmd.address";
 
-/// The same for its IPv6 address, on a dual-stack network.
+/// Endpoint option with the IPv6 address of the task, on a dual-stack network.
 pub const IPV6_ADDRESS_OPTION: &str = "swarmd.ipv6-address";
 
 /// Endpoint option with the id of the task. Containers of older versions lack it.
@@ -112,7 +112,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 const PREDECESSOR_POLL_PERIOD: Duration = Duration::from_millis(20);
 
-/// The start of the placeholder's response, and its timeout on a booting machine.
+/// The start of the response of the placeholder socket (see [`is_placeholder`]), and how long that
+/// response may take on a booting machine.
 const PLACEHOLDER_STATUS: &[u8; 12] = b"HTTP/1.1 503";
 const PLACEHOLDER_WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -177,7 +178,7 @@ impl DockerPlugin {
         })
     }
 
-    /// The plane that it offers.
+    /// Returns the data plane that the plugin serves.
     pub fn plane(&self) -> &Plane {
         &self.plane
     }
@@ -220,14 +221,14 @@ fn unbind(dir: &Path) {
     let _not_there = std::fs::remove_file(socket(dir));
 }
 
-/// Whether another daemon serves the socket. The driver of this process's previous node stops
-/// shortly after that node, so this waits for it.
+/// Returns whether another daemon serves the socket. If this process itself serves it, the driver
+/// belongs to a node that has just stopped, so this function waits for that driver to exit.
 async fn is_taken(path: &Path) -> bool {
     let deadline = Instant::now() + PREDECESSOR_WAIT_MAX;
     loop {
         let stream = match UnixStream::connect(path).await {
             Ok(stream) => stream,
-            // A frozen server has a full backlog.
+            // `WouldBlock` means a full backlog: a server exists, but is not accepting connections.
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
         let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
@@ -425,7 +426,8 @@ impl Driver {
 
     async fn delete(&self, endpoint: &str) {
         let state = self.endpoints().remove(endpoint);
-        // An earlier process may have made it.
+        // An unknown endpoint may have been created by an earlier process, so check the managers'
+        // list.
         let is_listed = || self.ports.is_listed(endpoint);
         if state.map_or_else(is_listed, |state| state.is_attachment) {
             self.handler.end(endpoint).await;

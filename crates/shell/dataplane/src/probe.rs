@@ -22,16 +22,18 @@ use crate::segment::{self, device_of, namespace_of};
 /// The VNI of the probe segment, which no network uses.
 pub(crate) const VNI: u32 = 0;
 
-/// Any port would do; this is that of the discard service.
+/// The TCP port that is probed. Any closed port would work; 9 is the discard service.
 pub(crate) const PORT: u16 = 9;
 
-/// Long enough for the kernel to try twice.
+/// The timeout of a probe, which allows the kernel to retransmit the SYN once.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Consecutive misses before a peer is reported. By then it knows this node, or is marked down.
+/// The number of consecutive failed probes before a peer is reported. This leaves time for a new
+/// peer to learn about this node, and for a dead peer to be marked as down.
 const MISSES_MIN: u8 = 4;
 
-/// The number of peers per round, plus as many that missed their last probe.
+/// The number of peers that each round probes in rotation. A round also retries up to this many
+/// peers that missed their last probe.
 const ROUND_PEERS_MAX: usize = 16;
 
 /// The maximum number of peers that a message names.
@@ -46,8 +48,8 @@ pub(crate) struct Peers {
     hosts: BTreeMap<IpAddr, bool>,
 }
 
-/// The address that a host has inside the segment of probes. An IPv6 host has a hash (FNV-1a) of
-/// its own in 240.0.0.0/5, on which all releases must agree.
+/// Returns a host's address inside the probe segment. An IPv4 host keeps its address. An IPv6
+/// address is hashed (FNV-1a) into 240.0.0.0/5, and all releases must compute the same result.
 pub(crate) fn inner_address(host: IpAddr) -> Ipv4Addr {
     match host {
         IpAddr::V4(host) => host,
@@ -103,7 +105,7 @@ impl Peers {
         hosts.filter(|(host, _)| Family::of(*host) == Family::of(self.own))
     }
 
-    /// Whether each is expected to answer, by its inner address.
+    /// Returns whether each peer is expected to respond, keyed by its [`inner_address`].
     fn expected(&self) -> BTreeMap<Ipv4Addr, bool> {
         let reachable = self.reachable();
         reachable
@@ -136,7 +138,7 @@ impl Peers {
     }
 }
 
-/// Probes in rounds.
+/// Probes a few peers in each round, and counts their consecutive misses.
 #[derive(Debug, Default)]
 pub(crate) struct Prober {
     /// The peers that were applied to the kernel.
@@ -267,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_peer_among_many_is_found_in_bounded_rounds_unless_it_need_not_answer() {
+    fn reports_a_silent_peer_within_bounded_rounds_if_it_should_respond() {
         let host = |n| IpAddr::from([192, 0, 2, n]);
         let mut peers = Peers {
             own: host(0),

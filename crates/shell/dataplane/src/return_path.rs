@@ -17,16 +17,18 @@ use crate::script::mac;
 /// The sysctl that passes bridged packets through netfilter.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-/// The same for IPv6.
+/// The IPv6 counterpart of [`BRIDGE_FILTER`].
 const BRIDGE_FILTER_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
 
 /// Whether connection tracking accepts packets outside the TCP window.
 const BE_LIBERAL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal";
 
-/// An idle pair must outlive an idle conntrack entry, which lasts five days.
+/// How long the bridge remembers an idle address pair. This must exceed the lifetime of an idle
+/// conntrack entry, which is five days.
 const PAIR_LIFE: &str = "6d";
 
-/// Each pair counts twice. Only those in use take memory.
+/// The capacity of the set of address pairs. A pair has one entry for each direction, and unused
+/// capacity takes no memory.
 const PAIRS_MAX: u32 = 1 << 22;
 
 /// Reads [`BRIDGE_FILTER`] in the current namespace.

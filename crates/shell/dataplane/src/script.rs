@@ -168,7 +168,8 @@ impl Forwarding {
             );
         }
         for new in wanted.virtual_ips.difference(&self.virtual_ips) {
-            // First, because only the IPv4 address is read back.
+            // Add the IPv6 address first. Only the IPv4 address is read back from the kernel, so
+            // its presence must imply that both were added.
             if let Some(ipv6) = wanted.ipv6_of(*new) {
                 line(
                     ip,
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn services_without_tasks_that_serve_are_in_no_rule() {
+    fn omits_rules_for_services_without_serving_tasks() {
         let ip = |n| IpAddr::V4(ip(n));
         let empty = rules(&[(ip(2), Vec::new())].into(), Family::V4);
         assert_eq!(empty, "table ip swarmd\ndelete table ip swarmd\n");

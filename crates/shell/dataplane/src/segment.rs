@@ -26,7 +26,7 @@ const OUTER: &str = "so";
 /// The prefix of the container's end.
 const INNER: &str = "si";
 
-/// Characters of an endpoint's id in those names.
+/// The number of characters of an endpoint's ID in the names of its veth pair.
 const ENDPOINT_CHARS: usize = 12;
 
 /// The TCP backlog of the DNS server, as in the standard library.
@@ -166,7 +166,8 @@ impl Segment {
         self.namespace.within(prepare).await
     }
 
-    /// Gives the bridge the VXLAN device of this underlay, and first removes that of the other.
+    /// Connects the bridge to the plain or the encrypted VXLAN device, as the underlay requires. A
+    /// device of the other kind is removed first.
     async fn connect(&mut self, to: &Directory, underlay: &Underlay) -> Result<(), CommandError> {
         let (is_encrypted, family) = (underlay.is_encrypted(), family_of(underlay));
         let (vni, mtu, port) = (self.vni, to.network.mtu(), to.vxlan_port);
@@ -301,7 +302,7 @@ pub(crate) fn family_of(underlay: &Underlay) -> Family {
     }
 }
 
-/// Gives the bridge in the thread's new namespace its IPv6 half.
+/// Configures IPv6 on the bridge in the current namespace, which must be new.
 fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
     return_path::install_ipv6(gateway, dual.subnet())?;
     set_sysctl("ipv6/conf/all/disable_ipv6", "0")?;
@@ -325,7 +326,10 @@ pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, Command
     let namespace = namespace_of(network.vni().ok_or_else(unusable)?);
     let at = SocketAddrV4::new(gateway, DNS_PORT);
     let open = move || {
-        let (udp, tcp) = (shared(at, Type::DGRAM)?, shared(at, Type::STREAM)?);
+        let (udp, tcp) = (
+            bind_reusable(at, Type::DGRAM)?,
+            bind_reusable(at, Type::STREAM)?,
+        );
         tcp.listen(DNS_BACKLOG)?;
         Ok(DnsSockets {
             udp: udp.into(),
@@ -336,7 +340,7 @@ pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, Command
 }
 
 /// Binds with `SO_REUSEPORT`, so that the daemon and the keep-alive process can overlap.
-fn shared(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
+fn bind_reusable(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, kind, None)?;
     socket.set_reuse_address(kind == Type::STREAM)?;
     socket.set_reuse_port(true)?;
@@ -401,7 +405,7 @@ pub(crate) async fn remove_port(endpoint: &str) {
     if on_own_thread(remove).await.is_ok() {
         return;
     }
-    for namespace in ours() {
+    for namespace in segment_namespaces() {
         let outer = outer.clone();
         let remove = move || Tool::Ip.run(&["link", "del", &outer]);
         if namespace.within(remove).await.is_ok() {
@@ -465,7 +469,7 @@ impl Namespace {
 }
 
 /// The namespaces of networks.
-fn ours() -> impl Iterator<Item = Namespace> {
+fn segment_namespaces() -> impl Iterator<Item = Namespace> {
     let all = Namespace::all().into_iter();
     all.filter(|namespace| namespace.name().starts_with(PREFIX))
 }
@@ -473,7 +477,7 @@ fn ours() -> impl Iterator<Item = Namespace> {
 /// Removes all unused segments other than `vnis`. Returns whether none of the others remain.
 pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
     let mut is_clean = true;
-    for namespace in ours() {
+    for namespace in segment_namespaces() {
         let vni = namespace.name().strip_prefix(PREFIX);
         let vni = vni.and_then(|vni| vni.parse::<u32>().ok());
         let Some(vni) = vni.filter(|vni| !vnis.contains(vni)) else {

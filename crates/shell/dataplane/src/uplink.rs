@@ -17,7 +17,7 @@ use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::process::Running;
 use crate::reserved::{TUNNEL, UPLINK_PREFIX, connection_mark};
 
-/// The end in the container.
+/// The name of the uplink's interface in the container.
 const INNER: &str = "gw6";
 
 /// The machine's address on each pair.
@@ -119,9 +119,9 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
 /// Enables IPv6 forwarding for tasks and the routing mesh. Idempotent.
 pub(crate) fn prepare_machine() -> Result<(), CommandError> {
     Tool::Nft.script(&rules())?;
-    for rule in passes() {
+    for rule in forward_matches() {
         let rule = |verb| Tool::Ip6tables.run(&iptables(verb, &rule));
-        // At the end, so that the engine's rules still protect its own networks.
+        // Append the rule, so that the engine's earlier rules still protect its own networks.
         if let Err(CommandError::Failed { .. }) = rule("-C") {
             rule("-A")?;
         }
@@ -133,7 +133,8 @@ pub(crate) fn prepare_machine() -> Result<(), CommandError> {
     }
 }
 
-/// Tasks get only what belongs to their own connections or came in at a published port.
+/// Returns the nftables rules of the uplinks. They masquerade traffic from tasks, and forward to a
+/// task only packets of established connections and of published ports.
 fn rules() -> String {
     let (all, tunnels) = (Ipv4Addr::UNSPECIFIED, Ipv4Addr::new(169, 254, 0, 0));
     let (all, tunnels) = (Family::V6.subnet(all, 0), Family::V6.subnet(tunnels, 16));
@@ -152,7 +153,7 @@ fn rules() -> String {
 }
 
 /// Returns the matches that must be accepted if the `FORWARD` policy is `DROP`.
-fn passes() -> [String; 3] {
+fn forward_matches() -> [String; 3] {
     [
         format!("-i {UPLINK_PREFIX}+"),
         format!("-o {UPLINK_PREFIX}+"),
@@ -186,11 +187,12 @@ fn start_forwarding() -> Result<(), CommandError> {
     set_sysctl("ipv6/conf/all/forwarding", "1")
 }
 
-/// Removes the rules. Forwarding and its guard stay, because others may rely on it by now.
+/// Removes the uplink rules. IPv6 forwarding and the `swarmd_no_router` table that restricts it
+/// remain, because other programs may rely on forwarding by now.
 pub(crate) async fn remove() {
     let remove = || {
         Tool::Nft.run(&["delete", "table", "ip6", TABLE])?;
-        for rule in passes() {
+        for rule in forward_matches() {
             Tool::Ip6tables.run(&iptables("-D", &rule))?;
         }
         Ok(())

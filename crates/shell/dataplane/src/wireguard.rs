@@ -31,8 +31,8 @@ use crate::problems::{Problems, Topic};
 /// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long a node keeps its old key after the new one is published. Its handshakes then find the
-/// peers prepared, and do not cross theirs.
+/// How long a node keeps using its old key after the new one is published. The delay lets the peers
+/// install the new key first, and keeps this node's handshakes from colliding with theirs.
 const SWITCH_DELAY: Duration = Duration::from_millis(250);
 
 /// Pause between two rounds of probes.
@@ -141,7 +141,7 @@ async fn maintain(
 /// What this process remembers of the interface. Private keys are only here and in the interface.
 #[derive(Default)]
 struct Interface {
-    /// Restores an interface whose process has died.
+    /// The current key, which is kept to recreate the interface if `wireguard-go` dies.
     key: Option<KeyPair>,
     next_key: Option<KeyPair>,
     endpoints: Endpoints,

@@ -1,4 +1,8 @@
-//! Authorizes every request against the policy table, and writes the audit log for users.
+//! Authorizes every Engine API request, and records users' changes and refusals in the audit log.
+//!
+//! The policy table ([`decide_engine`]) says whether a caller may use a route, and with which
+//! [`Reach`]: the cluster's objects only, or the Docker Engines too. A client of a Unix socket has
+//! the permissions of that socket. A user on the TCP port has the permissions of their role.
 
 use std::time::Duration;
 
@@ -20,7 +24,8 @@ use crate::socket::Access;
 /// The maximum length of a path in the audit log.
 const PATH_BYTES_MAX: usize = 256;
 
-/// Exceeds the time that the authorization layer waits for a leader.
+/// The timeout of [`confirm`]. It exceeds the time that the manager's authorization layer waits for
+/// a leader.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The identity of the daemon's own requests.
@@ -40,7 +45,7 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// Whether its caller may use another route too.
+    /// Returns whether the policy table also allows this request's caller to use `route`.
     pub(crate) fn includes(self, route: &Route) -> bool {
         decide_engine(route.name(), self.caller).is_some()
     }
@@ -57,7 +62,8 @@ pub(crate) fn unknown_user() -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, Denied::UnknownUser)
 }
 
-/// Asks the leader whether the peer is still a user. This manager may have missed their removal.
+/// Asks the leader whether the peer is still a valid user. This manager's copy of the cluster state
+/// may be stale, and may still contain a user who has been removed.
 pub(crate) async fn confirm(manager: &LocalManager, peer: &PeerInfo) -> tonic::Result<()> {
     let mut users = UsersClient::new(manager.channel(peer.clone()));
     let asked = Box::pin(users.who_am_i(WhoAmIRequest {}));
@@ -68,7 +74,8 @@ pub(crate) async fn confirm(manager: &LocalManager, peer: &PeerInfo) -> tonic::R
     }
 }
 
-/// Authorizes a request. The reference is mutable only because the body is not `Sync`.
+/// Authorizes a request, and returns its permissions. `request` is not modified: it is borrowed
+/// mutably because its body is not `Sync`, so a shared borrow would make the future not `Send`.
 pub(crate) async fn admit(
     phase: &Phase,
     (peer, access): (&PeerInfo, Access),
@@ -92,7 +99,10 @@ pub(crate) async fn admit(
     if grant.reach == Reach::Cluster {
         return Ok(grant);
     }
-    // The engine does no authentication, so an admin is a viewer unless the leader confirms them.
+    // The user is an admin, whose request may go to a Docker Engine. The engine does no
+    // authentication, so nothing later would stop an admin whose removal this manager has missed.
+    // The leader must therefore confirm the user first. If the leader is unreachable, the user gets
+    // only the permissions of a viewer.
     let caller = EngineCaller::User(Role::Viewer);
     let fallback = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
     if let Some(fallback) = fallback.filter(|_| !manager.knows_leader()) {
@@ -105,7 +115,8 @@ pub(crate) async fn admit(
     }
 }
 
-/// Authorizes a user by the role in this manager's state.
+/// Authorizes a user by the role in this manager's copy of the cluster state, and writes the audit
+/// log.
 fn admit_user(
     manager: &LocalManager,
     peer: &PeerInfo,
@@ -129,7 +140,8 @@ fn admit_user(
         tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, "refusal");
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
     };
-    // The authorization layer logs control API calls itself, with their outcomes.
+    // Log requests that may change something. A `Route::Change` is skipped, because it becomes a
+    // control API call, which the manager's authorization layer logs with its outcome.
     if ![Method::GET, Method::HEAD].contains(method) && !matches!(route, Route::Change(_)) {
         tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
     }

@@ -19,7 +19,8 @@ pub(crate) async fn key(cx: &Context) -> Result<Response> {
     Ok(body::ok(&json!({"UnlockKey": text.unwrap_or_default()})))
 }
 
-/// Responds only once the node is running, so that the client's next command succeeds.
+/// Unlocks the node. Responds only once the node is running, so that the client's next command
+/// succeeds.
 pub(crate) async fn unlock(cx: &Context, mut request: Request) -> Result<Response> {
     let Phase::Locked(unlocker) = &cx.phase else {
         return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));

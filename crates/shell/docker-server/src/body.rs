@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
-/// The Docker CLI shows an error's message only if the content type is exactly this.
+/// The JSON content type. The Docker CLI shows an error's message only for this exact value.
 pub(crate) const JSON: &str = "application/json";
 
 /// The size limit of a parsed body, as on the control API. Forwarded bodies have no limit.
@@ -105,7 +105,8 @@ pub(crate) fn replace(request: &mut Request, value: &Value) {
     *request.body_mut() = full(value.to_string());
 }
 
-/// Drains even an oversized body, because most clients finish sending before they read a response.
+/// Reads a body of at most [`BODY_BYTES_MAX`] bytes. A larger body is read to its end before it is
+/// rejected, because most clients finish sending before they read a response.
 async fn read(body: &mut Body) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {

@@ -27,7 +27,7 @@ use crate::phase::{LOCKED, Phase};
 use crate::read_barrier::Barrier;
 use crate::socket::Access;
 
-/// Scripts match this message of dockerd.
+/// The error on a node that is not a manager. It has dockerd's wording, which scripts match.
 const NO_MANAGER: &str = "This node is not a swarm manager.";
 
 /// A command to create, join or leave a cluster, and the channel for its result.
@@ -125,8 +125,8 @@ impl Context {
         Ok(View { state, ..view })
     }
 
-    /// Returns the cluster state on a manager. Without a leader it may be stale, because the
-    /// engine's networks must stay usable.
+    /// Returns the cluster state, or `None` on a worker. Without a leader, returns the possibly
+    /// stale local state instead of failing, so that the local engine's networks stay usable.
     pub(crate) async fn best_effort_state(&self) -> Option<Arc<State>> {
         let manager = self.manager().ok()?;
         if manager.knows_leader()
@@ -152,14 +152,14 @@ impl Context {
         store.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
     }
 
-    /// All reads of the cluster state go through this reader. Only authorized requests have a
-    /// context.
+    /// Returns a reader that masks the parts of the cluster state that the peer may not see.
+    /// Handlers read the state only through this reader, and so only after authorization.
     pub(crate) fn reader_of(&self, manager: &LocalManager) -> Reader {
         manager.reader(&self.peer, &self.shared.masks)
     }
 
-    /// All engine access goes through this method. Returns `None` for read-only sockets and for
-    /// users who are not admins.
+    /// Returns the local engine, or `None` for read-only sockets and for users who are not admins.
+    /// Handlers reach the engine only through this method.
     pub(crate) fn engine(&self) -> Option<&Engine> {
         let engine = self.shared.engine.as_ref();
         engine.filter(|_| self.grant.reach == Reach::Engines)

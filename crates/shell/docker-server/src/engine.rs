@@ -60,7 +60,8 @@ impl Engine {
         Ok(response)
     }
 
-    /// In a cluster, requests go through the executor's proxy, which handles attachable networks.
+    /// Sends a request to the engine. In a cluster, the request passes through the executor's
+    /// proxy, which handles attachable networks.
     async fn send(&self, request: Request) -> io::Result<Response> {
         let proxy = match &*self.phase.borrow() {
             Phase::Active(node) => node.engine_proxy(),
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_relay_outlasts_the_input_and_ends_with_its_client() {
+    async fn a_relay_survives_a_half_close_and_ends_on_disconnect() {
         let (mut client, near) = UnixStream::pair().unwrap();
         let (far, mut engine) = UnixStream::pair().unwrap();
         let relayed = tokio::spawn(relay(near, far));

@@ -181,7 +181,8 @@ async fn stream_cluster(
     }
 }
 
-/// Forwards only whole lines, because cluster events are interleaved with them.
+/// Streams the local engine's events. Sends only whole lines, because events from other sources are
+/// written to the same stream.
 async fn stream_local_engine(
     body: Option<Body>,
     selection: &EventFilter,

@@ -8,8 +8,10 @@ use docker_api::{ApiError, Result};
 /// The number of execs to remember. Clients inspect an exec immediately after it ends.
 const TRACKED_MAX: usize = 1_024;
 
+/// The IDs of recently interrupted execs.
+///
 /// An upgraded connection cannot signal an error, so the Docker CLI would treat truncated output as
-/// a success. The error is returned when the CLI requests the exit code.
+/// a success. The server therefore fails the CLI's next request, which asks for the exit code.
 #[derive(Default)]
 pub(crate) struct InterruptedExecs(Mutex<VecDeque<String>>);
 

@@ -29,7 +29,8 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     if configure(cx, &body).await.is_err()
         && let Err(refusal) = configure(cx, &body).await
     {
-        // No cluster may remain with a different root from the one that was asked for.
+        // Leave the new cluster again, so that it does not run with a different root CA from the
+        // requested one.
         if sets_root && is_new {
             submit(cx, Command::Leave { force: true }).await?;
         }
@@ -41,7 +42,8 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     Ok(body::ok(&cx.node()?.id().to_string().into()))
 }
 
-/// Clients read the join tokens next, and those change when the rotation ends.
+/// Waits for the root CA rotation to finish. Clients read the join tokens right after `init`, and
+/// the tokens change when the rotation ends.
 async fn wait_for_root(cx: &Context) -> Result<()> {
     let deadline = Instant::now() + ROTATION_TIMEOUT;
     let is_rotating = |cluster: &Arc<Cluster>| cluster.root_ca.root_rotation.is_some();

@@ -22,8 +22,8 @@ use crate::context::Context;
 /// services.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The polling interval of that wait. Each poll scans all tasks, which is too slow for every
-/// change.
+/// The interval at which a removal checks whether the tasks have ended. Each check scans all tasks,
+/// so checking after every state change would be too slow.
 const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 
 /// How long a worker waits for managers before it creates a local network.
@@ -39,7 +39,7 @@ pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
         .engine()
         .filter(|_| !networks::is_cluster_only(&cx.query))
     {
-        // Without the client's version, which the engine may not have.
+        // Omit the client's API version from the path, because the engine may not support it.
         let query = executor_docker::query_of(&request);
         match engine.get_json(uri(format!("/networks?{query}"))?).await {
             Ok(local) => {
@@ -96,7 +96,8 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     let (mut control, mut warning) = (cx.control()?, networks::drop_foreign_options(&mut spec));
     let create_request = |spec| api::CreateNetworkRequest { spec: Some(spec) };
     let mut created = control.create_network(create_request(spec.clone())).await;
-    // Many stack files set `attachable` without needing it.
+    // If the leader is too old for attachable networks, retry without that option. Many stack files
+    // set `attachable` without needing it.
     if created
         .as_ref()
         .is_err_and(|refusal| refusal.message().contains(ATTACHABLE_UNSUPPORTED_ERROR))
@@ -153,7 +154,7 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
     for network in unused {
         match remove_from_cluster(cx, &network).await {
             Ok(()) => removed.push(network.name().into()),
-            // In use after all, or gone already.
+            // The network has come into use, or was already removed.
             Err(error) if error.status.is_client_error() => {}
             Err(error) => return Err(error),
         }
@@ -200,7 +201,7 @@ async fn inspect_on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Va
     let (id, mut local) = (network.id.to_string(), Vec::new());
     for row in all.unwrap_or_default().as_array().into_iter().flatten() {
         if row["Labels"][LABEL_NETWORK_ID] == id {
-            // A list leaves the containers out.
+            // Inspect the network, because the engine's list omits its containers.
             local.extend(inspect_local(cx, row["Id"].as_str().unwrap_or_default()).await);
         }
     }

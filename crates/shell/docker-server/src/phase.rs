@@ -2,7 +2,7 @@
 
 use node::{Handle, Unlocker};
 
-/// Scripts look for the first sentence, which is dockerd's.
+/// The error of a locked manager. The first sentence has dockerd's wording, which scripts match.
 pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be \
                                  used. Give this manager the key with `docker swarm unlock`.";
 

@@ -67,8 +67,9 @@ async fn run(mut queue: mpsc::Receiver<Read>) {
     }
 }
 
-/// Any read returns the leader's version. Listing the managers also returns their reachability,
-/// which a follower does not know.
+/// Asks the leader for its state version, and waits until the local state has reached it. Any read
+/// would return the version. This one lists the managers, because that also returns their
+/// reachability, which a follower does not know.
 async fn round(manager: &LocalManager) -> Result<View> {
     let filters = Some(api::list_nodes_request::Filters {
         roles: vec![api::NodeRole::Manager.into()],
@@ -83,7 +84,7 @@ async fn round(manager: &LocalManager) -> Result<View> {
     let old = "the leader runs a version of swarmd without the Engine API; upgrade it";
     let version = version.ok_or_else(|| ApiError::unavailable(old))?;
     manager.reached(version).await;
-    // Each read of the batch masks it for its own peer.
+    // Read the unmasked state. Each request of the batch then masks it for its own peer.
     let state = manager.reader(&DAEMON, &Masks::default()).state();
     let nodes = response.into_inner().nodes.into_iter();
     let managers = nodes.filter_map(|node| Some((node.id.parse().ok()?, node.manager_status?)));

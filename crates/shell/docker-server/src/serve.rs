@@ -87,7 +87,8 @@ async fn respond(
 ) -> Result<Response, Infallible> {
     let wants_upgrade = request.headers().contains_key(UPGRADE);
     let mut response = Box::pin(handler::handle(shared, access, peer, request)).await;
-    // Nothing after such a request is rewritten, so the next one needs a new connection.
+    // The rewriter stops parsing after an upgrade request. If the upgrade is refused, close the
+    // connection, so that the next request gets a new rewriter.
     if wants_upgrade && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);

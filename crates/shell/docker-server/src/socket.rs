@@ -20,9 +20,9 @@ const OPTIONS: &str = "cluster, read-only, group=NAME";
 pub struct Socket {
     /// The socket's path, or `None` for a listening socket inherited as standard input.
     pub path: Option<PathBuf>,
-    /// It serves only what service discovery needs.
+    /// Whether the socket serves only the reads that service discovery needs.
     pub read_only: bool,
-    /// It shows the containers of all nodes.
+    /// Whether the socket serves the cluster view, which shows the containers of all nodes.
     pub cluster: bool,
     /// The group that may open the socket, in addition to the daemon's user.
     pub group: Option<String>,
@@ -53,7 +53,7 @@ pub(crate) enum Access {
     ReadOnly,
     /// The cluster and this node's engine.
     Engine,
-    /// The same, and the containers of tasks on other nodes.
+    /// The cluster, this node's engine, and the containers on other nodes.
     Cluster,
 }
 
@@ -81,7 +81,8 @@ impl Socket {
             .or(name.parse().ok())
             .ok_or_else(|| SocketError::Group(name.clone()))?;
         let failed = |error| BindError::new(path.display().to_string(), error);
-        // The listener would create a directory that the group cannot enter.
+        // Create the directory here, because the listener would create one that the group cannot
+        // enter.
         path.parent()
             .map_or(Ok(()), fs::create_dir_all)
             .map_err(failed)?;
@@ -92,14 +93,15 @@ impl Socket {
     }
 }
 
-/// A socket that the service manager holds outlives this process, and so do its bind mounts.
+/// Takes over the listening socket that the service manager passes as standard input. Such a socket
+/// outlives the daemon, so containers that bind-mount it keep working after a restart.
 fn take_stdin() -> io::Result<tokio::net::UnixListener> {
     let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     if socket.local_addr()?.is_unnamed() || socket.peer_addr().is_ok() {
         return Err(io::Error::other("it is a connection"));
     }
     socket.set_nonblocking(true)?;
-    // Processes that the daemon starts must not inherit it.
+    // Replace standard input, so that child processes do not inherit the socket.
     nix::unistd::dup2_stdin(fs::File::open("/dev/null")?)?;
     tokio::net::UnixListener::from_std(std::os::fd::OwnedFd::from(socket).into())
 }

@@ -19,10 +19,12 @@ use types::Timestamp;
 use types::access::UserAuthority;
 use types::id::AuthorityId;
 
-/// A client that offers only this speaks gRPC. Docker's clients and curl speak HTTP/1.1.
+/// The ALPN protocol that selects gRPC, if a client does not also offer HTTP/1.1. Docker's clients
+/// and curl use HTTP/1.1.
 pub(crate) const ALPN_GRPC: &[u8] = b"h2";
 
-/// Short, because a former manager may have kept one.
+/// The validity of a server certificate. It is short, because a former manager may have kept its
+/// certificate.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3_600);
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
@@ -90,7 +92,7 @@ fn configure(
     roots.add(root.clone())?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-    // The CA is part of the chain, because a token holds only its digest.
+    // Send the CA certificate too, because a user's token contains only the CA's digest.
     let chain = vec![
         CertificateDer::from_pem_slice(own.certificate.as_bytes())?,
         root,

@@ -97,7 +97,8 @@ async fn serve(
         node.manager_stopped(),
         node.manager().ok_or_else(no_manager)?,
     );
-    // The daemon reads its own keys; the peer is not known before the handshake.
+    // Read the state as the daemon: the handshake needs the users' CA, and the peer is not known
+    // yet.
     let state = manager
         .reader(&authorization::DAEMON, &port.shared.masks)
         .state();
@@ -142,7 +143,8 @@ async fn grpc(
         let token = header
             .as_ref()
             .and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
-        // No credential has this digest, so the authorization layer rejects and audits the call.
+        // A missing or malformed token becomes the all-zero digest. No credential has that digest,
+        // so the authorization layer rejects and audits the call.
         let login = token
             .and_then(pki::users::login_of)
             .unwrap_or(Login(Sha256([0; 32])));
@@ -204,7 +206,7 @@ async fn engine_api(
         }
         tokio::select! {
             () = manager.revoked(login, EXPIRY_PERIOD) => {}
-            () = unconfirmed(manager, &watched), if is_admin => {}
+            () = wait_until_unconfirmed(manager, &watched), if is_admin => {}
         }
     };
     // An upgraded connection outlives its HTTP server. This pipe allows closing it anyway.
@@ -226,9 +228,10 @@ fn is_admin(manager: &LocalManager, login: Login) -> bool {
     user.is_some_and(|user| user.role == Role::Admin)
 }
 
-/// Returns when the leader fails to confirm a user. An admin's connection may reach an engine, and
-/// a partitioned manager would not learn that the admin was removed.
-async fn unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
+/// Periodically asks the leader to confirm a user, and returns when that fails. An admin's
+/// connection is then closed: it may reach an engine, and a partitioned manager would not learn
+/// that the admin was removed.
+async fn wait_until_unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
     loop {
         sleep(EXPIRY_PERIOD).await;
         if authorization::confirm(manager, peer).await.is_err() {

@@ -67,7 +67,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(120);
 struct AttachmentRequest {
     network: String,
     container: String,
-    /// The container's name at the time of the request. The engine's list takes precedence.
+    /// The container's name at the time of the request. It is used only if the engine's container
+    /// list does not provide the current name.
     name: String,
     aliases: Vec<String>,
     address: Option<Ipv4Addr>,
@@ -105,7 +106,7 @@ pub(crate) struct Attachments {
     engine: Engine,
     managers: watch::Sender<Option<Arc<dyn Attacher>>>,
     recent: Mutex<HashMap<String, (EndpointEvent, Instant)>>,
-    /// Notified when the records and the engine may differ.
+    /// Notified when the managers' attachment records may differ from the engine's endpoints.
     needs_reconcile: Notify,
     /// Notified when a failed restart may now succeed.
     stranded: Notify,

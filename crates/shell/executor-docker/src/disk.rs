@@ -24,7 +24,7 @@ const COLLECT_UNTIL: u64 = 20;
 /// The disk is reported as full below this percentage.
 const FULL_BELOW: u64 = 10;
 
-/// It is reported until this much is free, so that the report does not flap.
+/// A full disk is reported until this percentage is free, so that the report does not flap.
 const FULL_UNTIL: u64 = 12;
 
 /// Percentages apply to at most this size, because a tenth of a large disk is plenty of space.

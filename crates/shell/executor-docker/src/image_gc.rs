@@ -16,7 +16,8 @@ use tokio::sync::Mutex;
 
 use crate::engine::{Engine, is_not_found, root_cause};
 
-/// Newer images are kept, because their containers may not have been created yet.
+/// The minimum time between the pull of an image and its removal. The container that needs a newer
+/// image may not have been created yet.
 const AGE_MIN: Duration = Duration::from_secs(60);
 
 /// The maximum length of the list. Older images are dropped from it, and stay on the node.
@@ -28,12 +29,13 @@ const NO_SPACE: &str = "no space left on device";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Image {
     id: String,
-    /// The tags that it was pulled by. Another tag means that someone else wants it too.
+    /// The tags that were pulled for tasks. If the image gains any other tag, someone else uses it,
+    /// and it is not removed.
     tags: BTreeSet<String>,
     pulled_at: SystemTime,
 }
 
-/// The list, oldest pull first.
+/// The images that this node has pulled for tasks, oldest pull first.
 #[derive(Debug)]
 pub(crate) struct PulledImages {
     file: Option<PathBuf>,
@@ -147,7 +149,8 @@ impl PulledImages {
     }
 }
 
-/// Adds an image, unless it has tags that no pull for a task gave it.
+/// Adds a pulled image to the list. An image with tags that do not come from pulls for tasks is
+/// left out, because someone else uses it.
 fn record(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
     let known = images.iter().position(|image| image.id == new.id);
     let known = known.map(|at| images.remove(at).tags).unwrap_or_default();
@@ -177,8 +180,9 @@ async fn remove(engine: &Engine, image: &Image) -> Result<bool, Error> {
     let Some(now) = now.filter(|now| now.tags.is_subset(&image.tags)) else {
         return Ok(false);
     };
-    // Without force, the engine refuses the ID of an image with several tags, and any last name of
-    // an image that a container has begun to use.
+    // Remove the tags first, because without `force` the engine refuses to remove an image with
+    // several tags by its ID. The engine also refuses to remove the last name of an image in use,
+    // which protects an image whose container was created in the meantime.
     for name in now.tags.iter().chain([&image.id]) {
         let options = RemoveImageOptionsBuilder::default().force(false).build();
         match engine
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_was_on_the_node_under_another_name_is_not_ours() {
+    fn does_not_track_an_image_that_already_had_another_tag() {
         let mut images = Vec::new();
         record(&mut images, image("a", &["app:1"]), true);
         record(&mut images, image("b", &[]), false);

@@ -1,7 +1,7 @@
 //! Caches the engine's `/info`, which can be slow although the engine works.
 //!
-//! Docker 20.10 blocks it while a pull waits for DNS. So the previous response replaces a slow one,
-//! as long as the engine responds to `/_ping`.
+//! Docker 20.10 blocks `/info` while a pull waits for DNS. If the call is slow but the engine still
+//! responds to `/_ping`, the cache therefore returns the previous response.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub(crate) struct InfoCache(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     last: Option<Arc<SystemInfo>>,
-    /// It outlives callers that give up, so that a slow engine gets one call at a time.
+    /// The call in progress. It is kept when its callers time out, so that a slow engine gets only
+    /// one call at a time.
     call: Option<Call>,
 }
 

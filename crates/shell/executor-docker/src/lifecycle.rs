@@ -49,7 +49,8 @@ use crate::{describe, exec, logs, spec};
 /// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
 
-/// The timeout of all those inspections together. The remaining containers use their list rows.
+/// The total timeout of the inspections at startup. After it, the state of the remaining containers
+/// is taken from the container list.
 const INSPECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a wait inspects its container without an event, in case the event stream
@@ -70,10 +71,10 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Part of the engine's error message when a container name is in use.
 const NAME_TAKEN: &str = "container name";
 
-/// Part of its message when a volume driver is missing, as opposed to the image.
+/// Part of the engine's error message when a volume driver, and not the image, is missing.
 const VOLUME_PLUGIN: &str = "volume plugin";
 
-/// Part of its message when a container cannot start because it is being removed.
+/// Part of the engine's error message when a container cannot start because it is being removed.
 const BEING_REMOVED: &str = "marked for removal";
 
 /// Manages the containers of tasks.
@@ -194,7 +195,7 @@ impl Lifecycle {
         let mut expanded = executor::expand(run)?;
         expanded.image = types::image::engine_name(&expanded.image);
         let options = spec::run::allowed(&expanded, &self.offer)?;
-        let files = self.files.placed(run);
+        let files = self.files.file_paths(run);
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
         spec::run::add(&mut body, run, &options)?;
@@ -451,7 +452,8 @@ impl Lifecycle {
                     self.stop_unhealthy(task, grace).await?;
                     continue;
                 }
-                // Only started tasks are awaited, so the engine lost the start in a power cut.
+                // `wait` is called only for started tasks. If the container has never run, the
+                // engine must have lost its record of the start in a power failure.
                 Ok(Some(Phase::Created)) => {
                     let container = ContainerStatus {
                         container_id: entry.container().unwrap_or_default(),

@@ -31,7 +31,8 @@ pub const LABEL_NETWORK_ID: &str = "com.docker.swarm.network.id";
 /// The bridge that gives containers on these networks external connectivity.
 const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
-/// Marks that bridge as created by swarmd, not by the engine or an administrator.
+/// The label that marks the gateway bridge as created by swarmd, not by the engine or an
+/// administrator.
 const LABEL_GATEWAY: &str = "swarmd.gateway";
 
 const UNABLE: &str = "cannot carry networks of the cluster";
@@ -138,7 +139,7 @@ impl Networks {
         engine: &Engine,
         run: &TaskRun,
     ) -> Result<OwnedRwLockReadGuard<()>, ExecError> {
-        let held = self.hold().await;
+        let held = self.block_removal().await;
         for Endpoint { name, network, .. } in endpoints(run)? {
             self.ensure_network(engine, &name, &network).await?;
         }
@@ -146,7 +147,7 @@ impl Networks {
     }
 
     /// Prevents the removal of networks while the guard is held.
-    pub(crate) async fn hold(&self) -> OwnedRwLockReadGuard<()> {
+    pub(crate) async fn block_removal(&self) -> OwnedRwLockReadGuard<()> {
         self.in_use.clone().read_owned().await
     }
 

@@ -13,11 +13,12 @@ pub(crate) const API_INTERFACE_SYSCTLS: ApiVersion = ApiVersion(1, 46);
 /// The quirks of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quirks {
-    /// The oldest API that it serves.
+    /// The oldest API version that the engine supports.
     pub(crate) api_min: ApiVersion,
-    /// It is Podman's imitation of the API, which has no remote network drivers.
+    /// Whether the engine is Podman, which does not support remote network drivers.
     pub(crate) is_podman: bool,
-    /// It writes addresses from remote drivers to `/etc/hosts` as `::ffff:10.0.1.5` (28.0 to 29.0).
+    /// Whether the engine writes addresses from remote drivers to `/etc/hosts` in the form
+    /// `::ffff:10.0.1.5`, as Docker 28.0 to 29.0 do.
     pub(crate) maps_addresses: bool,
 }
 

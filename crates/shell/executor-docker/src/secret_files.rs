@@ -68,7 +68,7 @@ impl FileStore {
     }
 
     /// Returns the paths of a task's files, whether or not they exist.
-    pub(crate) fn placed(&self, run: &TaskRun) -> Vec<PlacedFile> {
+    pub(crate) fn file_paths(&self, run: &TaskRun) -> Vec<PlacedFile> {
         let dir = self.dir(run.id());
         let place = |(index, file): (usize, &TaskFile)| PlacedFile {
             // A number, not the name: names come from users and may hold slashes.
@@ -94,7 +94,7 @@ impl FileStore {
         create_private_dir(&self.root).map_err(|error| refuse(&self.root, error))?;
         self.require_memory()?;
         create_private_dir(&dir).map_err(|error| refuse(&dir, error))?;
-        for (file, placed) in mounted(run).zip(self.placed(run)) {
+        for (file, placed) in mounted(run).zip(self.file_paths(run)) {
             write_file(file, &placed.source, offset)
                 .map_err(|error| refuse(&placed.source, error))?;
         }
@@ -165,7 +165,8 @@ impl FileStore {
     }
 }
 
-/// The files that the container sees. The others are the initial content of its volumes.
+/// Returns the task's files that are mounted in its container. The remaining files hold the initial
+/// content of volumes.
 fn mounted(run: &TaskRun) -> impl Iterator<Item = &TaskFile> {
     let files = run.files.iter();
     files.filter(|file| !types::seed::is_target(&file.target.name))
@@ -244,7 +245,7 @@ mod tests {
             other => other.unwrap(),
         }
         store.write(&run).unwrap();
-        let placed = store.placed(&run).remove(0);
+        let placed = store.file_paths(&run).remove(0);
         assert!(placed.source.starts_with(root.join(run.id().to_string())));
         let meta = fs::metadata(&placed.source).unwrap();
         assert_eq!(
@@ -276,7 +277,7 @@ mod tests {
                 assert!(store.is_memory(), "a tmpfs was mounted");
                 store.write(&second).unwrap();
                 for run in [&first, &second] {
-                    let placed = store.placed(run).remove(0);
+                    let placed = store.file_paths(run).remove(0);
                     assert!(placed.source.exists(), "no second mount hides {placed:?}");
                 }
                 umount(dir.path()).unwrap();

@@ -18,7 +18,7 @@ use crate::secret_files::PlacedFile;
 pub(crate) use host::keep_log_driver;
 pub(crate) use network::{Endpoint, add_search_domains, endpoints, host_ports, port_key};
 
-/// The kernel's limit.
+/// The kernel's limit on the length of a host name.
 const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// Builds the create request of a task. `spec` has its templates expanded, and `files` has the
@@ -34,17 +34,17 @@ pub(crate) fn create_body(
     api: ApiVersion,
     has_selinux: bool,
 ) -> Result<ContainerCreateBody, ExecError> {
-    // No `..`: a new field does not compile before it is honoured or refused.
+    // The pattern lists every field, so that a new field is a compile error until it is handled.
     #[rustfmt::skip]
     let ContainerSpec {
         image, command, args, hostname, env, dir, user, tty, open_stdin, healthcheck,
         stop_signal, stop_grace_period,
-        // In `host_config`.
+        // Handled by `host_config`.
         groups: _, isolation: _, pids_limit: _, sysctls: _, capability_add: _, capability_drop: _,
         ulimits: _, oom_score_adj: _, privileges: _, init: _, read_only: _, hosts: _, dns: _,
-        // In `mounts`, the latter two as `files`.
+        // Handled by `mounts::add`, which receives secrets and configs as `files`.
         mounts: _, secrets: _, configs: _,
-        // In `task_labels`, and when the image is pulled.
+        // Handled by `task_labels` and by the image pull.
         labels: _, pull_options: _,
     } = spec;
     if image.is_empty() {

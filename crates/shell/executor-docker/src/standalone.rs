@@ -1,6 +1,6 @@
-//! The task of a [standalone container](types::standalone). It starts when a client creates the
-//! container, and ends when one removes it. This module never changes the container, so that
-//! outlives a task which the cluster abandons.
+//! The task of a [standalone container](types::standalone). The task starts when a client creates
+//! the container, and ends when a client removes it. This module never changes the container, so
+//! the container survives if the cluster abandons the task.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -65,6 +65,7 @@ async fn find(engine: &Engine, task: TaskId) -> Result<Option<String>, ExecError
     let listed = engine.docker().list_containers(Some(options.build())).await;
     let listed =
         listed.map_err(|error| engine.query_error("cannot list the containers", &error))?;
-    // Take the oldest: containers of an image that was committed from it inherit its labels.
+    // Take the oldest match. If an image was committed from the container, later containers of that
+    // image inherit the label.
     Ok(listed.into_iter().next_back().and_then(|found| found.id))
 }

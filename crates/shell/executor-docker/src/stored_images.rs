@@ -90,8 +90,9 @@ async fn config(source: &dyn ImageSource, blob: Blob) -> Result<Config, ExecErro
     Config::parse(&json).map_err(|why| ExecError::rejected(why.to_string()))
 }
 
-/// Whether the containerd image store has a layer of an image only in another compression. The
-/// image runs then, but not after the removal of the image that brought that layer.
+/// Returns whether a loaded image is incomplete in the containerd image store. This happens if a
+/// skipped layer exists there only with a different compression. Such an image runs only until the
+/// other image that provides the layer is removed.
 async fn lacks_content(engine: &Engine, name: &str) -> bool {
     let options = ListImagesOptions {
         manifests: true,
@@ -104,8 +105,9 @@ async fn lacks_content(engine: &Engine, name: &str) -> bool {
     manifests.iter().any(|manifest| !manifest.available)
 }
 
-/// How many of the lowest layers the engine has from other stored images. Images from elsewhere
-/// most likely have them in another compression.
+/// Returns how many of the lowest layers in `wanted` the engine already has from other stored
+/// images. Images from other sources are ignored, because their layers are probably compressed
+/// differently.
 async fn present_layers(engine: &Engine, wanted: &[Sha256]) -> usize {
     let docker = engine.docker();
     let listed = docker.list_images(None::<ListImagesOptions>).await;
@@ -184,7 +186,8 @@ pub(crate) async fn export(engine: &Engine, image: &str, sink: ByteSink) -> Resu
         Some((name, digest)) => format!("{}@{digest}", image::repository(name)),
         None => image.to_owned(),
     };
-    // The classic image store answers only when it has written all layers to a temporary file.
+    // Use the client with the long timeout, because the classic image store responds only after it
+    // has written all layers to a temporary file.
     let docker = engine.docker_for_stop();
     let mut chunks = Box::pin(docker.export_image(&name));
     while let Some(chunk) = chunks.next().await {

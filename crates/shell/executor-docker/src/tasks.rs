@@ -35,7 +35,7 @@ pub(crate) struct Observed {
     pub(crate) is_terminated: bool,
 }
 
-/// One task.
+/// The in-memory state of one task.
 #[derive(Debug)]
 pub(crate) struct Entry {
     /// Id of its container, once known.

@@ -57,7 +57,7 @@ impl Lifecycle {
     pub(crate) fn open(dir: PathBuf, shim: Vec<String>) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         Ok(Self {
-            // The shim changes to another directory.
+            // The path must be absolute, because the shim has a different working directory.
             dir: dir.canonicalize()?,
             shim,
             start_locks: Mutex::default(),
@@ -175,7 +175,8 @@ impl Lifecycle {
             .args(arguments)
             .arg(dir.path())
             .env_clear()
-            // The daemon's allocator has a thread, which would count against the task's `nproc`.
+            // Turn off the allocator's background thread in the shim, because the thread would
+            // count against the task's `nproc` limit.
             .env("_RJEM_MALLOC_CONF", "background_thread:false,narenas:1")
             .current_dir("/")
             .stdin(Stdio::null())
@@ -221,8 +222,8 @@ impl Lifecycle {
                     kill_leftovers(task, child.as_ref());
                     return Ok(lost(task, child));
                 }
-                // Only started tasks are awaited, so the record of the start was lost in a power
-                // cut.
+                // `wait` is called only for started tasks, so the record of the start must have
+                // been lost in a power failure.
                 Phase::Prepared => return Ok(lost(task, None)),
                 Phase::Running(child) => was_there = Some(Some(child)),
                 Phase::Ending(child) => {

@@ -50,7 +50,7 @@ pub(crate) struct Launch {
     pub(crate) ulimits: Vec<(String, u64, u64)>,
     /// Out-of-memory score adjustment; 0 leaves it.
     pub(crate) oom_score_adj: i64,
-    /// Cannot gain privileges.
+    /// Whether the command is prevented from gaining privileges.
     pub(crate) no_new_privileges: bool,
     /// Signal that asks it to stop.
     pub(crate) stop_signal: i32,
@@ -137,17 +137,17 @@ impl Launch {
 
 /// Returns each setting that needs a container, and whether the spec uses it.
 fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, bool)> {
-    // No `..`: a new field does not compile before it is honoured or refused.
+    // The pattern lists every field, so that a new field is a compile error until it is handled.
     #[rustfmt::skip]
     let ContainerSpec {
         mounts, secrets, configs, pids_limit, hostname, healthcheck, tty, open_stdin, read_only,
         sysctls, capability_add, capability_drop, privileges, dns, hosts, isolation, labels,
-        // In `Launch::of`.
+        // Handled by `Launch::of`.
         command: _, args: _, env: _, dir: _, user: _, groups: _, ulimits: _, oom_score_adj: _,
         stop_signal: _, stop_grace_period: _,
         // Always in effect: the shim reaps orphans, and the command is not process 1.
         init: _,
-        // They change nothing about how a command runs.
+        // These fields do not affect a host process.
         image: _, pull_options: _,
     } = spec;
     let own_health = healthcheck.as_ref().and_then(|check| check.test.first());
@@ -330,7 +330,8 @@ fn ulimits(spec: &ContainerSpec) -> Result<Vec<(String, u64, u64)>, ExecError> {
 
 /// Size and number of log files, from the options of Docker's drivers that keep files.
 fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
-    // The default of a new cluster is meant for engines, which have no limits of their own.
+    // Ignore the default log rotation of a new cluster. It is meant for Docker Engines, which do
+    // not limit logs by default, whereas this executor has its own limits.
     let allocated = run.task.log_driver.as_deref();
     let allocated = allocated.filter(|driver| **driver != types::defaults::log_rotation());
     let Some(driver) = allocated.or(run.task.spec().log_driver.as_ref()) else {

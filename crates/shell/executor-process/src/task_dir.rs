@@ -73,7 +73,8 @@ impl Stat {
         Self::parse(&text).ok_or_else(|| io::Error::other("the process status cannot be read"))
     }
 
-    /// Fields are counted after the command name, which may hold spaces and brackets.
+    /// Parses `/proc/PID/stat`. Fields are counted from the end of the command name, because the
+    /// name may contain spaces and parentheses.
     fn parse(text: &str) -> Option<Self> {
         let after_name = &text[text.rfind(')')? + 1..];
         let fields: Vec<_> = after_name.split_ascii_whitespace().collect();

@@ -231,7 +231,7 @@ async fn an_exit_while_no_agent_was_there_is_known_afterwards() {
 }
 
 #[tokio::test]
-async fn a_killed_shim_loses_the_exit_code_and_never_the_task() {
+async fn a_task_survives_a_killed_shim_but_loses_its_exit_code() {
     let node = Node::new();
     let executor = node.open();
     let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
@@ -264,7 +264,7 @@ async fn a_killed_shim_loses_the_exit_code_and_never_the_task() {
 }
 
 #[tokio::test]
-async fn a_started_task_whose_start_the_disk_lost_has_ended() {
+async fn a_task_ends_if_its_start_record_is_lost() {
     let node = Node::new();
     let executor = node.open();
     let run = node.run(|spec| spec.command = shell("exec sleep 1000"));

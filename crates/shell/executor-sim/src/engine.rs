@@ -219,7 +219,7 @@ impl SimEngine {
     }
 
     pub(crate) async fn start(&self, id: TaskId) -> Result<Started, ExecError> {
-        self.begin(id)?;
+        self.schedule_run(id)?;
         loop {
             let now = Instant::now();
             let (phase, changed) = self.observe(id, now)?;
@@ -249,7 +249,7 @@ impl SimEngine {
     }
 
     /// Sets the task's start and exit times, unless it has already started.
-    fn begin(&self, id: TaskId) -> Result<(), ExecError> {
+    fn schedule_run(&self, id: TaskId) -> Result<(), ExecError> {
         let mut tasks = self.lock();
         let pid = tasks.next_pid + 1;
         let record = tasks.by_id.get_mut(&id).ok_or(ExecError::NotFound(id))?;

@@ -9,7 +9,8 @@ use crate::log::Output;
 /// The flow control window: the maximum number of input chunks that are not yet acknowledged.
 pub const INPUT_CHUNKS_MAX: usize = 16;
 
-/// The maximum size of a chunk of a request or response. It makes the window a memory limit.
+/// The maximum size of a chunk of a request or response. Together with [`INPUT_CHUNKS_MAX`], it
+/// limits the memory that unacknowledged input uses.
 pub const CHUNK_BYTES_MAX: usize = 32 << 10;
 
 /// The queue length in each direction. Input never fills it, and a slow reader blocks the command.

@@ -39,7 +39,7 @@ pub struct EngineRequest {
 /// has one.
 ///
 /// # Errors
-/// [`ExecError::Rejected`] if it is not.
+/// [`ExecError::Rejected`] if the operation is not allowed.
 pub fn check_container_request<'a>(
     method: &str,
     operation: &'a str,
@@ -62,7 +62,7 @@ pub fn check_container_request<'a>(
 /// Checks that a request without a task is allowed.
 ///
 /// # Errors
-/// [`ExecError::Rejected`] if it is not.
+/// [`ExecError::Rejected`] if the request is not allowed.
 pub fn check_node_request(method: &str, path: &str) -> Result<(), ExecError> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.:@-".contains(&b);
     let is_name = |part: &&str| !matches!(*part, "" | "." | "..") && part.bytes().all(is_plain);

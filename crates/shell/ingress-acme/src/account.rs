@@ -121,7 +121,8 @@ impl Account {
     }
 }
 
-/// Every proxy can answer every token, so there is nothing to prepare.
+/// Tells the CA that the pending HTTP-01 challenges are ready. They need no preparation, because a
+/// proxy computes the response to any token from the account's thumbprint.
 async fn answer_challenges(order: &mut instant_acme::Order) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

@@ -25,7 +25,8 @@ struct Times {
     head_since: Option<Instant>,
     /// When writes to the client started to block.
     blocked_since: Option<Instant>,
-    /// Open requests whose response waits for the client, not for the task.
+    /// The number of open requests with *offered* data: response data that the task has produced
+    /// and the client has yet to accept.
     offered: usize,
     /// When a byte was last offered or sent.
     sent_at: Instant,
@@ -202,8 +203,9 @@ impl AsyncWrite for MonitoredStream {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Closing a socket with unread data resets the connection, and the client may then never read
-    /// the response (RFC 9112, section 9.6).
+    /// Shuts down the write side, and then discards the rest of any upload for a limited time.
+    /// Closing a socket with unread data would reset the connection, and the client might never
+    /// read the response (RFC 9112, section 9.6).
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.linger.is_none() {

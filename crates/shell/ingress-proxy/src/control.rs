@@ -108,7 +108,7 @@ pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<(T
     }
     let mut json = Vec::new();
     stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut json)?;
-    // The error of the parser could quote a private key.
+    // Discard the parser's error, because it could quote a private key.
     let message = serde_json::from_slice(&json).map_err(|_| io::ErrorKind::InvalidData)?;
     Ok((message, sockets))
 }

@@ -130,7 +130,7 @@ fn respond_or_prepare(
             return None;
         }
     };
-    let target = stripped(route, head);
+    let target = stripped_path(route, head);
     let target = target.filter(|_| matches!(route.target, Target::Redirect(_)));
     let target = target.unwrap_or_else(|| head.uri.to_string());
     let location = match entry.https_port {
@@ -145,7 +145,7 @@ fn respond_or_prepare(
 }
 
 /// Returns the path and query without the route's prefix, if the route strips it.
-fn stripped(route: &Route, head: &Parts) -> Option<String> {
+fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
     let rest = ingress_routes::path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
     let path = if rest.is_empty() { "/" } else { rest };
     Some(match head.uri.query() {
@@ -243,7 +243,7 @@ async fn attempt(
         return Err(Failure::Unsent);
     };
     let mut head = exchange.head.clone();
-    if let Some(uri) = stripped(route, &head).and_then(|target| target.parse().ok()) {
+    if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
         head.uri = uri;
         headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
     }

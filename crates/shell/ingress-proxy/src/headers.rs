@@ -101,7 +101,8 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     if headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH) {
         return Err("the request has conflicting lengths\n");
     }
-    // Other upgrades, such as h2c, would let a client send requests that no route has matched.
+    // Allow only WebSocket upgrades. Others, such as h2c, would let a client send requests that no
+    // route has matched.
     let is_websocket = head.version == Version::HTTP_11
         && has_token(headers, CONNECTION, "upgrade")
         && has_token(headers, UPGRADE, "websocket");

@@ -27,15 +27,17 @@ use crate::local::Admission;
 use crate::upstream::{self, Sender, SharedConnection};
 use crate::{headers, lock, tls};
 
-/// `TASK PORT PROTOCOL`.
+/// The request header that names the destination, as `TASK PORT PROTOCOL`.
 pub(crate) const TARGET: &str = "swarm-hop-target";
 
-/// Asks for a ticket instead of a response.
+/// The request header that reserves a task. The response carries a [`TICKET`], which the actual
+/// request then presents.
 pub(crate) const RESERVE: &str = "swarm-hop-reserve";
 
 pub(crate) const TICKET: &str = "swarm-hop-ticket";
 
-/// `unsent`; anything else means that the task may have seen the request.
+/// The response header that reports a failure. The value `unsent` means that the request did not
+/// reach the task. With any other value, the task may have received it.
 pub(crate) const FAILURE: &str = "swarm-hop-failure";
 
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,8 +79,9 @@ impl HopClient {
         let handshake = connector.connect(ServerName::from(self.address.ip()), stream);
         let done = timeout(CONNECT_TIMEOUT, handshake).await;
         let mut stream = done.ok().and_then(Result::ok).ok_or(Failure::Unsent)?;
-        // In TLS 1.3 a client learns only from the next message whether it was accepted. Until
-        // then, a failure must not look like a request that broke.
+        // Wait for the server's greeting byte. In TLS 1.3, a client learns only from the next
+        // message whether its certificate was accepted. Without this wait, a rejection would look
+        // like a failure of a request that was already sent.
         let mut greeting = [0];
         let greeted = tokio::io::AsyncReadExt::read_exact(&mut stream, &mut greeting);
         let greeted = timeout(CONNECT_TIMEOUT, greeted).await;
@@ -123,7 +126,7 @@ fn checked(response: Response<Incoming>) -> Result<Response<Incoming>, Failure> 
     }
 }
 
-/// Requests that were accepted and have yet to arrive.
+/// The reservations whose requests have not arrived yet, by ticket.
 #[derive(Default)]
 pub(crate) struct Reservations {
     last: AtomicU64,

@@ -27,7 +27,7 @@ fn copy_on_disk(dir: &Path) -> io::Result<File> {
     let options = options.write(true).mode(0o700);
     let mut copy = options.custom_flags(OFlag::O_TMPFILE.bits()).open(dir)?;
     io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
-    // It cannot be run while it is open for writing.
+    // Reopen the copy read-only, because a file that is open for writing cannot be executed.
     File::open(path_of(&copy))
 }
 

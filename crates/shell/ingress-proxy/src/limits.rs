@@ -53,5 +53,6 @@ pub(crate) const STREAM_WINDOW: u32 = 256 * 1024;
 /// Open requests on an HTTP/2 connection that many clients share.
 pub(crate) const SHARED_STREAMS_MAX: u32 = 8_000;
 
-/// The window of a shared connection covers all its streams, so a slow client stalls no other.
+/// The flow control window of a shared connection. It is the sum of all stream windows, so that a
+/// slow client cannot stall the others.
 pub(crate) const SHARED_WINDOW: u32 = SHARED_STREAMS_MAX * STREAM_WINDOW;

@@ -66,7 +66,8 @@ fn by_cookie<'a>(
     })
 }
 
-/// A service with weight 0 gets a request only if no other one can take it.
+/// Chooses a service at random, in proportion to its weight. A service with weight 0 is chosen only
+/// if no other service can take the request.
 fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a ServiceRoute> {
     if let [only] = services {
         return Some(only);

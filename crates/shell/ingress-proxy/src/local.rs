@@ -34,7 +34,7 @@ pub(crate) struct LocalTasks(Mutex<HashMap<String, Task>>);
 struct Task {
     /// Empty once the task takes no new requests.
     ports: HashMap<u16, Arc<Port>>,
-    /// Each open request has a clone.
+    /// Counts the open requests through its reference count: each request holds a clone.
     requests: Arc<()>,
 }
 

@@ -93,7 +93,8 @@ pub(crate) async fn run(control: UnixListener, pid_file: File) {
 struct Controller {
     proxy: Arc<Proxy>,
     runtime: Handle,
-    /// The task owns the socket, so that a retired proxy keeps no port open.
+    /// The listening sockets and their accept tasks. Only the accept task holds a strong reference
+    /// to its socket, so the port closes when the proxy retires.
     listeners: BTreeMap<Port, (std::sync::Weak<OwnedFd>, AbortOnDropHandle<()>)>,
 }
 

@@ -113,7 +113,8 @@ async fn connection(
         _ => timeout(HEADER_TIMEOUT, client_of(&proxy, &mut io, peer)).await??,
     };
     io.stream.set_nodelay(true)?;
-    // Nothing else ends a tunnel whose client has vanished.
+    // Enable TCP keepalive, the only way to detect that the client of an idle WebSocket has
+    // vanished.
     SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(STALL_TIMEOUT))?;
     let has_tls = port != Port::Http;
     let mut handler = Handler {
@@ -165,7 +166,8 @@ async fn handshake(
 async fn serve_http1(io: impl Io, handler: Handler) {
     let activity = handler.activity.clone();
     let mut builder = http1::Builder::new();
-    // `Activity` has the timeout for headers: hyper's would also close idle connections.
+    // `Activity` enforces the header timeout, because hyper's timeout would also close idle
+    // connections.
     builder.header_read_timeout(None);
     match handler.caller {
         Caller::Client(_) => builder.max_buf_size(HEADER_BYTES_MAX as usize),
@@ -189,7 +191,8 @@ async fn serve_http2(io: impl Io, handler: Handler) {
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
             .initial_connection_window_size(CLIENT_WINDOW),
-        // Clients that cancel their requests must not end a connection that others share.
+        // Many clients share a connection between proxies. Lift the limits on stream resets, so
+        // that clients that cancel their requests cannot make hyper close it.
         Caller::Proxy(_) => builder
             .max_concurrent_streams(SHARED_STREAMS_MAX)
             .max_header_list_size(2 * HEADER_BYTES_MAX)
@@ -233,14 +236,16 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
                 Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
                 Caller::Proxy(peer) => hop_server::serve(proxy.clone(), peer, request).await,
             };
-            // Closing an idle HTTP/1.1 connection could break a request that is just being sent.
+            // A retired proxy closes an HTTP/1.1 connection after a response. Closing it while it
+            // is idle could break a request that the client is just sending.
             let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
                 headers::set(response.headers_mut(), "connection", "close");
             }
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| match is_shared {
-                // The entry proxy watches the client that holds up a response.
+                // A connection between proxies is not monitored for stalled responses, because the
+                // entry proxy monitors the client.
                 true => body::with_guard(body, busy),
                 false => Body::new(body::MonitoredBody { body, busy }),
             }))

@@ -22,7 +22,7 @@ use crate::local::LocalTasks;
 use crate::metrics::{Meter, ProxyMetrics};
 use crate::{lock, sticky, tls};
 
-/// How long a task that failed is chosen only if there is no other.
+/// How long a task is avoided after a failure. Meanwhile it is chosen only as a last resort.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The state of a proxy process.
@@ -262,7 +262,8 @@ impl View {
     }
 
     /// Returns the certificate for an SNI name. A client that connects to an IP address sends no
-    /// name, and behind NAT that address differs from the local one.
+    /// name, and gets the certificate for the local address. If there is none, as behind NAT, it
+    /// gets the first certificate that is for an IP address.
     pub(crate) fn certificate(
         &self,
         name: Option<&str>,

@@ -61,7 +61,8 @@ pub struct Supervisor {
     /// Starts a proxy with its control socket and its PID file.
     pub(crate) launch: fn(&Path, UnixListener, File) -> io::Result<()>,
     identity: Option<KeyedChain>,
-    /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
+    /// The daemon's copies of the listening sockets. They keep the ports open, so that connections
+    /// queue while a crashed proxy is restarted.
     listeners: BTreeMap<Port, TcpListener>,
     /// Caches the processes that occupy needed ports, because finding one scans all processes.
     port_owners: BTreeMap<SocketAddr, Option<String>>,

@@ -118,7 +118,8 @@ fn classify(mut error: TrySendError<Request<Body>>) -> Failure {
     let cause = error
         .source()
         .and_then(|cause| cause.downcast_ref::<h2::Error>());
-    // RFC 9113, section 8.7: these two say that the stream was not processed.
+    // A graceful `GOAWAY` and `REFUSED_STREAM` both mean that the server has not processed the
+    // request (RFC 9113, section 8.7).
     let is_unprocessed = cause.is_some_and(|cause| {
         let is_shutdown = cause.is_go_away() && cause.reason() == Some(h2::Reason::NO_ERROR);
         cause.is_remote() && (is_shutdown || cause.reason() == Some(h2::Reason::REFUSED_STREAM))

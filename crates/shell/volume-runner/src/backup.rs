@@ -114,7 +114,8 @@ async fn blocking<T: Send + 'static>(
     done.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
-/// Fills the pool in two passes at most, because each may add a version of every busy file.
+/// Copies files into the [pool](crate::snapshot) while tasks still run. Makes at most two passes,
+/// because each pass may add another copy of every file that is being written.
 async fn prefetch(copier: &Copier) -> io::Result<()> {
     let (first, second) = (copier.clone(), copier.clone());
     if let Some(wait) = blocking(move || first.prefetch()).await? {
@@ -153,7 +154,8 @@ async fn snapshot(
     let copy = copy.to_owned();
     let assembled = blocking(move || copier.assemble(&copy)).await;
     assembled.cannot("copy the volume")?;
-    // Otherwise every file would count as a hard link.
+    // The copy consists of hard links into the pool. Remove the pool, or restic would record every
+    // file as a hard link.
     disk::remove(&pool).await?;
     Ok(if writers.is_empty() {
         Duration::ZERO
@@ -271,7 +273,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_burst_of_new_files_is_not_left_to_the_pause() {
+    async fn prefetches_a_burst_of_new_files() {
         let (source, pool) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         for name in 0..600 {
             std::fs::write(source.path().join(name.to_string()), "").unwrap();

@@ -12,7 +12,7 @@ use crate::error::{Context, Result};
 /// The directory that holds a volume's files, in the engine and in every snapshot.
 pub(crate) const DATA: &str = "_data";
 
-/// Running tasks write to the same disk, so 5% of it stays free, up to this size.
+/// The maximum size of the reserve: the 5% of the disk that is left free for running tasks.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 /// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
@@ -68,7 +68,7 @@ pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()>
     exchanged.cannot_at("replace", destination)
 }
 
-/// Makes an exchange durable.
+/// Syncs the parents of two exchanged directories, which makes the exchange durable.
 pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> io::Result<()> {
     let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
     tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?

@@ -60,7 +60,7 @@ impl Job {
         found.ok_or_else(missing).map(Some)
     }
 
-    /// Runs work that may be dropped halfway.
+    /// Runs `work`, or drops it and fails if the job is canceled. `work` must be cancel-safe.
     pub(crate) async fn unless_canceled<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         tokio::select! {
             biased;

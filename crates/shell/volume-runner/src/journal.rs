@@ -15,7 +15,8 @@ use crate::volumes::LocalVolumes;
 
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Each field is stored before the change that it describes is made.
+/// The changes of an operation that may have to be undone. Each field is stored before the change
+/// that it describes is made.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct UndoRecord {
@@ -53,7 +54,8 @@ impl IncomingVolume {
         self.inode.is_some() && disk::inode(dir) == self.inode
     }
 
-    /// Removes a partial copy. One that was exchanged stays: the move may have been committed.
+    /// Removes a partial copy. A copy that has already been exchanged with the volume's directory
+    /// is kept, because the move may have been committed.
     async fn clean_up(&self, volumes: LocalVolumes<'_>) -> Result<()> {
         let Some(spare) = volumes.directory(&self.spare).await? else {
             return Ok(());
@@ -75,8 +77,9 @@ impl IncomingVolume {
 pub(crate) struct Journal {
     pub(crate) record: UndoRecord,
     path: PathBuf,
-    /// Every restic process inherits this lock. One that outlives the daemon would store an
-    /// incomplete snapshot if the next daemon deleted the files that it reads.
+    /// The lock file, which every restic process inherits. If restic outlives the daemon, the lock
+    /// keeps the next daemon from deleting the files that restic is reading, which would result in
+    /// an incomplete snapshot.
     lock: File,
 }
 
@@ -121,7 +124,7 @@ impl Journal {
         }
     }
 
-    /// The lock, for a child process.
+    /// Duplicates the lock's file descriptor for a child process.
     pub(crate) fn share_lock(&self) -> Result<File> {
         self.lock.try_clone().cannot_at("lock", &self.path)
     }

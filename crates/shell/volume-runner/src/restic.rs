@@ -35,7 +35,8 @@ const WRONG_PASSWORD: i32 = 12;
 const TAG_SCHEDULED: &str = "scheduled";
 const TAG_DUMP: &str = "dump";
 
-/// restic retries a request for 15 minutes. Opening a repository gets only this many retries.
+/// The maximum number of retries while opening a repository. By itself, restic would retry for 15
+/// minutes.
 const PROBE_RETRIES_MAX: usize = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -66,7 +67,7 @@ pub(crate) struct Tags {
 }
 
 struct Exit {
-    /// `None` if it was stopped.
+    /// The exit code, or `None` if the runner stopped restic.
     code: Option<i32>,
     output: Vec<u8>,
     errors: VecDeque<String>,
@@ -140,7 +141,8 @@ impl Restic<'_> {
         let host = format!("--host={}", self.order.hostname);
         let command = || {
             let mut command = self.command(&["backup", "--json", &tags, &host, DATA]);
-            // The inodes and change times of a copy say nothing about its files.
+            // Make restic read every file of a copy, because the copy's inodes and change times do
+            // not show whether the original has changed.
             command.args(is_copy.then_some("--force")).current_dir(dir);
             command
         };
@@ -148,7 +150,8 @@ impl Restic<'_> {
         let lines = exit.output.split(|byte| *byte == b'\n');
         let mut summaries = lines.filter_map(|line| serde_json::from_slice::<Summary>(line).ok());
         let summary = summaries.rfind(|summary| !summary.snapshot_id.is_empty());
-        // restic skips files that vanish, as all do if somebody removes the volume.
+        // restic skips files that vanish, so the snapshot is incomplete if the volume was removed
+        // during the upload.
         let is_gone = !dir.join(DATA).is_dir();
         if let Some(summary) = &summary
             && (is_gone || exit.code == Some(INCOMPLETE))
@@ -167,8 +170,9 @@ impl Restic<'_> {
         }
     }
 
-    /// Deletes the scheduled snapshots of this origin that are no longer kept. Those of an earlier
-    /// volume of the same name may be the only copy of its data.
+    /// Deletes the scheduled snapshots that the retention policy no longer keeps. Only snapshots
+    /// with this volume's origin tag are considered: snapshots of an earlier volume with the same
+    /// name may be the only copy of that volume's data.
     pub(crate) async fn apply(&self, retention: Retention) -> Result<()> {
         let tags = format!("--tag={TAG_SCHEDULED},{}", self.origin());
         let command = || {
@@ -183,8 +187,8 @@ impl Restic<'_> {
         self.run_locking(command).await?.ok().map(drop)
     }
 
-    /// Restores a snapshot into an empty directory, and reads it back. It takes no lock, so neither
-    /// the lock of a lost node nor read-only credentials stand in its way.
+    /// Restores a snapshot into an empty directory, and verifies the files. The repository is not
+    /// locked, so a restore works with read-only credentials, and despite a lost node's lock.
     pub(crate) async fn restore(&self, snapshot: &str, into: &Path) -> Result<()> {
         let mut command = self.command(&["restore", "--no-lock", "--verify", "--sparse"]);
         command.arg("--target").arg(into).args(["--", snapshot]);
@@ -243,7 +247,8 @@ impl Restic<'_> {
         is_probe: bool,
         mut writable: Vec<PathBuf>,
     ) -> Result<Exit> {
-        // restic assembles its packs there. Go treats an empty variable as unset.
+        // restic builds its pack files in the temporary directory. Go treats an empty `TMPDIR` as
+        // unset.
         let temporary = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
         writable.push(temporary.map_or_else(|| "/tmp".into(), PathBuf::from));
         command.stdin(self.lock.try_clone().cannot("start restic")?);
@@ -358,7 +363,8 @@ fn check_version(output: &str) -> Result<()> {
     }
 }
 
-/// A directory that is not mounted on this node would take backups that are lost with the node.
+/// Checks that a target's shared directory is mounted on this node. Otherwise backups would be
+/// written to the local disk, and lost together with the node.
 fn check_directory(location: &Path, is_check: bool) -> Result<()> {
     let (needed, fault) = match is_check {
         true => (location.to_owned(), "does not exist"),

@@ -56,7 +56,8 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
             snapshot.id
         ));
     }
-    // An attempt before a restart has swapped nothing, because the leader had not allowed it.
+    // Discard any attempt from before a restart. It cannot have swapped the data in, because the
+    // leader has not allowed the swap yet.
     journal.clean_up(volumes).await?;
     let spare = spare_name(&job.operation);
     let begun =
@@ -105,7 +106,7 @@ async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
     }
-    // From here on the restore has happened, so nothing may fail it.
+    // The data has been swapped in, so later errors must not fail the restore.
     let previous = job.node.volumes().directory(&spare).await;
     let is_none = previous.is_ok_and(|dir| dir.is_none_or(|dir| disk::is_empty(&dir)));
     Ok(if is_none { String::new() } else { spare })

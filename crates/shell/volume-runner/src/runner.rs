@@ -56,7 +56,8 @@ struct Running {
 struct Runner {
     node: Arc<Node>,
     jobs: BTreeMap<OperationId, Running>,
-    /// Journals of an earlier daemon, until the first list of orders says which are still needed.
+    /// The operations whose journals an earlier daemon left behind. The first list of orders from
+    /// the leader decides which are resumed and which are cleaned up.
     inherited: BTreeSet<OperationId>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -100,7 +101,7 @@ impl Runner {
         }
     }
 
-    /// Containers that an earlier daemon has paused must not wait for a manager.
+    /// Resumes the containers that an earlier daemon left paused, without waiting for a manager.
     async fn resume_containers(&self) {
         for id in &self.inherited {
             let Ok(mut journal) = Journal::open(&self.node.dir, *id) else {

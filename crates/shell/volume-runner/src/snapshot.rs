@@ -1,4 +1,5 @@
-//! Takes a point-in-time copy of a directory. The pause covers only recently changed files.
+//! Takes a point-in-time copy of a directory. Containers are paused only while recently changed
+//! files are copied. The other files are copied beforehand into a temporary directory, the *pool*.
 //!
 //! 1. [`Copier::prefetch`] runs while tasks write. It copies entries into a pool, named by their
 //!    inode and change time. The pool's copy of a directory is empty. A second pass copies what
@@ -29,7 +30,8 @@ use self::manifest::Record;
 use crate::disk::ensure_free_space;
 use crate::error::CANCELED;
 
-/// A file that changed more recently may change again without getting another change time.
+/// How long a file must be unchanged before it is prefetched. Timestamps are coarse, so a newer
+/// file could change again and keep the same change time.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// If more entries than this are too new for the first pass, a second pass is worth the wait.
@@ -38,7 +40,7 @@ const UNSETTLED_MAX: u64 = 500;
 /// The maximum number of bytes that are copied between two checks of the deadline.
 const CHUNK_BYTES: u64 = 16 << 20;
 
-/// Each level of directories takes two descriptors and a frame of the stack.
+/// The maximum directory depth. Each level uses two file descriptors and a stack frame.
 const DEPTH_MAX: usize = 256;
 
 /// The kernel's limit for the names of a file's attributes, and for each value.
@@ -66,7 +68,7 @@ struct Handle {
 }
 
 impl Handle {
-    /// Follows no link, and opens no device.
+    /// Opens an entry with `O_PATH`, so that symlinks are not followed and devices are not opened.
     fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
@@ -108,7 +110,8 @@ impl Copier {
     /// for the pause, returns how long to wait before a second pass.
     pub(crate) fn prefetch(&self) -> io::Result<Option<Duration>> {
         let (began, settled) = (Instant::now(), SystemTime::now() - SETTLE_TIME);
-        // A write through a memory mapping sets the change time only if its page was clean.
+        // Flush dirty pages, so that later writes are detected: a write through a memory mapping
+        // updates the change time only if its page was clean.
         rustix::fs::syncfs(File::open(&self.source)?)?;
         let unsettled = self.prefetch_entry(&self.source, settled, 0)?;
         let wait = SETTLE_TIME.saturating_sub(began.elapsed());
@@ -183,7 +186,7 @@ impl Copier {
             let child = child?;
             let meta = child.metadata()?;
             let version = version(&meta);
-            // Most files end here, without being opened.
+            // Most files are already in the pool, and need not be opened.
             if !meta.is_dir() && !is_newer(&meta, capture.paused_at) && self.has(&version) {
                 capture.manifest.link(&version, &child.file_name())?;
             } else {
@@ -284,7 +287,7 @@ impl Copier {
         }
     }
 
-    /// Clones a file where the file system can, and keeps its holes elsewhere.
+    /// Clones a file if the file system supports that. Otherwise copies it, preserving holes.
     fn copy_data(&self, mut from: &File, meta: &Metadata, mut to: &File) -> io::Result<()> {
         if rustix::fs::ioctl_ficlone(to, from).is_ok() {
             return Ok(());
@@ -309,7 +312,8 @@ impl Copier {
     }
 }
 
-/// The owner comes first, because changing it clears capabilities and the setuid bit.
+/// Copies the owner, extended attributes, mode and modification time. The owner is set first,
+/// because changing it clears capabilities and the setuid bit.
 fn copy_metadata(path: &Path, meta: &Metadata, copy: &Path) -> io::Result<()> {
     unix::lchown(copy, Some(meta.uid()), Some(meta.gid()))?;
     copy_attributes(path, copy)?;
@@ -333,7 +337,8 @@ fn copy_metadata(path: &Path, meta: &Metadata, copy: &Path) -> io::Result<()> {
 }
 
 fn copy_attributes(path: &Path, copy: &Path) -> io::Result<()> {
-    // Few files have attributes. For those that do, this buffer is too small and the call fails.
+    // Probe with a one-byte buffer, to avoid large allocations for the many files without
+    // attributes. The call fails if the file has any.
     match rustix::fs::llistxattr(path, &mut [0u8; 1][..]) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(()),
         Ok(_) | Err(_) => {}
@@ -425,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_keep_size_and_time_are_seen_and_only_they_are_copied_again() {
+    fn recopies_only_changed_files_even_if_size_and_mtime_match() {
         let (dir, copier) = prefetched(
             "mkdir a b; echo a > a/f; echo b > b/f; echo 1 > c; echo 2 > gone; \
              touch -d 2020-01-01 a/f b/f c",

@@ -12,8 +12,8 @@ use crate::connect::{Connect, connect_with_timeout};
 use crate::peers::Peer;
 use crate::session::SessionError;
 
-/// How long a manager has before the next one is dialled as well. One that is up answers sooner, so
-/// a healthy cluster sees one connection from each node.
+/// How long to wait for one manager before also dialing the next. A running manager responds
+/// sooner, so each node opens only one connection in a healthy cluster.
 const HEAD_START: Duration = Duration::from_millis(500);
 
 /// Returns the first of `peers` that accepts a connection, and calls `failed` for each that fails.
@@ -58,9 +58,9 @@ mod tests {
     use crate::connect::ConnectError;
 
     /// Fake managers whose address selects their behaviour.
-    struct Named;
+    struct FakeManagers;
 
-    impl Connect for Named {
+    impl Connect for FakeManagers {
         fn local(&self) -> Option<Channel> {
             None
         }
@@ -89,7 +89,7 @@ mod tests {
             addr: (*addr).to_owned(),
         };
         let start = Instant::now();
-        let reached = any(&Named, addrs.iter().map(peer).collect(), |_| {}).await;
+        let reached = any(&FakeManagers, addrs.iter().map(peer).collect(), |_| {}).await;
         let took = start.elapsed().as_millis();
         (reached.map(|(peer, _)| peer.addr), took)
     }

@@ -17,8 +17,9 @@ use crate::connect::Connect;
 use crate::limits::DIAL_TIMEOUT;
 use crate::peers::Peer;
 
-/// Sends the heartbeats of a keep-alive process until it is dropped. The leader refuses them for a
-/// node that is down, so they never hide that the executor has failed.
+/// Sends heartbeats without a session, as the keep-alive process does, until the future is dropped.
+/// The leader refuses these heartbeats for a node that is marked as down, so they cannot hide a
+/// failed executor.
 pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> Infallible {
     loop {
         // A normal startup finishes before the first call.

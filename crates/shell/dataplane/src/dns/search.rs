@@ -30,8 +30,8 @@ impl EmptyAnswers {
         self.0.push_back((now, client, prefix));
     }
 
-    /// Whether a name in lower case is one of those with a search domain appended. `resolv_conf`
-    /// is read only if the name begins with one of them.
+    /// Returns whether the lower-case `name` is a name for which this client recently got an empty
+    /// answer, followed by a search domain. `resolv_conf` is called only if the first part matches.
     pub(crate) fn is_continued_by(
         &self,
         client: Ipv4Addr,
@@ -47,7 +47,7 @@ impl EmptyAnswers {
     }
 }
 
-/// What one query needs to tell whether it continues an earlier one.
+/// The context for deciding whether a query repeats an earlier one with a search domain appended.
 pub(crate) struct Search<'a> {
     pub(crate) empty: &'a Mutex<EmptyAnswers>,
     pub(crate) now: Instant,
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_lookup_of_the_same_client_is_stopped() {
+    fn blocks_search_domains_only_for_the_same_client_and_lookup() {
         let (mut empty, now) = (EmptyAnswers::default(), Instant::now());
         empty.add(CLIENT, "db", now);
         assert!(empty.is_continued_by(CLIENT, "db.example.com", now, conf));

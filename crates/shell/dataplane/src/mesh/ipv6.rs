@@ -21,7 +21,7 @@ impl Tunnels {
     pub(super) fn apply(&self, had: Option<&Self>) -> Result<(), CommandError> {
         let had = match had {
             Some(had) => had.peers.clone(),
-            None => self.begin().map(|()| BTreeSet::new())?,
+            None => self.initialize().map(|()| BTreeSet::new())?,
         };
         let gone = had.difference(&self.peers);
         let gone: String = gone
@@ -33,7 +33,7 @@ impl Tunnels {
         Tool::Ip6.script(&new)
     }
 
-    fn begin(&self) -> Result<(), CommandError> {
+    fn initialize(&self) -> Result<(), CommandError> {
         remove();
         set_sysctl(&format!("ipv6/conf/{TUNNEL}/disable_ipv6"), "0")?;
         let own = mapped(self.own);

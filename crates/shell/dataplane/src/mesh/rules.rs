@@ -142,7 +142,8 @@ fn other_addresses(table: &PortTargets) -> String {
             "ip daddr 127.0.0.2-127.255.255.255 meta l4proto {{ tcp, udp }} th dport {DNS_PORT} \
              accept; "
         ),
-        // Neither can be routed. A client of `localhost` is refused, and tries 127.0.0.1.
+        // Packets from loopback and link-local addresses cannot be routed to a task. A client of
+        // `localhost` is refused on `::1`, and falls back to 127.0.0.1.
         Family::V6 => "ip6 saddr { ::1, fe80::/10 } accept; ".to_owned(),
     };
     let unlike = |bind: &Bind| match bind {
@@ -191,8 +192,9 @@ fn entry_chains(text: &mut String, table: &PortTargets) {
     );
 }
 
-/// A SYN that arrives while the rules are replaced may miss both versions. Drop it instead of
-/// refusing it, so that the client retransmits.
+/// Writes a chain that drops untranslated SYNs to published ports. A SYN that arrives while the
+/// rules are replaced may miss both the old and the new rules. Dropping it makes the client
+/// retransmit, whereas the kernel would refuse the connection.
 fn missed_syn_chain(text: &mut String, table: &PortTargets) {
     let ports = table.clients.keys().filter(|port| port.0 == Protocol::Tcp);
     let first = "tcp flags & (syn | ack) == syn ct status & dnat == 0 tcp dport";
@@ -263,13 +265,16 @@ fn machines(desired: &DesiredMesh<'_>, family: Family) -> BTreeSet<IpAddr> {
 /// Writes the SNAT rules for connections whose replies would otherwise be misrouted.
 fn snat_chain(text: &mut String, family: Family, desired: &DesiredMesh<'_>, local: &Local) {
     let (ip, own) = (family.nft(), desired.mesh.nodes.get(&desired.node));
-    // Masqueraded connections would end when the device is replaced to turn encryption on or off.
+    // Prefer SNAT to masquerading. Masqueraded connections would end when the device is replaced to
+    // turn encryption on or off.
     let as_own = own.map(|own| format!("snat to {}", family.address(own.address)));
     let as_own = as_own.unwrap_or_else(|| "masquerade".to_owned());
-    // A node drops packets that have its own address as their source.
+    // Translate the source if the client is another node, because a node drops incoming packets
+    // that have its own address as their source.
     let to_peers = format!("oifname \"{TUNNEL}\" {ip} saddr");
     let to_peers = set_rule(&to_peers, machines(desired, family).iter(), &as_own);
-    // A container would send replies for these subnets to its overlay network.
+    // Masquerade clients whose addresses lie in an overlay subnet, because a container would send
+    // its replies to the overlay network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {} {of_mesh} {ip} saddr", towards_tasks(family));
     let subnets = desired
@@ -279,7 +284,7 @@ fn snat_chain(text: &mut String, family: Family, desired: &DesiredMesh<'_>, loca
     let look_alike = set_rule(&look_alike, subnets, "masquerade");
     let (first, last) = match family {
         Family::V4 => (of_loopback(&as_own), between_containers(local)),
-        // All that tasks send is masqueraded; see `uplink`.
+        // IPv6 needs no further rules, because `uplink` masquerades all traffic from tasks.
         Family::V6 => <_>::default(),
     };
     line(
@@ -299,7 +304,8 @@ fn of_loopback(as_own: &str) -> String {
 }
 
 fn between_containers(local: &Local) -> String {
-    // A task drops packets from its own address. Bridged packets have no input device to match.
+    // Masquerade a task's connections to itself, because it drops packets from its own address.
+    // Match them by address, because bridged packets have no input device.
     let own: BTreeSet<_> = local.values().map(|(at, _)| *at).collect();
     let own = own.iter().map(|at| format!("{at} . {at}"));
     let own = set_rule("ct status dnat ip saddr . ip daddr", own, "masquerade");
@@ -322,7 +328,8 @@ fn guard_chains(text: &mut String) {
             ),
         );
     }
-    // Otherwise a container could reach a localhost port through another node's tunnel address.
+    // Let only translated connections enter the tunnel. Otherwise a container could reach a
+    // localhost port through another node's tunnel address.
     line(
         text,
         format_args!(

@@ -36,11 +36,12 @@ pub(crate) struct PortTargets {
     pub(crate) bound: BTreeMap<Port, Bind>,
 }
 
-/// Where a node opens each port that is not open everywhere; `None` for nowhere.
+/// Returns the address or interface to which this node binds each restricted port. `None` means
+/// that the port is closed on this node.
 ///
-/// During an update, the tasks behind a port may have different scopes. Any task that narrows the
-/// port does so for all, so that none is reached from where it must not be. Of two narrow scopes,
-/// either is one that the user has asked for.
+/// During an update, the tasks behind a port may have different scopes. A restriction of one task
+/// then applies to all tasks, so that no task is exposed where it must not be. If two restrictions
+/// differ, the first is used, since the user has requested both.
 fn scopes(mesh: &Mesh, node: NodeId) -> BTreeMap<Port, Option<Bind>> {
     let mut scopes = BTreeMap::new();
     for backend in mesh.backends.values() {
@@ -64,7 +65,7 @@ fn key(port: &PortConfig) -> Port {
 }
 
 impl PortTargets {
-    /// No port is open.
+    /// Returns a table without any open ports.
     pub(crate) fn none(family: Family) -> Self {
         Self {
             family,

@@ -24,8 +24,8 @@ pub(crate) const RULE_PRIORITY: u32 = 5_377;
 /// The priorities of the rules that let other packets skip the mesh's two rules per node.
 const SKIP_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
-/// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies
-/// above those of clouds' metadata services.
+/// The start of the address range for [`far_end`]. The range is as large as the range of the nodes'
+/// tunnel addresses, and lies above the addresses of cloud metadata services.
 pub(crate) const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
 const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 
@@ -147,7 +147,8 @@ pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     )
 }
 
-/// Matches only the source addresses of tasks, because the outer VXLAN packet has the same mark.
+/// Returns the rule that routes IPv6 replies through a peer's tunnel. It matches only the source
+/// addresses of tasks, because the outer VXLAN packet has the same mark.
 fn ipv6_return_rule(peer: Ipv4Addr) -> String {
     let (tasks, mark) = (Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0), mark(peer));
     format!("pref {RULE_PRIORITY} from {tasks} fwmark {mark} lookup {mark} protocol kernel")

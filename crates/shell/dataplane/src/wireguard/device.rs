@@ -116,7 +116,7 @@ fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
 
 /// Creates the interface on the host, where its UDP socket stays, and moves it to its namespace.
 fn create(port: u16) -> Result<(), CommandError> {
-    // `wireguard-go` would not report this.
+    // Check that the port is free, because `wireguard-go` would not report a conflict.
     if UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
         .is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
     {
@@ -126,13 +126,15 @@ fn create(port: u16) -> Result<(), CommandError> {
     let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
     if in_kernel.is_err() {
         start_userspace()?;
-        // Wait until `wireguard-go` has opened the interface. It would exit if that moved first.
+        // Wait until `wireguard-go` has opened the interface. It exits if the interface moves to
+        // another namespace before that.
         Tool::Wg.run(&["show", NAME, "listen-port"])?;
     }
     Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
 }
 
-/// The process outlives the daemon, so it gets none of its files, variables or signals.
+/// Starts `wireguard-go`. It outlives the daemon, so it does not share the daemon's files, process
+/// group or environment, except for `PATH`.
 fn start_userspace() -> Result<(), CommandError> {
     if !has_userspace() {
         return Err(no_implementation());
@@ -153,7 +155,7 @@ fn start_userspace() -> Result<(), CommandError> {
     })
 }
 
-/// The key goes through a pipe: arguments are visible to all users.
+/// Sets the private key. It is passed through a pipe, because arguments are visible to all users.
 fn set_key(key: &KeyPair) -> Result<(), CommandError> {
     let args = ["set", NAME, "private-key", "/dev/stdin"];
     Tool::Wg.feed(&args, &key.private).map(drop)

@@ -7,10 +7,10 @@ use types::data_path::PublicKey;
 
 use crate::namespace::{CommandError, Tool};
 
-/// Has no `Debug`, so that no log shows it.
+/// A WireGuard key pair. It does not implement `Debug`, so that the private key cannot be logged.
 #[derive(Clone)]
 pub(super) struct KeyPair {
-    /// As `wg` writes it.
+    /// The private key in base64, as `wg` prints it.
     pub(super) private: String,
     pub(super) public: PublicKey,
 }

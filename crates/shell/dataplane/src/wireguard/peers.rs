@@ -61,7 +61,8 @@ pub(super) fn changes(had: &Configured, named: &Endpoints, wanted: &[Peer], port
         if had.get(&peer.key).filter(is_its).is_some_and(is_whole) && !has_moved {
             return None;
         }
-        // A node behind NAT that has rotated its key is still where it was.
+        // Keep the endpoint that WireGuard has learned, so that a peer behind NAT stays reachable
+        // after it rotates its key.
         let learned = had.values().find(is_its).and_then(|entry| entry.endpoint);
         let learned = learned.filter(|_| before == Some(&peer.endpoint));
         let endpoint = learned.or(peer.endpoint.map(|ip| SocketAddr::new(ip, port)));
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_or_leaves_a_hundred_is_one_change() {
+    fn adding_or_removing_a_peer_leaves_the_other_peers_unchanged() {
         let all: Vec<_> = (1..=101).map(peer).collect();
         let fewer = &all[..100];
         for named in [endpoints(fewer), Endpoints::new()] {
@@ -148,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_without_a_key_is_taken_for_a_peer(text in "[ -<>-~\t\n]{0,200}") {
+        fn ignores_lines_without_a_key(text in "[ -<>-~\t\n]{0,200}") {
             prop_assert!(read(text.lines()).is_empty());
         }
     }

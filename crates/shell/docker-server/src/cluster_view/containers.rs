@@ -71,7 +71,8 @@ pub(crate) async fn handle(
             Ok(response)
         }
         (Method::GET, "logs") if !task.is_standalone() => match response.await {
-            // Stock engines and processes have logs too.
+            // Fall back to the task's logs, which are also available from nodes that cannot forward
+            // engine requests: stock engines, and nodes that run host processes.
             Err(_) => logs::stream(cx, Kind::Task, &task.id.to_string()).await,
             response => response,
         },
@@ -144,8 +145,9 @@ pub(crate) async fn send(
     cx.forward(request).await
 }
 
-/// Falls back to the cluster state if the engine is unreachable, because the Docker CLI inspects a
-/// container before most commands.
+/// Returns the engine's inspection of a container, with details from the cluster added. If the
+/// engine is unreachable, builds the inspection from the cluster state, because the Docker CLI
+/// inspects a container before most commands.
 async fn inspect(
     state: &State,
     task: &Task,

@@ -141,13 +141,15 @@ pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Resu
     let path = format!("/images/{}/json", escape(name));
     let own = engines.get(node, &path).await?;
     let described = engines.state.nodes().get(node);
-    // Loading an image loses its repository digest.
+    // Never copy an image that is requested by digest, because a loaded copy lacks the repository
+    // digest.
     let is_better = |(_, image): &(NodeId, Value)| {
         !name.contains('@') && described.is_some_and(|n| images::supersedes(image, own.as_ref(), n))
     };
     let best = find_on_managers(engines, &path).await.ok().flatten();
     let Some((source, image)) = best.filter(is_better) else {
-        // Compose does not pull an image that the cluster view lists.
+        // If only other nodes have the image, pull it for the client. Compose would not pull it,
+        // because the cluster view lists the image as present.
         if own.is_none() && !engines.get_all(&path).await.found.is_empty() {
             let _reported_on_create = pull_quietly(engines, node, name).await;
         }

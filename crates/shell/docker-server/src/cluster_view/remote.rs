@@ -152,8 +152,8 @@ struct InputSender {
     inputs_tx: mpsc::Sender<ExecInput>,
     /// The flow control window: chunks that may be sent before the next acknowledgement.
     window: Semaphore,
-    /// The client disconnected during an upload. The call must end, because the engine keeps the
-    /// container locked meanwhile.
+    /// Canceled if the client disconnects during an upload. The call must then end, because the
+    /// engine keeps the container locked while it waits for the rest.
     broken: CancellationToken,
 }
 

@@ -54,7 +54,8 @@ async fn run_to_completion<T: Send + 'static>(
 
 async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> Result<Value> {
     free_name(&engines, &placement.name).await?;
-    // Compose creates containers concurrently, and two that share a new volume need the same node.
+    // Hold a lock while placing a container with a new volume. Compose creates containers
+    // concurrently, and two that share such a volume must be placed on the same node.
     let mut guard = None;
     if !placement.volumes.is_empty() {
         guard = Some(engines.cx.shared.new_volumes.lock().await);
@@ -109,8 +110,9 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
     Ok(created)
 }
 
-/// Rejects the name of a local container, and releases the name of a container that was just
-/// auto-removed. The leader rejects all other conflicts.
+/// Checks the name of a new container. Fails if a container on the local engine has the name. If a
+/// task holds the name but its container is gone, as after `--rm`, removes that task. The leader
+/// rejects all other conflicts.
 async fn free_name(engines: &Engines, name: &str) -> Result<()> {
     let path = |name: &str| format!("/containers/{}/json", escape(name));
     if let Some(task) = control::task::standalone::named(&engines.state, name) {

@@ -1,4 +1,9 @@
-//! The volumes of all nodes. See [`docker_api::volumes`] for pending volumes.
+//! Serves the volume routes of the cluster view, across the engines of all nodes.
+//!
+//! When a client creates a named volume, the node that will need it is not known yet. The request
+//! is therefore stored as a *pending* volume: a placeholder on this manager's engine. When a
+//! container first mounts the volume, the real volume is created on that container's node, and is
+//! then called *placed*. See also [`docker_api::volumes`].
 
 use std::collections::BTreeSet;
 
@@ -10,12 +15,14 @@ use types::NodeId;
 use super::engines::{Engines, Responses, escape};
 use crate::body::{self, Request, Response};
 
-/// The locations of a named volume.
+/// The result of looking up a named volume on the engines.
 pub(crate) struct Volume {
     name: String,
+    /// The responses to the lookup of the real volume.
     pub(crate) placed: Responses,
-    /// Queried only if no node has the volume itself. Only managers are queried, because a volume's
-    /// options can name any host path.
+    /// The responses to the lookup of the pending volume, which is made only if no node has the
+    /// real volume. Only managers are asked: a pending volume's options are applied on another node
+    /// and can name any host path, so a worker must not be able to supply them.
     pending: Responses,
 }
 
@@ -48,12 +55,12 @@ impl Volume {
         }
     }
 
-    fn shown(&self, engines: &Engines) -> Option<Value> {
+    fn to_json(&self, engines: &Engines) -> Option<Value> {
         let (node, volume) = self.placed.found.iter().chain(&self.pending.found).next()?;
         Some(volumes::shown(&engines.name(*node), volume.clone()))
     }
 
-    fn missing(&self) -> ApiError {
+    fn not_found_error(&self) -> ApiError {
         let unknown = format!("get {}: no such volume", self.name);
         let doubt = self.check().err();
         doubt.unwrap_or_else(|| ApiError::new(StatusCode::NOT_FOUND, unknown))
@@ -73,8 +80,8 @@ impl Volume {
         }
     }
 
-    /// Returns whether several nodes have distinct volumes of this name. A global volume counts
-    /// once.
+    /// Returns whether several nodes have distinct volumes of this name. A volume with global scope
+    /// is the same volume on every node, so it is not ambiguous.
     fn is_ambiguous(&self) -> bool {
         let found = &self.placed.found;
         found.len() > 1 && found.values().any(|volume| volume["Scope"] != "global")
@@ -87,7 +94,7 @@ impl Volume {
         self.is_ambiguous().then_some(text)
     }
 
-    /// Creates the real volume on `node` and removes the pending one.
+    /// If the volume is pending, creates the real volume on `node` and removes the placeholder.
     pub(crate) async fn materialize(&self, engines: &Engines, node: NodeId) -> Result<()> {
         let Some(pending) = self.pending.found.values().next() else {
             return Ok(());
@@ -124,7 +131,9 @@ pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
 pub(crate) async fn inspect(engines: &Engines, wanted: &str) -> Result<Response> {
     let volume = Volume::find(engines, wanted).await;
     Ok(body::ok(
-        &volume.shown(engines).ok_or_else(|| volume.missing())?,
+        &volume
+            .to_json(engines)
+            .ok_or_else(|| volume.not_found_error())?,
     ))
 }
 
@@ -135,7 +144,7 @@ pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Re
     else {
         return engines.cx.forward(request).await;
     };
-    let shown = match Volume::find(engines, &name).await.shown(engines) {
+    let shown = match Volume::find(engines, &name).await.to_json(engines) {
         Some(existing) => existing,
         None => {
             let created = engines.call(local_node, Method::POST, "/volumes/create", &body);
@@ -157,7 +166,7 @@ pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> 
         Some(node) => _ = engines.delete(*node, &path(name)).await?,
         None if !volume.pending.found.is_empty() => volume.remove_pending(engines).await?,
         None if engines.cx.query.flag("force") => {}
-        None => return Err(volume.missing()),
+        None => return Err(volume.not_found_error()),
     }
     Ok(body::empty(StatusCode::NO_CONTENT))
 }

@@ -12,7 +12,8 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A larger file is left alone: the container can write to it.
+/// The size limit for editing a hosts file. A container can write to its file, and so can make it
+/// arbitrarily large.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The hosts files of one engine's containers.

@@ -107,7 +107,7 @@ impl Proxy {
             }
             ("GET", ["events"] | ["networks", ..]) if has_version => {
                 return self
-                    .send_unchanged(self.in_served_version(request, parts[0]))
+                    .send_unchanged(self.with_supported_version(request, parts[0]))
                     .await;
             }
             _ => return self.send_unchanged(request).await,
@@ -121,8 +121,10 @@ impl Proxy {
         }
     }
 
-    /// The cluster serves these routes from API 1.24 on, which Traefik uses. Docker 29 does not.
-    fn in_served_version(&self, mut request: Request, given: &str) -> Request {
+    /// Raises the API version in a request's path to the oldest one that the engine supports.
+    /// Traefik requests events and networks with API 1.24, which the cluster accepts but Docker 29
+    /// rejects.
+    fn with_supported_version(&self, mut request: Request, given: &str) -> Request {
         let (major, minor) = quirks::numbers(given.strip_prefix('v'));
         let oldest = self.engine.quirks().api_min;
         let served = format!("v{}.{}", oldest.0, oldest.1);
@@ -215,7 +217,7 @@ impl Proxy {
     {
         let (networks, work) = (self.networks.clone(), work(self.clone()));
         let done = tokio::spawn(async move {
-            let held = networks.hold().await;
+            let held = networks.block_removal().await;
             let response = work.await;
             drop(held);
             if !response
@@ -419,7 +421,8 @@ async fn read(request: Request) -> Result<(Parts, Bytes), ProxyError> {
     Ok((head, body.to_bytes()))
 }
 
-/// Invalid JSON becomes `null`. It names no network, so the engine gets to reject it.
+/// Parses a JSON body. Invalid JSON becomes `null`, which names no cluster network, so an invalid
+/// request is forwarded unchanged and the engine rejects it.
 fn parse(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_default()
 }

@@ -154,7 +154,8 @@ fn is_recorded(recorded: &Names, endpoint: &str, row: &ContainerSummary) -> bool
     had.is_some_and(|had| name_of(row) == Some(had))
 }
 
-/// Returns how many endpoints either side has.
+/// Updates the managers' records to match the endpoints of the running containers. Returns the
+/// number of records plus the number of endpoints.
 async fn reconcile(
     proxy: &Proxy,
     attachments: &Attachments,

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_servers_before_the_engines_are_replaced() {
+    fn replaces_only_the_servers_before_the_embedded_dns_server() {
         let file = "nameserver 127.0.0.11\nnameserver fd00::1\noptions ndots:0\n";
         let servers = ["10.8.0.1", EMBEDDED_DNS].map(str::to_owned);
         let with = with_servers(file, &servers).unwrap();

@@ -344,7 +344,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_client_is_shown_what_it_asked_for_and_the_engine_has_no_alias() {
+    fn hides_aliases_from_the_engine_and_restores_them_for_the_client() {
         let front = network("front", "10.9.0.1");
         let requested = json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.9.0.7"}});
         let host = json!({"NetworkMode": "front", "Dns": ["192.0.2.53"]});
@@ -378,7 +378,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn bodies_of_any_shape_name_no_network_or_are_rewritten() {
+    fn tolerates_malformed_request_bodies() {
         let front = network("front", "10.9.0.1");
         for odd in [json!(7), json!([]), json!("front"), Value::Null] {
             assert_eq!(network_names(&odd), [""; 0]);

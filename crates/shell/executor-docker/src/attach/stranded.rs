@@ -56,7 +56,7 @@ pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
     }
 }
 
-/// Returns whether no container needs another attempt.
+/// Starts all stranded containers. Returns `false` if another attempt is needed.
 async fn start_all(proxy: &Proxy) -> bool {
     let Some(rows) = attached(proxy).await else {
         return false;

@@ -245,7 +245,7 @@ fn a_stale_inspection_does_not_bring_a_deleted_endpoint_back() {
 }
 
 #[test]
-fn an_endpoint_that_is_not_listed_yet_keeps_its_record_and_one_that_is_gone_loses_it() {
+fn keeps_records_of_new_endpoints_and_removes_stale_records() {
     let node = Node::new(Vec::new());
     node.begin(1);
     node.expect("attach e1 as c1");
@@ -255,7 +255,7 @@ fn an_endpoint_that_is_not_listed_yet_keeps_its_record_and_one_that_is_gone_lose
 }
 
 #[test]
-fn a_start_that_could_not_learn_its_name_is_corrected_when_it_has_ended() {
+fn corrects_an_outdated_container_name_after_the_start() {
     let renamed = |status| Container {
         name: "new".into(),
         status,
@@ -265,7 +265,7 @@ fn a_start_that_could_not_learn_its_name_is_corrected_when_it_has_ended() {
     node.engine.lose_request("GET /containers/json");
     node.begin(1);
     node.expect("attach e1 as c1");
-    // The call for this record shows that the comparisons at the start have seen the old state.
+    // The detach call for this stale record shows that the initial reconciliation has run.
     node.managers.record("e2", Some("c2"));
     node.follow();
     node.expect("detach e2");

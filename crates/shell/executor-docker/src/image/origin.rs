@@ -16,8 +16,8 @@ use crate::logins;
 const SLOW_PULL_THRESHOLD: Duration = Duration::from_secs(10);
 
 impl Images {
-    /// Loads a stored image, or pulls another one. The node's credentials come before those of the
-    /// service, which may have expired.
+    /// Loads an image from the managers if it is a stored image, and otherwise pulls it from its
+    /// registry. The node's credentials are tried before the service's, which may have expired.
     pub(super) async fn obtain(
         &self,
         engine: &Engine,

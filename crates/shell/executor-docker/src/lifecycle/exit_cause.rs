@@ -60,7 +60,8 @@ impl Lifecycle {
         Ok(exit)
     }
 
-    /// Whether the signal before an exit was part of a stop. The event follows the exit.
+    /// Returns whether a container that exited after a signal was stopped through the engine. Waits
+    /// for the engine's `stop` event, which arrives after the exit.
     async fn was_stopped(&self, task: TaskId, ended: Timestamp) -> bool {
         let entry = self.tasks.entry(task);
         let mut changes = entry.subscribe();
@@ -68,8 +69,9 @@ impl Lifecycle {
         timeout(STOP_EVENT_TIMEOUT, stop_event).await.is_ok()
     }
 
-    /// Returns the time of the last restart that stopped all containers: that of the engine, which
-    /// recreates its default network then, or with `live-restore` that of the machine.
+    /// Returns the time of the last restart that stopped all containers. With `live-restore`, this
+    /// is the machine's boot time. Otherwise it is the engine's start time, which is read from the
+    /// default network, because the engine recreates that network at each start.
     async fn last_restart(&self) -> Result<Timestamp, ExecError> {
         let boot = self.engine.address.is_local().then(boot_time).flatten();
         let boot = boot.unwrap_or_default();
@@ -115,7 +117,7 @@ impl Lifecycle {
         }
     }
 
-    /// Returns whether none is left.
+    /// Kills the running containers of terminated tasks. Returns `false` if some may remain.
     async fn kill_all_revived(&self) -> bool {
         let Ok(containers) = self.list(LABEL_TASK.to_owned()).await else {
             return false;

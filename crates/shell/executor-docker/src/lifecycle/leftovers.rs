@@ -10,11 +10,11 @@ use crate::volumes::is_anonymous;
 impl Lifecycle {
     pub(crate) async fn task_containers(&self) -> Result<Vec<TaskContainer>, ExecError> {
         let listed = self.list(LABEL_NODE_ID.to_owned()).await?;
-        Ok(listed.iter().filter_map(described).collect())
+        Ok(listed.iter().filter_map(to_task_container).collect())
     }
 
-    /// Keeps a container that has anonymous volumes. It identifies their owner, and protects them
-    /// from `docker volume prune`.
+    /// Removes a task, but keeps its container if that has anonymous volumes. The container shows
+    /// whose volumes they are, and protects them from `docker volume prune`.
     pub(crate) async fn remove_keeping_data(&self, task: TaskId) -> Result<(), ExecError> {
         let listed = self.listed(task).await?;
         let Some(container) = listed.filter(has_anonymous_data) else {
@@ -38,7 +38,7 @@ fn name(container: &ContainerSummary) -> &str {
     first.map_or("", |name| name.trim_start_matches('/'))
 }
 
-fn described(container: &ContainerSummary) -> Option<TaskContainer> {
+fn to_task_container(container: &ContainerSummary) -> Option<TaskContainer> {
     let label = |key| container.labels.as_ref()?.get(key);
     Some(TaskContainer {
         name: name(container).to_owned(),

@@ -8,7 +8,8 @@ use types::task::TaskSpec;
 
 use super::{map, text};
 
-/// Limits only: reservations are for the scheduler, and the engine refuses small ones.
+/// Sets the CPU, memory and swap limits. Reservations are not passed to the engine: they are meant
+/// for the scheduler, and the engine rejects small values.
 pub(super) fn add_resources(host: &mut HostConfig, spec: &TaskSpec) -> Result<(), ExecError> {
     let positive = |amount: i64| (amount > 0).then_some(amount);
     let resources = &spec.resources;

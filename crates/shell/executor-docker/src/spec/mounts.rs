@@ -126,8 +126,8 @@ fn tmpfs_text(mount: &Mount) -> String {
     parts.join(",")
 }
 
-/// Converts the tmpfs options of a service spec to those of a container. The spec has either JSON
-/// lists (moby's `convertMount`) or the same text.
+/// Converts the tmpfs options of a service spec to comma-separated text. The spec holds either JSON
+/// lists (see moby's `convertMount`) or text that already has this form.
 fn tmpfs_option_list(text: &str) -> String {
     let listed = serde_json::from_str::<Vec<Vec<String>>>(text);
     let joined = |list: Vec<Vec<String>>| {

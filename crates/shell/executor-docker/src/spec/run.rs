@@ -30,7 +30,7 @@ pub(crate) fn add(
     run: &TaskRun,
     options: &RunOptions,
 ) -> Result<(), ExecError> {
-    // No `..`: a new option does not compile before it is honoured.
+    // The pattern lists every field, so that a new option is a compile error until it is handled.
     #[rustfmt::skip]
     let RunOptions {
         privileged, devices, device_cgroup_rules, gpus, security, pid, ipc, uts, userns, cgroupns,

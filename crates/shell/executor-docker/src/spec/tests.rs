@@ -52,7 +52,7 @@ fn texts(list: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn an_empty_spec_leaves_all_to_the_image() {
+fn an_empty_spec_keeps_the_image_defaults() {
     let body = body(|_| {});
     assert_eq!(body.image.as_deref(), Some("busybox:1"));
     assert_eq!(body.entrypoint, None);

@@ -28,7 +28,7 @@ const MARKER: &str = "swarmd-seeded";
 /// The directory next to the volume's directory in which the archive is unpacked.
 const STAGING: &str = "swarmd-seeding";
 
-/// Tasks that share a volume are prepared at the same time.
+/// Serializes seeding, because tasks that share a volume may be prepared concurrently.
 static SEEDING: Mutex<()> = Mutex::new(());
 
 /// Seeds the volumes of mounts whose templates are expanded.
@@ -74,7 +74,7 @@ async fn fill_one(
         labels: Some(labels.filter(|(key, _)| key != MUST_EXIST_LABEL).collect()),
         ..VolumeCreateRequest::default()
     };
-    // The engine answers with the volume that exists, and leaves its labels as they are.
+    // If the volume exists, the engine returns it and does not change its labels.
     let created = engine.docker().create_volume(request).await;
     let volume =
         created.map_err(|error| engine.operation_error("cannot create the volume", &error))?;
@@ -153,7 +153,7 @@ fn unpack_entry(
     };
     let uid = shifted(header.uid()?, offset.uid)?;
     let gid = shifted(header.gid()?, offset.gid)?;
-    // Without a trailing slash, which would make the calls follow a link.
+    // Rebuild the path to drop a trailing slash, which would make `lchown` follow a symlink.
     let path = staging.join(name.components().collect::<PathBuf>());
     lchown(&path, Some(uid), Some(gid))?;
     if kind != EntryType::Symlink {

@@ -1003,7 +1003,7 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
 }
 
 #[tokio::test]
-async fn an_image_for_another_architecture_is_pulled_and_used_if_that_fails() {
+async fn uses_an_image_of_another_architecture_only_if_the_pull_fails() {
     for (architecture, pulls) in [("amd64", 0), ("386", 0), ("arm64", 1)] {
         let node = TestNode::new();
         let engine = StubEngine::open(move |call| match call {

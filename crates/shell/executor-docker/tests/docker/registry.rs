@@ -17,7 +17,7 @@ const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 const TAG: &str = "/v2/app/manifests/1";
 
-/// Type and bytes, by path.
+/// The content type and body of each response, by request path.
 type Content = BTreeMap<String, (&'static str, Vec<u8>)>;
 
 /// What is wrong with a registry.
@@ -41,7 +41,7 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Holds an image of one layer, a tar archive.
+    /// Starts a registry whose image has the tar archive `layer` as its only layer.
     pub(crate) async fn open(layer: Vec<u8>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let image = format!("{}/app:1", listener.local_addr().unwrap());
@@ -61,19 +61,19 @@ impl Registry {
         }
     }
 
-    /// From now on requests for manifests fail.
+    /// Makes all further manifest requests fail with this status.
     pub(crate) fn answer_with(&self, status: u16) {
         self.fault.send_replace(Fault::Status(status));
     }
 
-    /// From now on layers never arrive; completes when one is asked for.
+    /// Makes all further layer requests hang, and waits for the first one.
     pub(crate) async fn stall_layers(&self) {
         self.fault.send_replace(Fault::Stalls(false));
         let mut fault = self.fault.subscribe();
         fault.wait_for(|f| *f == Fault::Stalls(true)).await.unwrap();
     }
 
-    /// From now on the image has its digest only.
+    /// Removes the tag, so that the image can be pulled only by its digest.
     pub(crate) fn forget_tag(&self) {
         self.content.lock().unwrap().remove(TAG);
     }

@@ -9,7 +9,7 @@ use crate::stub::StubEngine;
 use crate::support::TestNode;
 
 #[tokio::test]
-async fn a_rootless_engine_gets_neither_networks_nor_files_of_root_and_says_why() {
+async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
     let engine = StubEngine::open(|call| match call {
         "GET /info" => Some((200, r#"{"SecurityOptions":["name=rootless"]}"#.into())),
         "GET /events" => None,

@@ -47,7 +47,7 @@ impl Pair {
 }
 
 #[tokio::test]
-async fn only_an_idempotent_request_without_an_answer_reaches_a_task_again() {
+async fn retries_only_idempotent_requests_that_got_no_response() {
     let mut pair = Pair::new().await;
     let seen = pair.answer_with("").await;
     assert_contains(&pair.ask("POST /", EMPTY).await, " 502 ");

@@ -120,7 +120,7 @@ async fn huge_http2_headers_get_431_and_endless_ones_end_the_connection() {
 }
 
 #[tokio::test]
-async fn a_body_with_two_kinds_of_length_hides_no_second_request() {
+async fn conflicting_body_lengths_cannot_smuggle_a_request() {
     let pair = Pair::new().await;
     let body = "0\r\n\r\nGET /hidden HTTP/1.1\r\nHost: proxy\r\n\r\n";
     let length = format!("Content-Length: {}\r\n", body.len());

@@ -1,5 +1,5 @@
-//! Finds the files that rsync must copy again although their size and modification time are the
-//! same. Tasks control both, but not the change time and the inode.
+//! Finds the files that rsync must copy again although their size and modification time are
+//! unchanged. A task can set both of these, so the scan uses change times and inodes instead.
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
@@ -13,26 +13,28 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Mode, OFlags};
 
-/// File timestamps are coarse, and a write sets the change time before it changes the data.
+/// A file that changed within this time before a scan is copied again in the next pass. File
+/// timestamps are coarse, and a write sets the change time before it changes the data.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// Each level of directories takes two descriptors and a frame of the stack.
+/// The maximum directory depth. Each level uses two file descriptors and a stack frame.
 const DEPTH_MAX: usize = 256;
 
 /// The state of a volume before a pass.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// In seconds. Files that changed from then on may have been copied in an earlier state.
+    /// The Unix time in seconds from which a change may be missing from the copy.
     since: i64,
-    /// When it was taken, in seconds.
+    /// The Unix time of the scan, in seconds.
     taken: u64,
-    /// Hashes of path and inode. Renaming a directory does not touch the files in it.
+    /// A hash of the path and inode of each directory. It detects renamed directories, whose files
+    /// keep their change times.
     directories: HashSet<u64>,
-    /// Changes whenever any entry does.
+    /// A hash that changes whenever any entry of the volume changes.
     pub(super) fingerprint: u64,
     pub(super) file_bytes: u64,
     pub(super) disk_bytes: u64,
-    /// The number of names in the list.
+    /// The number of changed files that the scan wrote to its list.
     pub(super) listed: u64,
 }
 
@@ -82,7 +84,8 @@ impl Walk<'_> {
             let text = format!("directories are nested more than {DEPTH_MAX} levels deep");
             return Err(io::Error::other(text));
         }
-        // Through a descriptor, so that a link in the place of a directory is never followed.
+        // Read the directory through a descriptor, so that a symlink that replaces it is never
+        // followed.
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let dir = File::from(rustix::fs::open(path, flags, Mode::empty())?);
         let meta = dir.metadata()?;
@@ -112,7 +115,7 @@ impl Walk<'_> {
             return Ok(());
         }
         self.found.listed += 1;
-        // rsync skips a name that begins like a comment.
+        // The prefix keeps rsync from treating a name that begins with `#` or `;` as a comment.
         self.list.write_all(b"./")?;
         self.list.write_all(name.as_os_str().as_bytes())?;
         self.list.write_all(b"\0")

@@ -1,4 +1,5 @@
-//! The destination of a move: fills spare volumes, and exchanges their directories.
+//! The destination of a move. It receives each volume into a temporary *spare* volume, and then
+//! exchanges the directories of the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,7 +31,8 @@ pub(crate) async fn run(
     journal: &mut Journal,
     moved: &Move,
 ) -> Result<OperationOutcome> {
-    // After a power cut, files that the source considers copied may be damaged.
+    // A move does not resume after a restart, because a power failure may have damaged files that
+    // the source considers copied.
     if job.operation.phase != Phase::Assigned {
         return Err("swarmd was restarted during the move".to_owned());
     }

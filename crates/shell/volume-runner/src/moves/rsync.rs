@@ -13,7 +13,8 @@ use crate::error::{Context, Result};
 
 const VERSION_MIN: (u32, u32) = (3, 2);
 
-/// The jail has only the system's programs, so rsync must be one of them.
+/// The search path for rsync. It has only system directories, because no other programs are visible
+/// to a [`jailed`] command.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The exit code after files have vanished, as they do while tasks run.
@@ -25,7 +26,8 @@ const ERROR_LINES_MAX: usize = 3;
 const FLAGS: &str = "--archive --hard-links --acls --xattrs --sparse --numeric-ids --force \
                      --modify-window=-1 --timeout=600";
 
-/// As a daemon, rsync checks the sender's options and changes its root to the volume.
+/// The configuration of the receiver. It runs in daemon mode, in which rsync validates the sender's
+/// options and changes its root directory to the volume.
 const RECEIVER_CONFIG: &str = "log file = /dev/null
 reverse lookup = no
 [volume]
@@ -51,7 +53,8 @@ pub(super) enum Scope {
     All,
     /// The files of the list, whatever the receiver has.
     Listed,
-    /// Those whose size or modification time differs. Others are deleted on the receiver.
+    /// The files whose size or modification time differs. Files that exist only on the receiver are
+    /// deleted.
     Different,
 }
 
@@ -124,7 +127,7 @@ fn jailed(work: &Path, (volume, mode): (&Path, &str), input: &Path) -> Result<Co
 }
 
 /// Starts a jailed command whose standard input and output are connected to the returned socket.
-fn connected(mut command: Command) -> Result<(Process, UnixStream)> {
+fn spawn_connected(mut command: Command) -> Result<(Process, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().cannot("start rsync")?;
     ours.set_nonblocking(true).cannot("start rsync")?;
     command.stdout(OwnedFd::from(theirs.try_clone().cannot("start rsync")?));
@@ -148,7 +151,7 @@ pub(super) fn sender(
         Scope::Different => "--delete",
     };
     command.args(flags.split(' ')).stderr(Stdio::piped());
-    connected(command)
+    spawn_connected(command)
 }
 
 /// Starts the receiver. It ends when its socket is closed.
@@ -158,7 +161,7 @@ pub(super) fn receiver(work: &Path, volume: &Path) -> Result<(Process, UnixStrea
     let mut command = jailed(work, (volume, "rw"), &config)?;
     // Without `--server`, rsync 3.5.1 ignores the socket and tries to listen on port 873.
     command.args(["rsync", "--server", "--daemon", "--config=/input", "."]);
-    connected(command)
+    spawn_connected(command)
 }
 
 /// Why a sender has failed.

@@ -55,7 +55,7 @@ struct Sender<'a> {
     is_final: bool,
 }
 
-/// Sends the volumes. It returns only with a failure: the destination reports the success.
+/// Sends the volumes. Returns only on failure, because the destination reports a successful move.
 pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Infallible> {
     if job.operation.phase > Phase::Running {
         return Err("swarmd was restarted during the move".to_owned());
@@ -194,7 +194,8 @@ impl Sender<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let scan = self.scan(&volume.dir, volume.copied.clone()).await?;
             if !self.is_final {
-                // A write through a memory mapping sets the change time only if its page was clean.
+                // Flush dirty pages, so that the next scan detects later writes: a write through a
+                // memory mapping updates the change time only if its page was clean.
                 disk::sync(&volume.dir).await?;
             }
             if volume.copied.is_none() && failure.is_empty() {
@@ -244,8 +245,9 @@ impl Sender<'_> {
         Ok(None)
     }
 
-    /// Waits until the destination accepts a step. While tasks run there is no deadline: it may be
-    /// pulling an image, and the leader fails the move if it is down.
+    /// Waits until the destination accepts a step. While tasks run there is no deadline, because
+    /// the destination may be pulling an image. If the destination is down, the leader fails the
+    /// move.
     async fn request_step(&mut self, request: TransferFrame) -> Result<Link> {
         let began = Instant::now();
         loop {

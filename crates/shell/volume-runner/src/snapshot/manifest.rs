@@ -59,7 +59,8 @@ impl Reader {
         Ok(Self(BufReader::new(File::open(path)?)))
     }
 
-    /// Fails at the end of the file, because the last record of a tree is known in advance.
+    /// Reads the next record. Reaching the end of the file is an error, because callers stop at the
+    /// root directory's [`Record::Leave`].
     pub(super) fn read(&mut self) -> io::Result<Record> {
         let mut tag = [0];
         self.0.read_exact(&mut tag)?;
