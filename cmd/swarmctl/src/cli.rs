@@ -231,7 +231,8 @@ impl Cli {
         }
     }
 
-    /// Flags take precedence over variables, and a host or a socket over a context.
+    /// Selects the cluster to connect to. Flags take precedence over environment variables, and a
+    /// host or a socket takes precedence over a context.
     fn choose_cluster(&mut self, socket: Option<ValueSource>) -> Result<(), String> {
         let has_socket_flag = socket == Some(ValueSource::CommandLine);
         self.names_socket = socket != Some(ValueSource::DefaultValue);
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn values_may_begin_with_a_dash_and_flags_that_stand_alone_take_none() {
+    fn values_may_begin_with_a_dash_and_switches_consume_no_value() {
         let line = "swarmctl service create --entrypoint -x --health-cmd --y -t --init \
                     --detach -e -Z --memory-swap -1 nginx -q";
         let words: Vec<_> = line.split_whitespace().collect();
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_repeated_and_switched_as_with_docker() {
+    fn repeated_flags_and_boolean_values_parse_as_in_docker() {
         let line = "swarmctl service create --replicas 2 --env A=1 --with-registry-auth=true \
                     --no-resolve-image=false --replicas=3 -e B=2 -dq nginx --tty=x";
         let words: Vec<_> = line.split_whitespace().collect();

@@ -116,9 +116,9 @@ pub(crate) async fn run(
 /// The deployed services of a project.
 struct Deployed {
     name: String,
-    /// Absent if the project was named without files.
+    /// The loaded files, or `None` if `--project-name` was given without `--file`.
     project: Option<Project>,
-    /// By their names in the files.
+    /// The services, keyed by their names in the compose files.
     services: BTreeMap<String, Service>,
 }
 
@@ -137,7 +137,8 @@ impl ProjectArgs {
         Project::load(host, &options).map_err(report::error)
     }
 
-    /// The services of the project in the cluster: those that are `wanted`, or all.
+    /// Fetches the project's services that `wanted` names, or all its services if `wanted` is
+    /// empty.
     async fn deployed(&self, client: &Client, wanted: &[String]) -> Result<Deployed> {
         let (name, project) = match &self.project_name {
             Some(name) if self.files.is_empty() => (name.clone(), None),

@@ -27,7 +27,7 @@ pub(crate) struct DoctorArgs {
     format: Option<String>,
 }
 
-/// Examines the cluster. A daemon that cannot be reached is a finding.
+/// Examines the cluster and prints a report. An unreachable daemon is reported as a failed check.
 ///
 /// # Errors
 /// If a check fails, or the bundle cannot be written.

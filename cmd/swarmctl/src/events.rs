@@ -84,7 +84,7 @@ fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
     })
 }
 
-/// Prints events. When it follows them, it resumes where it was after the manager restarts.
+/// Prints events. With `--follow`, resumes after the last event if the stream breaks.
 pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
     let mut request = request(args)?;
     let mut failing_since = None;

@@ -49,10 +49,10 @@ join-token --rotate worker";
 
 /// Adds the examples to all commands.
 pub(crate) fn with_examples(root: Command) -> Command {
-    root.mut_subcommands(|command| completed(command, ""))
+    root.mut_subcommands(|command| add_examples(command, ""))
 }
 
-fn completed(mut command: Command, parents: &str) -> Command {
+fn add_examples(mut command: Command, parents: &str) -> Command {
     let path = format!("{parents}{} ", command.get_name());
     let examples = EXAMPLES.lines().filter(|line| line.starts_with(&path));
     let examples: String = examples
@@ -69,7 +69,7 @@ fn completed(mut command: Command, parents: &str) -> Command {
     };
     command
         .mut_args(unheaded)
-        .mut_subcommands(|inner| completed(inner, &path))
+        .mut_subcommands(|inner| add_examples(inner, &path))
 }
 
 /// Returns the innermost subcommand that `words` name, and its path.

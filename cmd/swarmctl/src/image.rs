@@ -61,7 +61,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
-/// Continues after a failure, as `docker image rm` does.
+/// Removes images. Continues after a failure, as `docker image rm` does.
 async fn rm(client: &Client, images: Vec<String>, force: bool) -> Result<()> {
     let mut result = Ok(());
     for name in images {
@@ -124,7 +124,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-/// Says that a backup lacks the data of pushed images, if there are any.
+/// Warns that a state backup omits the data of pushed images, if the cluster has such images.
 pub(crate) async fn warn_of_backup(client: &Client) {
     let listed = call(
         "list images",

@@ -27,7 +27,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Nodes that already run a proxy need this long to report on new settings.
 const REPORT_TIME: Duration = Duration::from_secs(2);
 
-/// The commands that warn must not wait for a leader.
+/// The timeout for fetching warnings, so that `cluster status` does not hang without a leader.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
 const WARNINGS_MAX: usize = 10;
 

@@ -109,7 +109,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Inspect { networks, args } => {
             let mut found = Vec::new();
             for name in &networks {
-                found.push(resolve::network(client, name).await.map(|n| shown(&n)));
+                found.push(resolve::network(client, name).await.map(|n| to_json(&n)));
             }
             inspect::print(found, &args)
         }
@@ -127,7 +127,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 /// Renders a network. Templates can also use the fields of `docker network inspect`.
-fn shown(network: &api::Network) -> Value {
+fn to_json(network: &api::Network) -> Value {
     let mut shown = show::network(network);
     let spec = network.spec.clone().unwrap_or_default();
     for (name, value) in [
@@ -171,7 +171,7 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         ..api::IpamConfig::default()
     };
     let mut configs: Vec<_> = args.subnet.into_iter().map(config).collect();
-    // The other flags are about the IPv4 subnet.
+    // `--ip-range`, `--gateway` and `--aux-address` apply to the IPv4 subnet.
     if let Some(first) = configs.iter_mut().min_by_key(|c| c.subnet.contains(':')) {
         first.range = args.ip_range.unwrap_or_default();
         first.gateway = args.gateway.unwrap_or_default();
@@ -217,7 +217,8 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
         if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             continue;
         }
-        // Attempt the removal, because only the leader can check atomically that it is unused.
+        // Attempt the removal, because only the leader can check atomically that the network is
+        // unused.
         match remove(client, &network.id).await {
             Ok(()) => out::print(network.name())?,
             Err(CliError::Call {

@@ -141,10 +141,10 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
     out::print(&id)
 }
 
-/// The value of a secret or config.
+/// Reads the value of a secret or config from a file, or from standard input for `-`.
 ///
 /// # Errors
-/// If it cannot be read, or is too long for a call.
+/// Fails if the value cannot be read, or is larger than `DATA_BYTES_MAX`.
 pub(crate) fn read(path: &std::path::Path) -> std::io::Result<Vec<u8>> {
     let data = input::bytes(path)?;
     match data.len() {

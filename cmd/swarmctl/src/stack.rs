@@ -82,12 +82,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Grant(args) => crate::user::grant(client, args).await,
         Command::Ls(args) => stacks(client, &args.list).await,
         Command::Services { stack, mut list } => {
-            known(client, &stack).await?;
+            stack_service_names(client, &stack).await?;
             list.filter.push(format!("label={STACK_LABEL}={stack}"));
             ls::run(client, &ls::LsArgs { list }).await
         }
         Command::Ps { stack, query } => {
-            let services = known(client, &stack).await?;
+            let services = stack_service_names(client, &stack).await?;
             ps::run(client, &ps::PsArgs { query, services }).await
         }
         Command::Rm { wait, stacks } => {
@@ -103,7 +103,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 /// Returns the names of a stack's services. Fails if the stack does not exist.
-async fn known(client: &Client, stack: &str) -> Result<Vec<String>> {
+async fn stack_service_names(client: &Client, stack: &str) -> Result<Vec<String>> {
     let services = services(client, Some(stack)).await?;
     if services.is_empty() {
         return Err(CliError::NoSuch {

@@ -49,11 +49,11 @@ enum Order {
 
 struct Figures {
     overview: ClusterOverview,
-    /// Of nodes and tasks, by ID.
+    /// The resource usage of nodes and tasks, by ID.
     usage: BTreeMap<String, UsageReading>,
 }
 
-/// Shows nodes and tasks with what they use.
+/// Shows nodes and tasks with their resource usage.
 pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
     let mut scope = GetUsageRequest {
         tasks_max: TASKS_MAX,

@@ -203,7 +203,7 @@ async fn issue(
     Ok(issued)
 }
 
-/// Writes what `docker context export` would.
+/// Writes a Docker context to standard output, in the archive format of `docker context export`.
 fn write_context(name: &str, endpoint: &str, issued: &pb::IssuedCredential) -> std::io::Result<()> {
     let meta = json!({
         "Name": name,
@@ -260,7 +260,8 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     out::list(&listing, args)
 }
 
-/// Changes what the deployers of a stack may use, and shows that and what the stack owns.
+/// Changes the hosts and ports that a stack's deployers may use. Prints the resulting grants and
+/// the objects that the stack owns.
 ///
 /// # Errors
 /// If the cluster refuses.

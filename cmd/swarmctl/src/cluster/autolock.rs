@@ -118,7 +118,8 @@ pub(super) async fn cluster_key(client: &Client) -> Result<String> {
     key.ok_or_else(|| CliError::Failed(AUTOLOCK_OFF.into()))
 }
 
-/// Returns the connected manager's key. There may be no leader because the others are locked.
+/// Returns the unlock key that the connected manager has stored. This works without a leader, which
+/// the cluster may lack while the other managers are locked.
 async fn own_key(client: &Client) -> Option<String> {
     let answer = call(
         "read the unlock key",
@@ -141,7 +142,7 @@ pub(super) fn instructions(key: &str) -> String {
 
 async fn rotate(client: &Client, change: &KeyChange) -> Result<()> {
     let cluster = current_cluster(client).await?;
-    if !locks(cluster.spec.as_ref()) {
+    if !has_autolock(cluster.spec.as_ref()) {
         return Err(CliError::Failed(AUTOLOCK_OFF.into()));
     }
     let request = api::UpdateClusterRequest {
@@ -162,7 +163,7 @@ async fn rotate(client: &Client, change: &KeyChange) -> Result<()> {
     Ok(())
 }
 
-fn locks(spec: Option<&api::ClusterSpec>) -> bool {
+fn has_autolock(spec: Option<&api::ClusterSpec>) -> bool {
     let config = spec.and_then(|spec| spec.encryption_config);
     config.is_some_and(|config| config.auto_lock_managers)
 }

@@ -17,7 +17,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(45);
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
-/// Lists and the status of the cluster must not wait for a leader.
+/// The timeout for reading the encryption status. The request needs a leader, but `node ls` and
+/// `cluster status` must not hang without one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of nodes that a message lists.
@@ -101,7 +102,7 @@ async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus
     }
 }
 
-/// Carries out `--encrypt-traffic`. Returns whether that changed anything.
+/// Applies `--encrypt-traffic`. Returns whether the setting changed.
 pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
     let (enabled, force) = (value != "false", value == "force");
     let (mut networks, request) = (client.networks(), SetEncryptionRequest { enabled, force });

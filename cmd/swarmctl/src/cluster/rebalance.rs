@@ -17,7 +17,7 @@ const ATTEMPT: &str = "rebalance the cluster";
 
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// Managers may change their leader; after this long without any contact the wait fails.
+/// How long polling may fail, for example during an election, before the command stops waiting.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Flags of `cluster rebalance`.
@@ -101,7 +101,7 @@ async fn follow(
                 }
                 shown = line;
                 if !now.in_progress {
-                    return end(&now, poll.moves_max > 0);
+                    return check_finished(&now, poll.moves_max > 0);
                 }
             }
             Err(error) => {
@@ -124,7 +124,7 @@ async fn follow(
 }
 
 /// Fails if moves remain, unless a limit on their number explains that.
-fn end(now: &RebalanceResponse, bounded: bool) -> Result<()> {
+fn check_finished(now: &RebalanceResponse, bounded: bool) -> Result<()> {
     if now.moves.is_empty() || now.more || bounded {
         return Ok(());
     }
@@ -257,9 +257,9 @@ batch is left as it is: its strategy is binpack
 
     #[test]
     fn a_request_that_ended_with_moves_left_is_a_failure() {
-        assert!(end(&RebalanceResponse::default(), false).is_ok());
-        assert!(end(&response(), true).is_ok());
-        let error = end(&response(), false).unwrap_err();
+        assert!(check_finished(&RebalanceResponse::default(), false).is_ok());
+        assert!(check_finished(&response(), true).is_ok());
+        let error = check_finished(&response(), false).unwrap_err();
         assert_eq!(error.exit_code(), crate::error::EXIT_FAILED);
     }
 }

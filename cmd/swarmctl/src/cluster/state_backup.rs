@@ -91,7 +91,7 @@ fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
         ));
     }
     let dir = path.parent().unwrap_or(&path);
-    // Opened here, since the library's errors name the temporary file.
+    // Open the file here, because the errors of `tempfile` would show the temporary name.
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600);
     let mut file = tempfile::Builder::new().make_in(dir, |path| options.open(path))?;

@@ -27,7 +27,7 @@ pub(super) enum KeyChangeReason {
     Rotation,
 }
 
-/// An update of the cluster that may bring a new key.
+/// A cluster update that may set a new unlock key.
 #[derive(Default)]
 pub(super) struct KeyChange {
     /// The key that was shown in advance.

@@ -87,10 +87,10 @@ pub(crate) struct UpdateArgs {
     autolock: Option<bool>,
 }
 
-/// Changes the settings.
+/// Updates the cluster's settings.
 ///
 /// # Errors
-/// If the cluster refuses them.
+/// Fails if a flag is invalid, or the cluster rejects the new settings.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(LevelPolicy::UpTo(level)) = args.feature_level {
         check_level(client, level).await?;
@@ -133,7 +133,7 @@ async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     Ok(before != policy)
 }
 
-/// Sets whether managers keep registry images if the flags say so. Returns whether it changed.
+/// Applies `--keep-images` if it was given. Returns whether the setting changed.
 async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     let Some(keep_images) = args.keep_images else {
         return Ok(false);
@@ -144,12 +144,12 @@ async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
         .changed)
 }
 
-/// Sets when nodes that are down are removed if the flags say so. Returns whether it changed.
+/// Applies `--remove-down-nodes-after` if it was given. Returns whether the setting changed.
 async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
     let Some(limit) = args.remove_down_nodes_after else {
         return Ok(false);
     };
-    // Rounded up, so that a fraction of a second does not mean never.
+    // Round up, because 0 seconds would turn the removal off.
     let after_secs = limit
         .as_secs()
         .saturating_add(u64::from(limit.subsec_nanos() > 0));
@@ -174,7 +174,7 @@ async fn check_level(client: &Client, level: u32) -> Result<()> {
 
 async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&'static str> {
     let cluster = current_cluster(client).await?;
-    let spec = changed(cluster.spec.clone().unwrap_or_default(), args)?;
+    let spec = updated_cluster_spec(cluster.spec.clone().unwrap_or_default(), args)?;
     if cluster.spec.as_ref() == Some(&spec) {
         return Ok("The cluster is as asked for already.");
     }
@@ -192,7 +192,7 @@ async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&
     Ok(UPDATED)
 }
 
-fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
+fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
     if let Some(limit) = args.task_history_limit {
         spec.orchestration
             .get_or_insert_default()

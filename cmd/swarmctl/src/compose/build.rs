@@ -18,7 +18,7 @@ use crate::spec::build::container_mut;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum When {
     Always,
-    /// Those that neither the cluster nor a registry has.
+    /// Only images that neither the cluster nor a registry has.
     Missing,
     Never,
 }
@@ -46,7 +46,7 @@ impl Builds {
 
 /// Builds the required images, and pushes them once all builds have succeeded.
 pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<()> {
-    let due = due(Some(client), stack, builds).await?;
+    let due = images_to_build(Some(client), stack, builds).await?;
     for (service, build) in &due {
         out::note(&format!("building image {}", service.image));
         docker_build(&service.image, build)?;
@@ -63,9 +63,9 @@ pub(super) async fn preview(
     stack: &mut Stack,
     builds: Builds,
 ) -> Result<()> {
-    let due = match due(client, stack, builds).await {
-        // The plan reports a cluster that does not answer.
-        Err(CliError::Call { .. }) => due(None, stack, builds).await?,
+    let due = match images_to_build(client, stack, builds).await {
+        // Continue without the cluster. The deployment plan reports the failure later.
+        Err(CliError::Call { .. }) => images_to_build(None, stack, builds).await?,
         due => due?,
     };
     let images: BTreeSet<_> = due.iter().map(|(s, _)| s.image.clone()).collect();
@@ -80,8 +80,8 @@ pub(super) async fn preview(
     Ok(())
 }
 
-/// The first service of each image that has to be built.
-async fn due<'a>(
+/// Returns the images to build, each as the first service that uses it and its build settings.
+async fn images_to_build<'a>(
     client: Option<&Client>,
     stack: &'a Stack,
     builds: Builds,
@@ -114,8 +114,9 @@ async fn due<'a>(
     Ok(due)
 }
 
-/// Whether nodes can get the image without a build. A name that the file does not give is never
-/// looked up in a registry, where it would be a stranger's image.
+/// Returns whether nodes can get the image without a build. If the service has no `image` key, its
+/// image name is generated. Such a name is never looked up in a registry, where it could belong to
+/// someone else's image.
 async fn is_available(
     client: &Client,
     stack: &Stack,
@@ -148,7 +149,7 @@ fn docker_build(image: &str, build: &Build) -> Result<()> {
     command.stdin(Stdio::piped()).stdout(std::io::stderr());
     let mut child = command.spawn().map_err(push::no_docker)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(build.input.as_ref()) {
-        // If it stops reading, its exit status says so.
+        // Ignore write errors. If `docker build` exits early, its exit status reports the failure.
         let _unread = stdin.write_all(input.as_bytes());
     }
     match child.wait().map_err(push::no_docker)? {

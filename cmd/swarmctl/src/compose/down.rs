@@ -62,7 +62,8 @@ pub(super) async fn run(
     volume::rm::from_all_nodes(client, volumes).await
 }
 
-/// Removes services, and what they used unless other services of the project remain.
+/// Removes the services in `removed`. If the whole project is being removed, also removes its
+/// networks, secrets and configs.
 async fn remove(
     client: &Client,
     project: &str,

@@ -5,7 +5,8 @@ use compose::{ComposeError, Host, Problem, Project, Stack};
 use crate::error::{CliError, Result};
 use crate::out;
 
-/// The error that ends the command. Unsupported keys are printed first, each with its hint.
+/// Converts a compose error into a command error. If several keys are unsupported, first prints
+/// each key with its hint.
 pub(crate) fn error(error: ComposeError) -> CliError {
     let with_hint = |problem: &Problem| match problem.hint {
         Some(hint) => format!("{problem}\nhint: {hint}"),
@@ -36,7 +37,7 @@ pub(crate) fn warnings(warnings: &[String]) {
     }
 }
 
-/// Names the variables that are not set, followed by `remark`.
+/// Warns about unset variables, and appends `remark` to the warning.
 pub(crate) fn unset(project: &Project, remark: &str) {
     if !project.unset.is_empty() {
         let names = project.unset.join(", ");

@@ -36,7 +36,8 @@ pub(super) async fn to_delete(
     Ok(to_delete)
 }
 
-/// The files decide if there are any, so that a volume which they now declare as external is safe.
+/// Returns the names of a service's volumes. Compose files take precedence over the deployed spec,
+/// so a volume that has since been declared external is not deleted.
 fn names_of(deployed: &Deployed, service: &str) -> Result<Vec<VolumeName>> {
     if let Some(project) = &deployed.project {
         return project.volumes_of(service).map_err(report::error);

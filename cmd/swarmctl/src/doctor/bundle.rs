@@ -27,7 +27,7 @@ const LOG_BYTES_MAX: u64 = 2 << 20;
 
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Files, and the commands that print them.
+/// The names of files in the archive, each with the command whose output it holds.
 const COMMANDS: [(&str, &str); 8] = [
     (
         "journal.log",
@@ -42,8 +42,8 @@ const COMMANDS: [(&str, &str); 8] = [
     ("disks.txt", "df -hl"),
 ];
 
-/// The rest of a line after one of these can be a join token, an unlock key, a private key or the
-/// output of a health check.
+/// Markers after which the rest of a line is redacted, because it can hold a join token, an unlock
+/// key, a private key or the output of a health check.
 const SECRET_MARKS: [&str; 4] = ["SWMTKN-", "SWMKEY-", "PRIVATE KEY", "health check failed"];
 
 fn failed(path: &Path, why: impl std::fmt::Display) -> CliError {

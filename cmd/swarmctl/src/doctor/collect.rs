@@ -18,13 +18,13 @@ use wire::swarm::v1::{
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
-/// Nodes that are examined at the same time. Each of them connects to every manager.
+/// The maximum number of nodes to examine at once. Each node connects to every manager.
 const CONCURRENCY_MAX: usize = 8;
 
-/// Other nodes that each node probes: all of them in a cluster of up to 65.
+/// The maximum number of peers that each node probes. With up to 65 nodes, all pairs are probed.
 const PEERS_MAX: usize = 64;
 
-/// How managers and nodes of 0.2.0 reject an examination.
+/// The error message with which managers and nodes of 0.2.0 reject an examination.
 const UNKNOWN_REQUEST: &str = "the first message names no command";
 
 /// The input of all checks. Its `Debug` output is part of the bundle.
@@ -33,9 +33,9 @@ pub(super) struct Evidence {
     /// The error if the daemon is unreachable. All other fields are then empty.
     pub(super) daemon_error: Option<String>,
     pub(super) survey: SurveyResponse,
-    /// Only from a manager.
+    /// The cluster status, or `None` if the connected node is a worker.
     pub(super) status: Option<StatusResponse>,
-    /// By node ID.
+    /// The measurements of each examined node, by node ID.
     pub(super) examined: BTreeMap<String, Examination>,
     /// Why a node that was asked did not answer, by node ID.
     pub(super) failed: BTreeMap<String, String>,
@@ -68,7 +68,8 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
     if evidence.survey.is_manager {
         let attempt = "ask for the status";
         let status = call(attempt, client.cluster().status(StatusRequest {})).await?;
-        // The last session may be older than the list of members.
+        // Prefer the addresses of the raft members. The survey's addresses come from the agent's
+        // last session, and may be out of date.
         evidence.survey.manager_addrs = status.members.iter().map(|m| m.addr.clone()).collect();
         evidence.status = Some(status);
     }
@@ -138,7 +139,7 @@ async fn through_leader(
         node_id: id.to_owned(),
         request: Some(request),
     }));
-    // The end of the stream would cancel the request.
+    // Keep the input stream open, because closing it would cancel the request.
     let inputs = tokio_stream::once(ExecInput { input }).chain(tokio_stream::pending());
     let mut outputs = client.exec().run(inputs).await?.into_inner();
     match outputs.message().await?.and_then(|message| message.output) {

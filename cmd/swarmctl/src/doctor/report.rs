@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::out::escape;
 
-/// A group of checks. The report has this order.
+/// A group of checks. The report lists the groups in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Check {
     Daemon,
@@ -61,7 +61,7 @@ impl Severity {
 pub(super) struct Finding {
     pub(super) check: Check,
     pub(super) severity: Severity,
-    /// Empty for the cluster as a whole.
+    /// The node's name, or an empty string if the finding concerns the whole cluster.
     pub(super) node: String,
     pub(super) problem: String,
     pub(super) fix: String,
@@ -106,7 +106,8 @@ impl Recorder<'_> {
 }
 
 impl DoctorReport {
-    /// Notes that a check runs for a node, or for the cluster if the name is empty.
+    /// Marks a check as run, and returns a recorder for its findings about `node`. An empty `node`
+    /// means the whole cluster.
     pub(super) fn check<'a>(&'a mut self, check: Check, node: &'a str) -> Recorder<'a> {
         self.ran.insert(check);
         Recorder {
@@ -139,7 +140,7 @@ impl DoctorReport {
     }
 }
 
-/// A number with its noun.
+/// Formats a count with its noun, such as "1 node" or "2 nodes".
 pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

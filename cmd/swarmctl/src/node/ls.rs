@@ -30,7 +30,7 @@ const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "member
 const TABLE: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t{{.Status}}\t\
                      {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}";
 
-/// The same while the cluster uses WireGuard.
+/// The default table with an encryption column, for clusters that use WireGuard.
 const TABLE_WITH_ENCRYPTION: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t\
                                      {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
                                      {{.EngineVersion}}\t{{.Encryption}}";

@@ -12,7 +12,8 @@ use crate::resolve::Named;
 /// The maximum number of nodes to warn about individually.
 const LINES_MAX: usize = 10;
 
-/// The list needs a leader, and the status of a cluster must not wait for one.
+/// The timeout for listing nodes. The request needs a leader, but `cluster status` must not hang
+/// without one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a node's network problem. Ignores the stale report of a node that is down.

@@ -212,7 +212,7 @@ fn has_role(node: &Node, role: NodeRole) -> bool {
     node.role() == role && node.manager_status.is_some() == (role == NodeRole::Manager)
 }
 
-/// Changes a node, and waits for its tasks if asked.
+/// Updates a node. With `--wait`, then waits until the drained node's tasks have stopped.
 ///
 /// # Errors
 /// If the cluster refuses, or tasks do not stop in time.
@@ -253,7 +253,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
     }
-    // Before the drain, so that a task whose move fails can start again where it was.
+    // Move volumes before draining, so that a task can restart on its old node if a move fails.
     if args.move_volumes {
         Box::pin(crate::volume::moves::evacuate(client, &ids)).await?;
     }
@@ -273,7 +273,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
 async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {
     let node = retry_on_conflict(async || {
         let node = resolve::node(client, &args.node).await?;
-        let spec = changed(node.spec.clone().unwrap_or_default(), args)?;
+        let spec = updated_node_spec(node.spec.clone().unwrap_or_default(), args)?;
         send(client, &node, spec, "update").await.map(|()| node)
     });
     let node = node.await?;
@@ -290,7 +290,7 @@ async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {
     Ok(node)
 }
 
-fn changed(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> {
+fn updated_node_spec(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> {
     if let Some(name) = &args.availability {
         spec.set_availability(match name.as_str() {
             "pause" => Availability::Pause,

@@ -27,7 +27,7 @@ async fn autoscalers(client: &Client) -> Result<Vec<AutoscalerStatus>> {
     call("list the autoscaled services", Box::pin(all)).await
 }
 
-/// Lists the autoscaled services, or the decisions about one.
+/// Lists the autoscaled services, or the latest scaling decisions for the named service.
 ///
 /// # Errors
 /// If the service is not autoscaled.

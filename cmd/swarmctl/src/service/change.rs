@@ -58,10 +58,10 @@ impl Update {
     }
 }
 
-/// Sends a change.
+/// Sends a service update, and returns the target to wait for.
 ///
 /// # Errors
-/// If the cluster refuses it.
+/// Fails if the cluster rejects the update.
 pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
     let verb = match update.request.rollback() {
         Rollback::None => "update",

@@ -252,7 +252,7 @@ struct LogReader<'a> {
     assembler: Assembler,
     seen: LogCursor,
     is_first: bool,
-    /// More output may come.
+    /// Whether to wait for new output. This becomes `false` once the selected tasks have ended.
     follows: bool,
 }
 
@@ -382,7 +382,8 @@ struct Printer<'a> {
     /// Lines to sort by time, because nodes send the logs of one task after another.
     held: Vec<Line>,
     held_bytes: usize,
-    /// A terminal is shown text and colours only; a file or pipe gets the bytes as they are.
+    /// Whether to escape control characters, except colours, on standard output. Only output to a
+    /// terminal is escaped.
     escapes: bool,
     escapes_errors: bool,
 }
@@ -446,7 +447,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_is_counted_as_the_wire_does() {
+    fn tail_uses_the_api_encoding() {
         assert_eq!(tail("all").unwrap().number(), 0);
         assert_eq!(tail("0").unwrap().number(), -1);
         assert_eq!(tail("10").unwrap().number(), -11);
@@ -463,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_needs_its_zone_and_0_is_the_beginning() {
+    fn since_requires_a_time_zone_and_treats_0_as_the_epoch() {
         assert_eq!(since("0"), Ok(Since::At(Timestamp::ZERO)));
         let moment = Timestamp::from_secs(1_767_360_217);
         let offset = since("2026-01-02T15:23:37+02:00");

@@ -175,7 +175,7 @@ fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
     }
 }
 
-/// Adds when a schedule is due next.
+/// Appends the time until a scheduled job's next run to the replica count.
 fn with_next_run(replicas: String, next: Option<Timestamp>, now: Timestamp) -> String {
     let Some(next) = next else {
         return replicas;

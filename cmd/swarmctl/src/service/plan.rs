@@ -100,7 +100,7 @@ fn text(plan: &PlanServiceResponse) -> String {
         let rows = changed.iter().take(FIELDS_MAX).map(|c| {
             vec![
                 c.field.clone(),
-                format!("{} -> {}", shown(&c.old), shown(&c.new)),
+                format!("{} -> {}", format_value(&c.old), format_value(&c.new)),
             ]
         });
         let mut rows: Vec<_> = rows.collect();
@@ -185,7 +185,7 @@ fn section(text: &mut String, title: &str, rows: Vec<Vec<String>>) {
     }
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "(none)".to_owned(),
         Value::String(text) => text.clone(),
@@ -223,7 +223,7 @@ fn changes(plan: &PlanServiceResponse) -> Vec<FieldChange> {
     all.filter(|c| c.old != c.new).collect()
 }
 
-/// Fields by path; lists of plain values are one field each.
+/// Flattens a JSON value into `out`, keyed by field path. A list without objects stays one field.
 fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
     let join = |name: &str| match path {
         "" => name.to_owned(),

@@ -19,7 +19,7 @@ pub(crate) struct RmArgs {
 /// Removes the services that can be removed, then waits for their tasks.
 ///
 /// # Errors
-/// If one could not be removed or its tasks did not stop in time.
+/// Fails if a service cannot be removed, or its tasks do not stop in time.
 pub(crate) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
     manager_client::service::remove_all(client, &args.services, &args.wait).await
 }

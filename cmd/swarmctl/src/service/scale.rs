@@ -33,7 +33,7 @@ fn pair(text: &str) -> std::result::Result<(String, u64), String> {
 /// Scales the services that can be scaled, then waits for all of them together.
 ///
 /// # Errors
-/// If one could not be scaled or does not converge.
+/// Fails if a service cannot be scaled, or does not converge.
 pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<()> {
     let mut targets = Vec::new();
     let mut errors = Vec::new();

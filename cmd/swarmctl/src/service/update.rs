@@ -20,7 +20,8 @@ use crate::spec::{edit, options};
 use crate::wait::WaitArgs;
 use crate::{out, resolve};
 
-/// The arguments that `--rollback` allows. It restores the whole previous spec.
+/// The arguments that can be combined with `--rollback`. A rollback restores the whole previous
+/// spec, so flags that edit the spec are rejected.
 const ALLOWED_WITH_ROLLBACK: [&str; 8] = [
     "rollback",
     "service",
@@ -93,7 +94,8 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
     let send = async || change::send(client, changed().await?).await;
-    // Never retry a rollback: if the conflicting change was also one, a retry would undo it.
+    // Never retry a rollback. If the conflicting change was a rollback too, a second rollback would
+    // undo the first.
     let target = match args.rollback {
         true => send().await?,
         false => retry_on_conflict(send).await?,
@@ -125,7 +127,7 @@ async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> 
     if let Some(image) = image {
         image.apply(&mut spec)?;
     }
-    own_flags(&mut spec, args)?;
+    apply_update_flags(&mut spec, args)?;
     Ok(Update::spec(&service, spec))
 }
 
@@ -162,8 +164,8 @@ impl UpdateArgs {
     }
 }
 
-/// Flags that only an update has.
-fn own_flags(spec: &mut ServiceSpec, args: &UpdateArgs) -> Result<()> {
+/// Applies `--force`, `--args` and `--with-registry-auth`.
+fn apply_update_flags(spec: &mut ServiceSpec, args: &UpdateArgs) -> Result<()> {
     let task = spec.task.get_or_insert_default();
     task.force_update += u64::from(args.force);
     let container = container_mut(task)?;

@@ -131,7 +131,7 @@ fn read(args: &DeployArgs) -> Result<Stack> {
     report::stack(&project, &host)
 }
 
-/// `-c a.yml,b.yml` names two files, as with docker, unless there is one of that name.
+/// Splits `a.yml,b.yml` into two paths, as Docker does, unless a file has exactly that name.
 fn split(given: &Path) -> Vec<PathBuf> {
     match given.to_str() {
         Some(list) if !given.exists() => list.split(',').map(PathBuf::from).collect(),

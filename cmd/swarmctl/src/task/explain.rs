@@ -54,7 +54,8 @@ pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     out::print_formatted(&explained, args.format.as_deref(), text, value)
 }
 
-/// After a failed start-first update every slot still runs its old task, which explains nothing.
+/// Returns a warning if the service's update is paused. After a failed start-first update, every
+/// slot still runs its old task, so explaining that task would not reveal the failure.
 fn paused_update(service: &Service) -> Option<String> {
     let status = service.update_status.as_ref()?;
     let is_paused = [UpdateState::Paused, UpdateState::RollbackPaused].contains(&status.state());

@@ -31,7 +31,7 @@ pub(super) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// Fails if the format is invalid.
+    /// Creates an empty list. Fails if `--format` is invalid.
     pub(super) fn new(client: &'a Client, args: &QueryArgs, names: &'a [String]) -> Result<Self> {
         Ok(Self {
             client,

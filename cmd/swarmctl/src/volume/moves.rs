@@ -69,9 +69,9 @@ async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Resul
 /// Moves the pinned volumes of some nodes to other nodes, one after another.
 ///
 /// # Errors
-/// At the first volume that cannot be moved.
+/// Fails at the first volume that cannot be moved.
 pub(crate) async fn evacuate(client: &Client, node_ids: &[String]) -> Result<()> {
-    // A move takes other volumes along, so the list is read again after each.
+    // One move can include several volumes, so list the volumes again after each move.
     loop {
         let all = super::list(client, ListLocalVolumesRequest::default()).await?;
         let next = all.iter().find_map(|volume| {

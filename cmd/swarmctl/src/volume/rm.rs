@@ -16,11 +16,11 @@ use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 
-/// The oldest version of the Engine API that is supported is 1.41.
+/// The minor version of the Engine API to request. 1.41 is the oldest supported version.
 const API_MINOR: u32 = 41;
 
-/// How long a volume may stay in use. A node removes the containers of a removed service shortly
-/// after they have stopped.
+/// How long to retry deleting a volume that is in use. The containers of a removed service still
+/// exist for a short time after they have stopped.
 const IN_USE_TIME_MAX: Duration = Duration::from_secs(15);
 
 const IN_USE_PAUSE: Duration = Duration::from_millis(250);
@@ -71,7 +71,7 @@ pub(crate) async fn from_all_nodes(client: &Client, volumes: Vec<String>) -> Res
 
 async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
     let attempt = format!("remove volume {name}");
-    let locations = selected(super::find(client, name).await?.locations, args)
+    let locations = select_locations(super::find(client, name).await?.locations, args)
         .map_err(|why| CliError::Failed(format!("cannot {attempt}: {why}")))?;
     let release = async |at: &VolumeLocation, dry_run| {
         let request = ReleaseVolumeRequest {
@@ -106,7 +106,10 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
 }
 
 /// The copies that the flags select.
-fn selected(mut all: Vec<VolumeLocation>, args: &RmArgs) -> Result<Vec<VolumeLocation>, String> {
+fn select_locations(
+    mut all: Vec<VolumeLocation>,
+    args: &RmArgs,
+) -> Result<Vec<VolumeLocation>, String> {
     if let Some(node) = &args.node {
         all.retain(|at| at.hostname == *node || at.node_id == *node);
     }
@@ -164,7 +167,7 @@ async fn delete(
         ..EngineRequest::default()
     });
     let inputs = [request, Input::End(true)].map(|input| ExecInput { input: Some(input) });
-    // The end of the stream would cancel the request.
+    // Keep the input stream open, because closing it would cancel the request.
     let inputs = tokio_stream::iter(inputs).chain(tokio_stream::pending());
     let mut outputs = client.exec().run(inputs).await?.into_inner();
     let (mut body, mut is_in_use) = (Vec::new(), false);

@@ -11,12 +11,14 @@ use crate::out;
 /// Maximum number of problems that are printed.
 const PROBLEMS_MAX: usize = 10;
 
-/// The list needs a leader, and the commands that warn must not wait for one.
+/// The timeout for listing volumes. The request needs a leader, but commands that only add warnings
+/// to their output must not hang without one.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --volumes pin`";
 
-/// The volumes, or none if the leader is slow or too old to know them.
+/// Lists the volumes. Returns an empty list if the request times out or fails, as it does on an
+/// older leader.
 async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
     let request = ListLocalVolumesRequest {
         problems_only,
@@ -48,7 +50,7 @@ pub(crate) async fn of_cluster(client: &Client, is_pinning: bool) {
     of_problems(&list(client, is_pinning).await);
 }
 
-/// Names the tasks that cannot take their data along when these nodes are drained.
+/// Warns about tasks that a drain of these nodes would stop or separate from their volumes.
 pub(crate) async fn of_drain(client: &Client, node_ids: &[String]) {
     let mut is_unprotected = false;
     for volume in list(client, false).await {

@@ -299,7 +299,7 @@ async fn detach_does_not_wait() {
 }
 
 #[tokio::test]
-async fn without_leader_the_refusal_says_where_to_look() {
+async fn missing_leader_error_suggests_cluster_status() {
     let script = Script::default().unary(CREATE, |_: CreateServiceRequest| {
         Err::<CreateServiceResponse, _>(Status::unavailable("no manager leads the cluster"))
     });
@@ -562,7 +562,7 @@ async fn the_version_of_the_manager_is_shown() {
 }
 
 #[tokio::test]
-async fn networks_of_the_node_are_taken_by_name() {
+async fn host_network_is_sent_by_name_without_a_lookup() {
     let script = Script::default().unary(CREATE, |request: CreateServiceRequest| {
         let task = request.spec.clone().unwrap().task.unwrap();
         assert_eq!(task.networks[0].target, "host");
@@ -821,7 +821,7 @@ async fn wait_reports_a_missing_leader_and_continues() {
 }
 
 #[tokio::test]
-async fn removing_does_not_compare_each_task_with_every_other() {
+async fn rm_handles_many_tasks_without_quadratic_cost() {
     let script = with_web(Script::default())
         .unary(REMOVE, |_: RemoveServiceRequest| {
             Ok(RemoveServiceResponse {})

@@ -86,7 +86,7 @@ async fn every_command_escapes_untrusted_text() {
 }
 
 #[tokio::test]
-async fn scripts_get_the_value_and_templates_keep_their_own_colours() {
+async fn escaping_preserves_json_values_and_template_colours() {
     let json = run(script(), &["node", "ls", "--format", "{{json .Hostname}}"]).await;
     assert_eq!(serde_json::from_str::<String>(&json.stdout).unwrap(), TEXT);
     let red = "\x1b[31m{{.Description.Hostname}}";

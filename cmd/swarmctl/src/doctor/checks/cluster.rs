@@ -11,7 +11,7 @@ use crate::cluster::status::fault_tolerance;
 use crate::doctor::collect::Evidence;
 use crate::doctor::report::{Check, DoctorReport, Severity, counted};
 
-/// A root CA that expires sooner is reported.
+/// The check warns if the root CA expires in fewer than this many days.
 const ROOT_DAYS_MIN: u64 = 90;
 
 const DAY_SECS: u64 = 86_400;
@@ -27,7 +27,7 @@ pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
         ),
     }
     for node in &evidence.survey.nodes {
-        surveyed(evidence, node, report);
+        check_node_record(evidence, node, report);
     }
     for (id, why) in &evidence.failed {
         let fix = "run this command on that node, and upgrade swarmd where it is older";
@@ -85,13 +85,13 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorRepor
 }
 
 /// Checks a node's record in the cluster state. The node's own measurements take precedence.
-fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut DoctorReport) {
+fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut DoctorReport) {
     let name = name_of(evidence, &node.id);
     let mut found = report.check(Check::Nodes, name);
     if node.is_down {
         let fix = "start the machine and its daemon, and run this command there; if the machine \
                    is gone, remove the node";
-        // A machine is drained before it is switched off on purpose.
+        // A drained node was probably switched off on purpose, so it only gets a warning.
         let severity = match node.availability.as_str() {
             "drain" => Severity::Warning,
             _ => Severity::Error,

@@ -10,22 +10,25 @@ use crate::doctor::collect::Evidence;
 use crate::doctor::report::{Check, DoctorReport, Recorder, Severity};
 use crate::out::human;
 
-/// A larger difference between clocks is reported; NTP keeps them far closer.
+/// The clock skew at which the check warns. NTP keeps clocks far closer than this.
 const SKEW_WARNING_MS: u64 = 2_000;
 
-/// With this much skew, a node cannot join and a manager does not start.
+/// The clock skew at which the check fails, because nodes cannot join and managers do not start.
 const SKEW_ERROR_MS: u64 = 30 * 60 * 1_000;
 
-/// Every change of the cluster waits for a synchronous write of most managers.
+/// The latency of a synchronous write at which the check warns about a manager's disk. Every change
+/// to the cluster state waits for such a write on a majority of the managers.
 const SYNC_WARNING: Duration = Duration::from_millis(50);
 const SYNC_ERROR: Duration = Duration::from_millis(500);
 
-/// A disk is nearly full below this share and this amount, so that a large one does not warn early.
+/// A disk is nearly full if its free space is below both this percentage and `FREE_WARNING_BYTES`.
+/// The second limit prevents early warnings about large disks.
 const FREE_PERCENT_MIN: u64 = 10;
 const FREE_WARNING_BYTES: u64 = 10 << 30;
 const FREE_ERROR_BYTES: u64 = 256 << 20;
 
-/// Renewal begins at 80% of a certificate's lifetime at the latest.
+/// The percentage of a certificate's lifetime after which its renewal is overdue. Nodes begin to
+/// renew at 80% at the latest.
 const RENEWAL_OVERDUE_PERCENT: u64 = 90;
 
 pub(super) fn evaluate(
@@ -51,7 +54,8 @@ pub(super) fn evaluate(
     }
 }
 
-/// Uses the median offset, so that one manager's wrong clock is not reported on every node.
+/// Compares a node's clock with the managers' clocks. Uses the median offset, so that one manager's
+/// wrong clock is not reported on every node.
 fn clock(name: &str, node: &Examination, report: &mut DoctorReport) {
     let answered = node.managers.iter().filter(|probe| probe.error.is_empty());
     let mut answered: Vec<_> = answered.collect();

@@ -1,4 +1,4 @@
-//! Checks of the paths from one node to the others, and of its kernel.
+//! Checks a node's connectivity to other nodes, and its kernel's network settings.
 
 use wire::swarm::v1::{Examination, KernelFacts, PeerProbe, SurveyedNode};
 
@@ -6,10 +6,10 @@ use super::{listed, name_of};
 use crate::doctor::collect::Evidence;
 use crate::doctor::report::{Check, DoctorReport, Recorder, Severity};
 
-/// The strict mode of reverse-path filtering.
+/// The value of the `rp_filter` sysctl that selects strict reverse-path filtering.
 const STRICT: u32 = 1;
 
-/// A fuller connection tracking table is reported.
+/// The check warns when this percentage of the connection tracking table is in use.
 const CONNTRACK_PERCENT_MAX: u64 = 90;
 
 pub(super) fn evaluate(
@@ -127,7 +127,7 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
         let mut members = evidence.status.iter().flat_map(|status| &status.members);
         let id = members.find(|m| m.addr == probe.addr).map(|m| &*m.node_id);
         let is_down = |other: &SurveyedNode| Some(&*other.id) == id && other.is_down;
-        // A node that is down has a finding of its own.
+        // Skip managers that are down, because the node check already reports them.
         if probe.error.is_empty() || evidence.survey.nodes.iter().any(is_down) {
             continue;
         }
@@ -152,7 +152,8 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
         };
         if !probe.small_passes {
             silent.push(peer.id.as_str());
-            // Outside the tunnel, a firewall may have dropped only the ICMP answer.
+            // Only a lost probe inside the VXLAN tunnel is an error. A probe outside the tunnel
+            // relies on an ICMP reply, which a firewall may drop even though the port is open.
             if probe.is_tunneled {
                 severity = Severity::Error;
             }
@@ -183,7 +184,11 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
     }
 }
 
-/// Outside the tunnel, only a node that has nothing bound to the port answers.
+/// Returns whether a probe's result shows if the peer is reachable.
+///
+/// A probe outside the VXLAN tunnel expects an ICMP "port unreachable" reply, which the peer sends
+/// only if nothing is bound to the data path port. A missing reply therefore counts only if that
+/// port is known to be unused.
 fn is_conclusive(evidence: &Evidence, peer: &SurveyedNode, probe: &PeerProbe) -> bool {
     let kernel = evidence
         .examined

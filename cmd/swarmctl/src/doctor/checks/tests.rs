@@ -1,4 +1,4 @@
-//! Each fault in an otherwise healthy cluster gives its finding, and no other.
+//! Tests that each fault in an otherwise healthy cluster produces exactly one finding.
 
 use wire::swarm::v1::member::{Reachability, Role};
 use wire::swarm::v1::{
@@ -82,7 +82,7 @@ fn finds(expected: &str, fault: impl FnOnce(&mut Evidence)) {
 }
 
 #[test]
-fn a_healthy_cluster_passes_every_check_and_no_evidence_passes_none() {
+fn all_checks_pass_when_healthy_and_none_without_a_daemon() {
     assert_eq!(text(&evaluate(&healthy())).matches(" ok\n").count(), 10);
     let text = text(&evaluate(&Evidence {
         daemon_error: Some("gone\n\u{1b}[2J".into()),
@@ -95,7 +95,7 @@ fn a_healthy_cluster_passes_every_check_and_no_evidence_passes_none() {
 }
 
 #[test]
-fn the_margin_of_the_quorum_is_judged() {
+fn warns_about_low_manager_fault_tolerance() {
     fn members(evidence: &mut Evidence) -> &mut Vec<Member> {
         &mut evidence.status.as_mut().unwrap().members
     }
@@ -107,7 +107,7 @@ fn the_margin_of_the_quorum_is_judged() {
 }
 
 #[test]
-fn one_wrong_clock_among_the_managers_is_that_managers_finding() {
+fn reports_skew_only_on_the_manager_with_the_wrong_clock() {
     finds("warning: c: the clock is 1m0s ahead of", |e| {
         for (other, name) in ["a", "b"].into_iter().enumerate() {
             node(e, "c").managers[other].clock_ahead_ms = 60_000;
@@ -129,7 +129,7 @@ fn a_closed_port_is_reported_with_the_command_of_the_firewall_that_closes_it() {
 }
 
 #[test]
-fn silence_outside_the_tunnel_counts_only_if_the_peer_could_have_answered() {
+fn ignores_a_lost_untunneled_probe_if_the_peer_uses_the_port() {
     for (is_used, expected) in [(false, "warning: a: no answer from b"), (true, "")] {
         finds(expected, |e| {
             let probe = &mut node(e, "a").peers[0];
@@ -152,7 +152,7 @@ fn certificates_are_reported_before_they_expire() {
 }
 
 #[test]
-fn disks_are_judged_by_share_amount_and_latency() {
+fn reports_low_disk_space_and_slow_writes() {
     for (free_mib, total_gib, expected) in [
         (100, 20, "error: b: /s has"),
         (1_000, 20, "warning: b: /s has"),
@@ -172,7 +172,7 @@ fn disks_are_judged_by_share_amount_and_latency() {
 }
 
 #[test]
-fn engines_with_known_faults_are_named() {
+fn reports_engines_with_known_problems() {
     fn engine(evidence: &mut Evidence) -> &mut EngineFacts {
         node(evidence, "b").engine.as_mut().unwrap()
     }
@@ -187,7 +187,7 @@ fn engines_with_known_faults_are_named() {
 }
 
 #[test]
-fn the_ingress_port_encryption_and_an_unused_advertised_address_are_judged() {
+fn reports_proxy_port_encryption_and_advertised_address_problems() {
     finds("allow 2378/tcp", |e| {
         node(e, "a").silent_proxy_addrs = vec!["192.0.2.2:2378".into()];
     });

@@ -16,11 +16,11 @@ const WIDTH_MAX: usize = 200;
 /// How prefixes are shown.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Prefix {
-    /// With the id of the task.
+    /// Whether to include the task ID.
     pub task_ids: bool,
-    /// Ids are not shortened.
+    /// Whether to show IDs in full.
     pub whole_ids: bool,
-    /// Ids are not turned into names.
+    /// Whether to show IDs instead of resolving them to names.
     pub ids_only: bool,
 }
 
@@ -77,7 +77,7 @@ impl Names {
         format!("{name:<0$}    | ", self.width)
     }
 
-    /// 0 for a task that cannot be looked up.
+    /// Returns a task's slot, or 0 if the task cannot be looked up.
     async fn slot(&mut self, id: &str) -> u64 {
         if let Some(slot) = self.slots.get(id) {
             return *slot;

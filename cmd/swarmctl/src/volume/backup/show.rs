@@ -16,7 +16,8 @@ use crate::volume::operation::{list_operations, progress};
 /// Maximum number of problems that are printed beside other output.
 const PROBLEMS_MAX: usize = 10;
 
-/// The health needs a leader, and the commands that warn must not wait for one.
+/// The timeout for reading backup health. The request needs a leader, but commands that only add
+/// warnings to their output must not hang without one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn age(nanos: u64) -> String {
@@ -102,7 +103,8 @@ async fn list_health(client: &Client) -> Result<Vec<BackupHealth>> {
     call("read the status of backups", collect(opened)).await
 }
 
-/// The health of all backups, or nothing if the leader is slow or too old to know it.
+/// Returns the health of all backups, or an empty list if the request times out or fails, as it
+/// does on an older leader.
 pub(crate) async fn health(client: &Client) -> Vec<BackupHealth> {
     let listed = tokio::time::timeout(HEALTH_TIMEOUT, list_health(client)).await;
     listed.ok().and_then(Result::ok).unwrap_or_default()
@@ -136,7 +138,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-/// The age of the last backup of some copies of a volume, with its problem if it has one.
+/// Describes the age of the latest backup of a volume's copies in `slots`, and any backup problem.
 pub(crate) fn last_backup(all: &[BackupHealth], volume: &str, slots: &[u64]) -> String {
     let own = || {
         all.iter()

@@ -104,7 +104,7 @@ impl SettingsArgs {
     }
 }
 
-/// The text of a file that must not be empty, without the space around it.
+/// Reads a file and trims surrounding whitespace. Fails if nothing remains.
 fn text_of(path: &Path) -> Result<String> {
     let failed = |why: String| CliError::Failed(format!("cannot read {}: {why}", path.display()));
     let text = input::text(path).map_err(|error| failed(error.to_string()))?;
@@ -185,7 +185,8 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
-/// The target takes no backup before its password has been printed.
+/// Adds a target, tests it and prints any generated password. The target is confirmed last, so that
+/// no backup is encrypted with a password that the user has not seen.
 async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     let (name, is_generated) = (request.name.clone(), request.password.is_empty());
     let attempt = format!("add backup target {name}");
@@ -292,7 +293,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
 
         #[test]
-        fn credentials_are_the_same_however_they_were_saved(
+        fn parses_credentials_in_all_file_formats(
             head in "(\\[default\\]\r?\n|# a=b\n|\n)? {0,2}(export )?",
             name in "AWS_ACCESS_KEY_ID|aws_access_key_id",
             equals in " ?= ?",
