@@ -18,7 +18,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 pub struct Host {
     pub(crate) variables: Variables,
     pub(crate) dir: PathBuf,
-    /// Standard input can be read only once, but each dialect may need it.
+    /// A cache of standard input, which can be read only once but may be loaded in both dialects.
     stdin: OnceLock<Vec<u8>>,
 }
 

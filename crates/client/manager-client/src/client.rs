@@ -56,7 +56,7 @@ pub type Channel = InterceptedService<Link, Bearer>;
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
-    /// `None` for another machine.
+    /// The path of the control socket, or `None` for a remote or in-process manager.
     socket: Option<PathBuf>,
 }
 
@@ -309,7 +309,8 @@ pub fn map_transport_error(status: Status) -> Status {
     }
 }
 
-/// tonic reports a broken connection as an unknown error with a text about transports.
+/// Returns whether a status comes from a broken connection rather than from the manager. tonic
+/// gives such a status a generic code, and attaches the transport error as its source.
 fn is_broken(status: &Status) -> bool {
     let codes = [
         Code::Unknown,

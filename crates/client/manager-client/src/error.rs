@@ -56,7 +56,8 @@ pub enum CliError {
     /// The command stopped waiting.
     #[error("{0}")]
     NotConverged(String),
-    /// A command that was run in a task failed.
+    /// The process should exit with this code and print nothing more, as when `exec` runs a command
+    /// that fails.
     #[error("the command ended with exit code {0}")]
     Ended(i32),
     /// The output could not be written.

@@ -1,5 +1,5 @@
-//! A manager's port for users, reached with a token. The token pins the CA of that port, so it is
-//! sent only to a manager of its own cluster.
+//! Connects to a manager's HTTPS port with a user token. The token contains the fingerprint of the
+//! port's CA, so the client can verify the manager before it sends the token.
 
 use std::io;
 use std::sync::Arc;
@@ -52,8 +52,9 @@ pub(crate) fn address(url: &str) -> Option<(String, u16)> {
     (is_plain && !host.is_empty()).then(|| (host.to_owned(), port))
 }
 
-/// The token from the environment, and the CA that it pins. It is never a flag, which other users
-/// of the machine could read.
+/// Reads the token from `SWARMCTL_TOKEN_FILE` or `SWARMCTL_TOKEN`, and returns it with the CA
+/// fingerprint that it pins. The token has no flag, because other local users can read command
+/// lines.
 pub(crate) fn token() -> Result<(Bearer, Sha256)> {
     let token = match std::env::var_os("SWARMCTL_TOKEN_FILE").filter(|path| !path.is_empty()) {
         Some(path) => std::fs::read_to_string(&path).map_err(|error| {

@@ -73,7 +73,8 @@ async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
             return Ok(Some(CliError::Failed(text)));
         }
     };
-    // A machine may run several nodes, and the wrong one must not lose its state.
+    // A machine may run several nodes. Check that the socket and the state directory belong to the
+    // same daemon, so that another node's state is not deleted.
     let serves = stream.peer_cred().ok().and_then(|peer| peer.pid());
     if serves.is_none() || serves != daemon_pid(&args.state_dir) {
         return Err(CliError::Failed(format!(
@@ -96,14 +97,16 @@ async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
     }
 }
 
-/// `swarmd leave` refuses a manager too, but by then it would be stopped.
+/// Fails if the node is a manager. `swarmd leave` checks this too, but only after the daemon has
+/// been stopped.
 async fn check_is_worker(client: &Client) -> Result<()> {
     let mut cluster = client.cluster();
     let status = match call("leave", cluster.status(StatusRequest {})).await {
         Err(error) if error.is(Refusal::NoManager) => return Ok(()),
         answer => answer?,
     };
-    // A demoted node still responds briefly after it leaves raft, so its certificate decides.
+    // A demoted node still responds briefly after it leaves raft. Accept a node that is not a raft
+    // member; the caller then checks the role in its certificate.
     if status.members.iter().all(|m| m.node_id != status.node_id) {
         return Ok(());
     }
@@ -119,7 +122,8 @@ async fn check_is_worker(client: &Client) -> Result<()> {
     }))
 }
 
-/// A node that is demoted stops managing before it has a worker's certificate.
+/// Fails if the node's status file still shows the manager role. A demoted node stops acting as a
+/// manager before it receives a worker certificate.
 fn check_has_no_managers_certificate(state_dir: &Path) -> Result<()> {
     let page = std::fs::read_to_string(state_dir.join("status")).unwrap_or_default();
     let mut roles = page.lines().filter_map(|line| line.strip_prefix("Role:"));
@@ -137,7 +141,7 @@ fn swarmd(words: &[&str], state_dir: &Path) -> Result<()> {
     let mut command = Command::new(program.unwrap_or_else(|| "swarmd".into()));
     command.args(words).arg("--state-dir").arg(state_dir);
     if words == ["stop"] {
-        // Hide its message that the tasks keep running.
+        // Hide the notice that tasks keep running, because leaving stops them next.
         command.stdout(std::process::Stdio::null());
     }
     match command.status() {

@@ -8,8 +8,9 @@ use wire::swarm::v1::StatusRequest;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
-/// Refuses a spec that needs a higher feature level than the cluster has. A leader of 0.1.0 would
-/// open a port of localhost to everybody, and one of 0.2.0 would ignore run options and routes.
+/// Rejects a spec that needs a higher feature level than the cluster has. The client must check
+/// this, because older leaders accept such specs: 0.1.0 would publish a localhost port on all
+/// addresses, and 0.2.0 would ignore run options and routes.
 pub(crate) async fn check(
     client: &Client,
     attempt: &str,
@@ -25,7 +26,8 @@ pub(crate) async fn check(
     }
 }
 
-/// The highest level that a spec needs, and what to say below it.
+/// Returns the highest feature level that a spec needs, and the error message for a cluster below
+/// that level.
 fn needed(spec: &api::ServiceSpec) -> Option<(u32, String)> {
     let levels = setting_keys(spec)
         .filter_map(|(carrier, key)| Some((settings::client_level(carrier, key)?, key)));

@@ -71,8 +71,8 @@ pub async fn tasks(client: &Client, filters: &Filters, summary: bool) -> Result<
     Ok(tasks)
 }
 
-/// Returns an ID filter, or an empty one for many IDs, because older managers compare each ID with
-/// each object.
+/// Returns a filter for these IDs. With too many IDs, returns an empty filter, which matches all
+/// objects. Older managers compare each ID with each object, so a long filter would be slow.
 pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let ids: BTreeSet<_> = ids.into_iter().filter(|id| !id.is_empty()).collect();
     match ids.len() {
@@ -178,7 +178,7 @@ pub async fn networks(
     Ok(listed.networks)
 }
 
-/// The configs that pass the filters, without their data where the managers can leave it out.
+/// Lists the configs that match the filters. Their data is omitted, except by older managers.
 ///
 /// # Errors
 /// Fails if the request fails.

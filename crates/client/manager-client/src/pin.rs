@@ -29,7 +29,7 @@ impl Pinned {
         }
     }
 
-    /// Whether it was pushed to the cluster.
+    /// Returns whether the image is in the cluster's own image store.
     pub fn is_stored(&self) -> bool {
         types::image::is_stored(&self.image)
     }
@@ -59,7 +59,8 @@ impl Pinned {
 /// # Errors
 /// Fails if this node is not a manager or the tag does not exist.
 pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
-    // This applies even with --no-resolve-image, because nodes cannot fetch a stored image by tag.
+    // Look in the cluster's store even with --no-resolve-image, because nodes cannot fetch a stored
+    // image by tag.
     if let Some(stored) = stored(client, image).await? {
         if stored.image != before {
             out::note(&format!("using image {image} from the cluster's store"));
@@ -67,7 +68,8 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
         return Ok(stored);
     }
     let as_named = Pinned::as_named(image);
-    // A node that does not pull may have the tag with another digest, or with none.
+    // Do not pin an image that nodes never pull. Their local copy may have a different digest, or
+    // no digest.
     if args.no_resolve_image || args.run.never_pulls(&types::Labels::new()) {
         return Ok(as_named);
     }
@@ -112,7 +114,8 @@ pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
         Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => return Ok(None),
         found => found?,
     };
-    // Nodes include the ARM variant in their architecture, but images use a separate field.
+    // Do not restrict the architecture for 32-bit ARM. Nodes report it with the variant included,
+    // so it would never match the image's plain `arm`.
     let architecture = Some(found.architecture).filter(|name| name != "arm");
     let platform = Platform {
         architecture: architecture.unwrap_or_default(),
@@ -124,7 +127,7 @@ pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
     }))
 }
 
-/// Whether the registry of an image confirms that it has it.
+/// Returns whether a registry lookup of the image succeeds.
 pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> bool {
     let args = SpecArgs {
         with_registry_auth: with_login,
@@ -134,7 +137,8 @@ pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> b
 }
 
 async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {
-    // Without the flag, nodes get no credentials and could not pull a private image.
+    // Use credentials only with --with-registry-auth. Otherwise, the lookup could find a private
+    // image that the nodes cannot pull.
     let login = match args.with_registry_auth {
         true => registry::auth(image)?,
         false => None,

@@ -57,7 +57,7 @@ fn unreadable(path: &std::path::Path, why: &str) -> CliError {
     ))
 }
 
-/// Asks a credential helper as Docker's command line does: the registry on its standard input.
+/// Runs a Docker credential helper, which reads the registry's name from standard input.
 fn from_helper(helper: &str, registry: &str) -> Result<Option<String>> {
     let program = format!("docker-credential-{helper}");
     let failed = |why: String| CliError::Failed(format!("cannot ask {program}: {why}"));

@@ -27,7 +27,8 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Reads the file that a flag names. Returns no bytes if the flag is absent.
 ///
 /// # Errors
-/// If it cannot be read or is empty, which would mean the same as no flag.
+/// Fails if the file cannot be read or is empty. An empty file would otherwise be mistaken for an
+/// absent flag.
 pub fn read_flag_file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
     let Some(path) = path else {
         return Ok(Vec::new());

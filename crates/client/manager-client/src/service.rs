@@ -38,7 +38,7 @@ pub async fn update(
 /// Removes the services that can be removed, prints their names, then waits for their tasks.
 ///
 /// # Errors
-/// If one could not be removed or its tasks did not stop in time.
+/// Fails if a service cannot be removed, or its tasks do not stop in time.
 pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> Result<()> {
     let mut ids = Vec::new();
     let mut errors = Vec::new();

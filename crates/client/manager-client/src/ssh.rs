@@ -11,16 +11,17 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 
 use crate::error::Result;
 
-/// The line that says that the socket is open. Login scripts may write before it.
+/// The line that `dial-stdio` prints once it has opened the socket. Any earlier output comes from
+/// login scripts, and is discarded.
 const GREETING: &str = "swarmctl: connected\n";
 
 /// The maximum output of login scripts before the greeting.
 const NOISE_BYTES_MAX: u64 = 64 << 10;
 
-/// `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a port for users: `https://HOST[:PORT]`.
+/// The address of a remote manager: `ssh://[USER@]HOST[:PORT][/SOCKET]` or `https://HOST[:PORT]`.
 #[derive(Debug, Clone)]
 pub struct Remote {
-    /// Without the socket, as `ssh` takes it.
+    /// The URL without the socket path, in the form that `ssh` accepts.
     pub(crate) url: String,
     socket: Option<String>,
     sudo: bool,
@@ -40,7 +41,7 @@ impl FromStr for Remote {
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        // The remote shell interprets the path.
+        // Allow only safe characters, because the remote shell interprets the socket path.
         let is_plain = |text: &str, more: &str| {
             text.chars()
                 .all(|c| c.is_alphanumeric() || more.contains(c))
@@ -63,7 +64,7 @@ impl Remote {
         Self { sudo, ..self }
     }
 
-    /// The machine, without the socket.
+    /// Returns the URL without the socket path.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -112,7 +113,8 @@ pub async fn serve(socket: &Path) -> Result<()> {
     Ok(forward(&mut &stream, &mut io::stdout())?)
 }
 
-/// Unlike `io::copy` it flushes: standard output would hold bytes back until a line feed.
+/// Copies bytes until the input ends. Unlike `io::copy`, this flushes after each write, because
+/// standard output is line-buffered.
 fn forward(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = from.read(&mut buffer)? {

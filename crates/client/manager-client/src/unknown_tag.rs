@@ -7,8 +7,9 @@ use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::list;
 
-/// Fails if the lookup that failed with `why` shows that the registry lacks the tag, and no node
-/// may have it. Any other failure could be an outage, or an image that is only on the nodes.
+/// Fails if the registry reported an unknown tag and every node is known to lack the image. `why`
+/// is the error of the registry lookup. Other lookup errors are tolerated, because the registry may
+/// be down, or the image may exist only on the nodes.
 pub(crate) async fn check(client: &Client, image: &str, why: &CliError) -> Result<()> {
     if !why.to_string().contains(UNKNOWN_TAG) {
         return Ok(());
@@ -24,7 +25,7 @@ pub(crate) async fn check(client: &Client, image: &str, why: &CliError) -> Resul
     )))
 }
 
-/// Whether a node reports its images, and this one is not among them.
+/// Returns whether a node is known to lack `image`. Stock engines do not report their images.
 fn lacks(node: &Node, image: &str) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let Some(engine) = engine.filter(|e| e.labels.contains_key(OWN_AGENT_LABEL)) else {
@@ -35,7 +36,8 @@ fn lacks(node: &Node, image: &str) -> bool {
     !held.any(|name| identity(name) == identity(image))
 }
 
-/// What all spellings of a reference have in common: its digest, or else its last name and tag.
+/// Returns the part that all spellings of an image reference share: the digest, or else the last
+/// path component with its tag.
 fn identity(reference: &str) -> &str {
     let last = reference.rsplit(['@', '/']).next().unwrap_or(reference);
     last.strip_suffix(":latest").unwrap_or(last)

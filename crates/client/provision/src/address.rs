@@ -12,7 +12,8 @@ const LOCAL_INTERFACES: [&str; 7] = ["docker", "br-", "veth", "virbr", "lxdbr", 
 pub(crate) struct Choice {
     pub interface: String,
     pub ip: Ipv4Addr,
-    /// Whether the daemon would choose it too. It then follows changes of the address.
+    /// Whether this is the address of the default interface, which the daemon selects by itself.
+    /// Without an explicit address, the daemon also adapts if the address changes.
     pub is_default: bool,
 }
 
@@ -25,12 +26,14 @@ pub(crate) fn is_private(ip: Ipv4Addr) -> bool {
     }
 }
 
-/// Prefers a private network, because traffic between tasks is not encrypted.
+/// Chooses the address to advertise. Prefers a private network, because traffic between tasks may
+/// be unencrypted.
 pub(crate) fn choose(facts: &Facts) -> Option<Choice> {
     let is_local = |name: &str| LOCAL_INTERFACES.iter().any(|start| name.starts_with(start));
     let all = || facts.addresses.iter().filter(|(name, _)| !is_local(name));
     let default = all().find(|(name, _)| Some(name) == facts.default_interface.as_ref());
-    // Some providers add a private address to the public interface, which no other machine reaches.
+    // An interface with any public address counts as public. Some providers add a private address
+    // to that interface, but other machines cannot reach this address.
     let is_public = |interface: &str| all().any(|(name, ip)| name == interface && !is_private(*ip));
     let rank = |entry: &&(String, Ipv4Addr)| (is_public(&entry.0), Some(*entry) != default);
     let chosen = all().min_by_key(rank)?;

@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     pub facts: Facts,
 }
 
-/// The values that steps need. Those that a command does not use are empty.
+/// The parameters of the steps. A command leaves empty the parameters that it does not use.
 #[derive(Default)]
 pub(crate) struct Values<'a> {
     pub advertise_addr: &'a str,
@@ -54,7 +54,7 @@ impl Machine {
         plan::plan(&self.facts, source, goal).map_err(|refusal| self.refused(&refusal))
     }
 
-    /// The error for a refusal.
+    /// Converts a planning error to a command error that identifies this machine.
     pub(crate) fn refused(&self, refusal: &PlanError) -> CliError {
         failed(format!("{}: {}", self.login, refusal.cause), refusal.hint)
     }
@@ -74,7 +74,8 @@ impl Machine {
         }
     }
 
-    /// Announces a step and carries it out. The caller checks the ports.
+    /// Prints a step and executes it. `Step::CheckPorts` is only printed; the caller runs that
+    /// check.
     pub(crate) async fn apply(&self, step: &Step<'_>, values: &Values<'_>) -> Result<()> {
         let attempt = step.to_string();
         self.report(&attempt);

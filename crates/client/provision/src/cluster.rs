@@ -24,7 +24,7 @@ pub(crate) async fn status(client: &Client) -> Result<StatusResponse> {
     call("read the cluster status", cluster.status(StatusRequest {})).await
 }
 
-/// Whether the connected manager reaches a manager.
+/// Returns whether the connected manager reports this raft member as reachable.
 pub(crate) fn is_up(member: &Member) -> bool {
     member.reachability() == Reachability::Reachable
 }
@@ -51,7 +51,7 @@ pub(crate) fn access(config: &Config, node: &Node) -> Result<Access> {
     })
 }
 
-/// The nodes with these names, each once. A mistyped name fails before anything is changed.
+/// Resolves node names and removes duplicates. Fails if any name is unknown.
 pub(crate) async fn named(client: &Client, names: &[String]) -> Result<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
@@ -63,7 +63,8 @@ pub(crate) async fn named(client: &Client, names: &[String]) -> Result<Vec<Node>
     Ok(nodes)
 }
 
-/// Polls until there is a result. Managers restart and elect leaders meanwhile.
+/// Calls `poll` until it returns `Some`. Retries transient errors, because managers may restart or
+/// hold an election during the wait.
 pub(crate) async fn poll_until<T>(
     what: &str,
     poll: impl AsyncFn() -> Result<Option<T>>,

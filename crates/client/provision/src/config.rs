@@ -70,7 +70,8 @@ impl Config {
         dir().map_or_else(|| Ok(Self::default()), |dir| Self::load_from(&dir))
     }
 
-    /// Records the login of a node. Earlier nodes of the same machine are no longer managers.
+    /// Records the login of a node. Older records with the same login are stale, so they stop being
+    /// used as fallback managers.
     pub(crate) fn record(&mut self, node_id: &str, access: Access) {
         let earlier = self.machines.values_mut();
         for other in earlier.filter(|other| other.login == access.login) {
@@ -79,7 +80,7 @@ impl Config {
         self.machines.insert(node_id.to_owned(), access);
     }
 
-    /// The other recorded managers of the cluster that has a manager at this URL.
+    /// Returns the other recorded managers in the same cluster as the manager at `url`.
     pub(crate) fn peer_managers(&self, url: &str) -> Vec<&Access> {
         let managers = self.machines.values().filter(|m| m.manager_of.is_some());
         let (own, mut others): (Vec<_>, Vec<_>) = managers.partition(|m| m.login.url() == url);
@@ -89,7 +90,8 @@ impl Config {
 
     fn load_from(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
-        // The home directory may be another user's, after a change of the user ID.
+        // Treat an inaccessible directory like a missing file. After a change of the user ID,
+        // `HOME` may still name the previous user's directory.
         if !path.exists() {
             return Ok(Self::default());
         }
@@ -106,7 +108,7 @@ impl Config {
         })
     }
 
-    /// Changes the user's file. Other commands may do so at the same time.
+    /// Updates `contexts.json` under a lock, because other commands may update it concurrently.
     pub(crate) fn update(change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let unknown = || failed("cannot save contexts", "set HOME or SWARMCTL_CONFIG");
         Self::update_in(&dir().ok_or_else(unknown)?, change)
@@ -143,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_at_the_same_time_are_all_kept() {
+    fn concurrent_updates_are_not_lost() {
         let dir = tempfile::tempdir().unwrap();
         let add = |name: usize| {
             Config::update_in(dir.path(), |config| {
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edited_file_is_read_and_a_damaged_one_is_named_and_kept() {
+    fn reads_an_edited_file_and_never_overwrites_a_corrupt_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
         std::fs::write(&path, "\u{feff}{\"current\": \"a\"}\r\n").unwrap();

@@ -53,7 +53,8 @@ impl Selection {
         Ok(self.reach().await?.1)
     }
 
-    /// Connects to the selected manager, or to another one if that of a context is down.
+    /// Connects to the selected manager. If a context's manager is unreachable, tries the other
+    /// recorded managers of its cluster.
     pub(crate) async fn reach(&self) -> Result<(Endpoint, Client)> {
         let endpoint = self.endpoint()?;
         let error = match endpoint.connect().await {
@@ -101,7 +102,8 @@ impl Selection {
         Ok(Endpoint::Remote(remote.with_sudo(context.sudo)))
     }
 
-    /// The context in effect. With a named host or socket it is the default one, as in Docker.
+    /// Returns the name of the context in effect. As in Docker, an explicit host or socket selects
+    /// the default context. So does a local control socket, unless the user has chosen a context.
     pub(crate) fn name<'a>(&'a self, config: &'a Config) -> &'a str {
         let is_overridden = self.host.is_some() || self.names_socket;
         let yields = !config.selected && self.socket.exists();

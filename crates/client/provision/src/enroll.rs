@@ -126,7 +126,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     }
 }
 
-/// Refuses a new machine that cannot encrypt and on which nothing can be installed.
+/// Fails if a new machine lacks WireGuard and has no `apt-get` to install it.
 fn check_wireguard(machine: &Machine) -> Result<()> {
     let facts = &machine.facts;
     let has_wireguard = facts.has("wg") && facts.has("wireguard-go");
@@ -181,7 +181,8 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
             Ok(())
         })
     };
-    // First, so that a node that never becomes ready can be removed.
+    // Record the login before waiting, so that `machine rm` works even if the node never becomes
+    // ready.
     record(None)?;
     let node = cluster::wait_until_ready(client, id).await?;
     if node.role() == NodeRole::Manager {
@@ -276,7 +277,8 @@ async fn inspect_all(args: &AddArgs) -> Result<Vec<Machine>> {
     Ok(machines)
 }
 
-/// The connected manager, with a session on its machine if the user can have one.
+/// Describes the connected manager, through which machines join. Includes a session for port checks
+/// if the user can run `nft` as root on the manager's machine.
 async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> Result<Seed> {
     let members = status.members.iter().filter(|m| cluster::is_up(m));
     let others = members.filter(|member| member.node_id != status.node_id);

@@ -35,13 +35,13 @@ pub(crate) struct Facts {
     pub cluster: Option<String>,
     pub node: Option<String>,
     pub is_worker: bool,
-    /// The program of the running daemon.
+    /// The path of the running daemon's executable, or `None` if the daemon is not running.
     pub daemon: Option<String>,
-    /// Whether the running daemon is not the installed one.
+    /// Whether the running daemon differs from the installed executable.
     pub is_outdated: bool,
     /// Flags of the running daemon that a restart would lose.
     pub unsaved_flags: Vec<String>,
-    /// Seconds by which the clock is ahead of the clock here.
+    /// The number of seconds by which the machine's clock is ahead of the local clock.
     pub clock_offset: i64,
 }
 

@@ -3,9 +3,9 @@
 use crate::facts::Facts;
 use crate::source::checksum;
 
-/// Where the unit expects the daemon.
+/// The path at which the systemd unit expects the daemon.
 pub(crate) const SWARMD: &str = "/usr/bin/swarmd";
-/// Where a login finds the client.
+/// The path of the client, which must be in the `PATH` of SSH logins.
 pub(crate) const SWARMCTL: &str = "/usr/bin/swarmctl";
 
 /// A file from `packaging/`.
@@ -19,9 +19,9 @@ pub(crate) struct File {
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
     Unit,
-    /// The administrator edits it, so it is never replaced.
+    /// A settings file. It is never replaced, because the administrator may have edited it.
     Settings,
-    /// A profile for the firewall with this command. It is never replaced either.
+    /// A firewall profile, which is installed only if this command exists, and is never replaced.
     Firewall(&'static str),
 }
 

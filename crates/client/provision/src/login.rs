@@ -153,7 +153,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_accepted_login_is_harmless_and_survives_being_stored(
+        fn valid_login_is_shell_safe_and_round_trips(
             text in r"([-a1.$ ;@]{1,3}@)?[-a1.:\[\]`]{1,6}(:[0-9]{1,5})?"
         ) {
             if let Ok(login) = text.parse::<Login>() {

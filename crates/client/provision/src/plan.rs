@@ -19,7 +19,7 @@ const PACKAGES: [(&str, &str); 6] = [
     ("nft", "nftables"),
     ("rsync", "rsync"),
     ("wg", "wireguard-tools"),
-    // Machines whose kernel has WireGuard report this one too.
+    // A machine whose kernel has WireGuard reports this command as present, so it is not installed.
     ("wireguard-go", "wireguard-go"),
 ];
 
@@ -82,7 +82,7 @@ pub(crate) fn plan<'a>(
     }
     let (clock_offset, last) = match goal {
         Goal::Upgrade { node } => return upgrade(facts, source, node),
-        _ if facts.cluster.is_some() => return member(facts, goal),
+        _ if facts.cluster.is_some() => return plan_existing_node(facts, goal),
         Goal::Init => (0, vec![Step::Init]),
         Goal::Join { clock_offset, .. } => (clock_offset, vec![Step::CheckPorts, Step::Join]),
     };
@@ -100,7 +100,7 @@ pub(crate) fn plan<'a>(
     Ok(steps)
 }
 
-fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, PlanError> {
+fn plan_existing_node(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, PlanError> {
     const LEAVE: &str = "to give up that membership and stop its tasks, run `swarmd stop` and \
                          `swarmd leave --force` on the machine; on a manager, this deletes its \
                          copy of the cluster state";
@@ -275,7 +275,8 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
     Ok(steps)
 }
 
-/// Refuses a machine that is not this node, as after a host name was given to another machine.
+/// Fails unless the machine is the node with this ID. A recorded login can lead to a different
+/// machine if its host name was reassigned.
 pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), PlanError> {
     match facts.node.as_deref() == Some(node) {
         true => Ok(()),

@@ -28,12 +28,13 @@ pub(crate) struct Seed {
     /// Whether all traffic goes through WireGuard, so that the VXLAN port may be closed.
     pub is_encrypted: bool,
     pub has_ingress: bool,
-    /// `None` if the user cannot run commands as root there.
+    /// A session on the manager's machine, or `None` if the user cannot run `nft` as root there.
     pub machine: Option<(Session, Facts)>,
 }
 
 impl Seed {
-    /// Finds out which further ports the cluster uses. Managers before 0.3.0 use none.
+    /// Reads whether the cluster uses WireGuard and the ingress, which need additional ports.
+    /// Managers before 0.3.0 support neither.
     pub(crate) async fn read_features(&mut self, client: &Client) {
         let (mut networks, mut ingress) = (client.networks(), client.ingress());
         if let Ok(status) = call(
@@ -52,7 +53,7 @@ impl Seed {
 
 /// One end of a probe.
 #[derive(Clone, Copy)]
-struct End<'a> {
+struct ProbeEnd<'a> {
     session: &'a Session,
     facts: &'a Facts,
     ip: Ipv4Addr,
@@ -79,18 +80,18 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         ));
         return Ok(());
     };
-    let new = End {
+    let new = ProbeEnd {
         session: &machine.session,
         facts: &machine.facts,
         ip: own,
     };
-    let old = End {
+    let old = ProbeEnd {
         session,
         facts,
         ip: peer,
     };
-    // A private address that reaches a public one is behind NAT, where WireGuard needs no inbound
-    // port.
+    // A machine that reaches a public address from a private address is behind NAT. WireGuard needs
+    // no inbound port on such a machine.
     let is_behind_nat = is_private(own) && !is_private(peer);
     let plain = (!seed.is_encrypted).then_some(seed.vxlan_port);
     for port in plain.into_iter().chain(seed.wireguard_port) {
@@ -137,13 +138,13 @@ async fn connect(
     }
     let cause = format!("{}: cannot connect to the manager at {addr}", machine.login);
     let hint = match ip("own") {
-        Some(own) => open_port(host, manager, own, "tcp", port.into()),
+        Some(own) => open_port_hint(host, manager, own, "tcp", port.into()),
         None => format!("the machine needs a route to {host}"),
     };
     Err(failed(cause, hint))
 }
 
-async fn probe(from: End<'_>, to: End<'_>, protocol: &str, port: u32) -> Result<()> {
+async fn probe(from: ProbeEnd<'_>, to: ProbeEnd<'_>, protocol: &str, port: u32) -> Result<()> {
     let (number, host) = (port.to_string(), to.ip.to_string());
     let expect = ["expect", protocol, &number];
     let send = async {
@@ -165,12 +166,12 @@ async fn probe(from: End<'_>, to: End<'_>, protocol: &str, port: u32) -> Result<
         "port {port}/{protocol} is blocked from {} to {host}",
         from.ip
     );
-    let hint = open_port(&host, Some(to.facts), from.ip, protocol, port);
+    let hint = open_port_hint(&host, Some(to.facts), from.ip, protocol, port);
     Err(failed(cause, hint))
 }
 
-/// How to open a port on a host.
-fn open_port(
+/// Returns a hint that explains how to open a port on a host.
+fn open_port_hint(
     host: &str,
     facts: Option<&Facts>,
     from: Ipv4Addr,
@@ -193,7 +194,7 @@ fn open_port(
     hint
 }
 
-/// Warns that tasks talk over the internet.
+/// Warns that unencrypted task traffic would cross the internet, if `ip` is a public address.
 pub(crate) fn warn_if_public(machine: &Machine, ip: Ipv4Addr, vxlan_port: u32) {
     if !is_private(ip) {
         out::note_with_hints(&format!(

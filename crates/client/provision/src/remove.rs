@@ -61,7 +61,8 @@ pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
 async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machine>> {
     let reached = async {
         let machine = Machine::inspect(&cluster::access(config, node)?.login).await?;
-        // A machine without a cluster has left in a run that was interrupted.
+        // Skip the identity check if the machine has already left, as after an interrupted `machine
+        // rm`.
         if machine.facts.cluster.is_some() {
             let checked = plan::check_identity(&machine.facts, &node.id);
             checked.map_err(|refusal| machine.refused(&refusal))?;
@@ -81,7 +82,8 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
     }
 }
 
-/// A connection to a manager that is not removed. Contexts are moved to it.
+/// Returns a connection to a manager that stays in the cluster. Contexts that point to a leaving
+/// node are redirected to a remaining manager, if one has a recorded login.
 async fn staying_manager(client: Client, config: &Config, leaving: &[String]) -> Result<Client> {
     let status = cluster::status(&client).await?;
     let members = status.members.iter();
@@ -200,8 +202,9 @@ async fn check_volumes(
     ))
 }
 
-/// Whether the cluster loses data with a node. A volume of the same name elsewhere does not count
-/// if tasks depend on this copy, or if its node is down or leaves too.
+/// Returns whether removing `node` would lose the volume's data. A volume of the same name on
+/// another node is not a substitute if tasks depend on this node's copy, or if the other node is
+/// down or is being removed too.
 fn is_only_copy(volume: &LocalVolume, node: &str, leaving: &[String]) -> bool {
     let stays = |at: &VolumeLocation| {
         at.node_is_up && at.status() != Status::Missing && !leaving.contains(&at.node_id)
@@ -219,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_the_only_one_unless_an_equivalent_one_stays() {
+    fn detects_when_a_node_holds_the_only_copy_of_a_volume() {
         use Status::{Missing, Pinned, Preferred, Shared, Unclaimed, Unprotected};
         let cases: [(&[(&str, Status)], bool); 10] = [
             (&[("a", Unclaimed)], true),

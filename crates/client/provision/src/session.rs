@@ -32,7 +32,7 @@ const RUN_AGAIN: &str = "run the same command again; it continues where it stopp
 pub(crate) struct Reply(Vec<(String, String)>);
 
 impl Reply {
-    /// Finds the results among whatever else a login prints.
+    /// Parses the result lines of a step, and ignores other output such as login banners.
     pub(crate) fn parse(output: &str) -> Self {
         let result = |line: &str| {
             let (key, value) = line.strip_prefix(MARK)?.split_once('=')?;
@@ -75,7 +75,7 @@ impl Session {
 
     /// Logs in. `ssh` asks about host keys and passwords on the terminal, as it always does.
     pub(crate) async fn open(login: &Login) -> Result<Self> {
-        // The path of a socket must be short, which TMPDIR need not be.
+        // Use /tmp, because TMPDIR may be too long for the path of a Unix socket.
         let dir = tempfile::Builder::new()
             .prefix("swarmctl")
             .tempdir_in("/tmp");
@@ -105,7 +105,8 @@ impl Session {
         self.send(attempt, words, &[]).await
     }
 
-    /// Runs a step that takes the content of a file. `words` are its name and its values.
+    /// Runs a step and sends it `data` on standard input. `words` are the step's name and
+    /// arguments.
     pub(crate) async fn send(&self, attempt: &str, words: &[&str], data: &[u8]) -> Result<Reply> {
         let cannot = |why: &dyn fmt::Display| format!("{self}: cannot {attempt}: {why}");
         if words.iter().any(|word| word.contains(char::is_control)) {
@@ -157,7 +158,7 @@ impl Session {
             input.write_all(header.as_bytes()).await?;
             input.write_all(data).await
         };
-        // A step that stops reading has failed, and says why.
+        // Ignore write errors. A step that stops reading has failed, and its output has the cause.
         let (_written, output) = tokio::join!(write, child.wait_with_output());
         output
     }
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_script_has_as_many_characters_as_bytes() {
+    fn script_is_ascii_and_ends_with_a_newline() {
         assert!(SCRIPT.is_ascii() && SCRIPT.ends_with('\n'));
     }
 

@@ -36,7 +36,8 @@ pub(crate) enum Source {
         restic: Option<Blob>,
     },
     Package(Blob),
-    /// Nothing was named, and the programs are not beside this one. A machine may have its own.
+    /// `--from` was not given, and `swarmd` is not in this program's directory. Provisioning then
+    /// works only on machines that already have the programs.
     Missing,
 }
 
@@ -80,7 +81,7 @@ impl SourceArgs {
     pub(crate) fn load(&self) -> Result<Source> {
         match &self.from {
             Some(dir) if dir.is_dir() => {
-                // An unpacked archive has them in a subdirectory.
+                // An unpacked release archive has the programs in `usr/bin`.
                 let unpacked = Some(dir.join("usr/bin")).filter(|bin| bin.join("swarmd").exists());
                 let restic = Some(dir.join("restic")).filter(|file| file.exists());
                 programs(unpacked.as_ref().unwrap_or(dir), restic.as_deref())
@@ -98,8 +99,8 @@ impl SourceArgs {
     }
 }
 
-/// The restic that the user has put beside this program. One in `/usr/bin` is the distribution's,
-/// which may be too old.
+/// Returns the path of restic in `dir`, if it exists. Ignores `/usr/bin`, where restic comes from
+/// the distribution and may be too old.
 fn restic_beside(dir: &Path) -> Option<PathBuf> {
     Some(dir.join("restic")).filter(|file| dir != Path::new("/usr/bin") && file.is_file())
 }

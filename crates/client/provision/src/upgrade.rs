@@ -64,7 +64,8 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
     Ok(())
 }
 
-/// Followers, then the leader, so that leadership moves once; then workers.
+/// Returns the nodes in upgrade order: followers, the leader, then workers. The leader is the last
+/// manager, so that leadership changes only once.
 async fn nodes(client: &Client, args: &UpgradeArgs) -> Result<Vec<Node>> {
     let mut nodes = match args.all {
         true => list::nodes(client, Vec::new()).await?,
@@ -120,7 +121,8 @@ async fn upgrade(
     Ok(())
 }
 
-/// A manager that has just restarted needs a moment to hear from the others.
+/// Fails if restarting this manager would lose the quorum. Retries briefly, because a manager that
+/// has just restarted needs time to reconnect to its peers.
 async fn check_quorum(client: &Client, node: &Node) -> Result<()> {
     const TIME_MAX: Duration = Duration::from_secs(15);
     let poll = async || {
@@ -136,7 +138,8 @@ async fn check_quorum(client: &Client, node: &Node) -> Result<()> {
     })
 }
 
-/// Whether the other managers keep the quorum. Fewer than three never do, which is accepted.
+/// Returns whether a manager may restart, which requires that the other managers keep the quorum.
+/// That is impossible with fewer than three managers, so it is then enough that all others are up.
 fn can_restart(members: &[Member], node: &str) -> bool {
     let others = members.iter().filter(|member| member.node_id != node);
     let up = others.filter(|member| cluster::is_up(member)).count();

@@ -1,4 +1,5 @@
-//! Converts the objects of a swarm to specs for this cluster. They refer to each other by name.
+//! Converts the objects of a swarm to specs for this cluster. The specs refer to other objects by
+//! name.
 
 use docker_cli::spec::build::container_mut;
 use docker_json::read::{FromJson, Json};

@@ -60,7 +60,8 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     Ok(refused)
 }
 
-/// The labels of the swarm's nodes. A machine that joined twice has an old record that is down.
+/// Returns the labels of the swarm's nodes by host name. A machine that joined twice has two
+/// records, so the newest record that is not down takes precedence.
 pub(crate) fn by_hostname(nodes: &[Value]) -> BTreeMap<String, Labels> {
     let mut nodes: Vec<_> = nodes.iter().collect();
     nodes.sort_by_key(|node| (node["Status"]["State"] != "down", text(&node["CreatedAt"])));
@@ -99,7 +100,7 @@ fn refusal<T>(response: Result<T>) -> Result<Result<T, String>> {
     }
 }
 
-/// Returns whether a label was added.
+/// Adds the labels whose keys are missing. Returns whether any label was added.
 fn add_missing(labels: &mut Labels, wanted: impl IntoIterator<Item = (String, String)>) -> bool {
     let before = labels.len();
     for (key, value) in wanted {

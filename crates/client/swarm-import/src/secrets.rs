@@ -66,7 +66,7 @@ impl<'a> Secrets<'a> {
             true => locations(&source.tasks("node", &swarm.node_id).await?),
             false => BTreeMap::new(),
         };
-        for item in unread(plan) {
+        for item in secrets_to_read(plan) {
             let is_template =
                 matches!(&item.change, Some(Change::Secret(spec)) if spec.templating.is_some());
             let value = match image.is_some() || locations.contains_key(&item.id) {
@@ -89,7 +89,7 @@ impl<'a> Secrets<'a> {
     /// Replaces each placeholder with the value, or refuses the secret.
     pub(crate) async fn read(&self, plan: &mut Plan) {
         let mut rest = Vec::new();
-        for item in unread(plan) {
+        for item in secrets_to_read(plan) {
             match self.value(self.locations.get(&item.id)).await {
                 Err(_) if self.image.is_some() => rest.push(item),
                 value => fill(item, value),
@@ -111,7 +111,10 @@ impl<'a> Secrets<'a> {
         let created = self.source.json(Method::POST, "/services/create", &spec);
         let created = created.await.map(|created| text(&created["ID"]).to_owned());
         let found = match &created {
-            Ok(id) => self.started(id).await.map_err(|error| error.to_string()),
+            Ok(id) => self
+                .wait_for_helper(id)
+                .await
+                .map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         for item in items {
@@ -126,7 +129,7 @@ impl<'a> Secrets<'a> {
         }
     }
 
-    async fn started(&self, service: &str) -> Result<BTreeMap<String, Vec<Location>>> {
+    async fn wait_for_helper(&self, service: &str) -> Result<BTreeMap<String, Vec<Location>>> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let tasks = self.source.tasks("service", service).await?;
@@ -195,7 +198,7 @@ impl<'a> Secrets<'a> {
 }
 
 /// Returns the secrets to create, except those whose value comes from a driver.
-fn unread(plan: &mut Plan) -> impl Iterator<Item = &mut Item> {
+fn secrets_to_read(plan: &mut Plan) -> impl Iterator<Item = &mut Item> {
     plan.items.iter_mut().filter(|item| {
         item.is_wanted() && matches!(&item.change, Some(Change::Secret(s)) if s.driver.is_none())
     })

@@ -12,7 +12,8 @@ use manager_client::error::{CliError, Result};
 use serde_json::Value;
 use tokio::time::timeout;
 
-/// Longer than dockerd waits for a leader (20 s), so that its own error message is shown.
+/// The timeout of a request. It exceeds the 20 s that dockerd waits for a leader, so that the user
+/// sees dockerd's error message.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Marks the service that is run in the swarm to read secrets.

@@ -1,6 +1,7 @@
 //! The actions that users can perform. Each has a form that shows the equivalent command.
 //!
-//! A form carries the version of its object. The leader refuses it if that has changed.
+//! A form includes the version of its object. The leader rejects the action if the object has
+//! changed since the form was opened.
 
 use docker_cli::spec::{mode, options};
 use manager_client::client::{Client, call};

@@ -192,7 +192,7 @@ async fn fetch_snapshot(client: &Client, path: &str, id: &str) -> Result<Snapsho
         overview,
         ..<_>::default()
     };
-    // Some links have only the name of a node.
+    // Some links identify a node by name. The request needs the node's ID, so repeat it.
     let named = snapshot.node(id).filter(|n| path == "/node" && n.id != id);
     if let Some(node) = named {
         request.node_id.clone_from(&node.id);

@@ -33,7 +33,8 @@ pub(crate) fn both(points: &[UsagePoint]) -> Vec<Chart> {
     ]
 }
 
-/// `points` are ages in half minutes with values, oldest first. A missing point leaves a gap.
+/// Builds one chart. Each point is an age in half minutes and a value, oldest first. A missing
+/// point leaves a gap. `least` is the minimum value of the upper edge.
 fn chart(title: &'static str, points: &[(u32, u64)], least: u64, show: fn(u64) -> String) -> Chart {
     let oldest = points.first().map_or(0, |(age, _)| *age);
     let minutes = [5, 15, 30].into_iter().find(|span| oldest <= span * 2);

@@ -19,7 +19,7 @@ use crate::{Visitor, app};
 
 const CONNECTIONS_MAX: usize = 128;
 
-/// A console that listens on loopback. Its login ends with it.
+/// A console that listens on loopback. A login is valid only while this console runs.
 pub struct LocalConsole {
     v4: TcpListener,
     v6: Option<TcpListener>,
@@ -40,7 +40,8 @@ impl LocalConsole {
     pub async fn bind(visitor: Visitor, port: u16) -> io::Result<Self> {
         let v4 = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let port = v4.local_addr()?.port();
-        // Browsers try `::1` first, so another program there would receive the link.
+        // Bind `::1` too. Browsers try it first, so another program that listened there would
+        // receive the login token.
         let v6 = match TcpListener::bind((Ipv6Addr::LOCALHOST, port)).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             bound => bound.ok(),

@@ -1,8 +1,9 @@
 //! Shared login checks, and the login of a local console, where one browser exchanges a single-use
 //! link for a cookie.
 //!
-//! Browsers send cookies to every port of a host, and tasks may listen on other ports of this
-//! machine. So a local console has a random host name below `localhost`, which nothing else knows.
+//! Browsers send cookies to every port of a host, so a task that listens on this machine could
+//! receive a cookie for `localhost`. A local console therefore uses a random subdomain of
+//! `localhost`.
 
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ pub(crate) struct Login {
     pub(crate) host: String,
     pub(crate) token: String,
     cookie: String,
-    /// `None` once the link has been used.
+    /// When the login link expires, or `None` once it has been used.
     link_ends: Option<Instant>,
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn is_same_origin(
     method: &Method,
     headers: &HeaderMap,
 ) -> bool {
-    // The port may differ behind a tunnel or a load balancer.
+    // Ignore the port of `Host`, because a tunnel or a load balancer may change it.
     let host = header(headers, "host").unwrap_or_default();
     let name = host.split_once(':').map_or(host, |(name, _)| name);
     let is_own_origin = match header(headers, "origin") {
@@ -54,7 +55,7 @@ pub(crate) fn is_same_origin(
     is_same(name, own) && is_own_origin
 }
 
-/// The values of the cookies that begin with a name and `=`.
+/// Returns the values of the cookies with a given name. `start` is the name followed by `=`.
 pub(crate) fn cookies<'a>(headers: &'a HeaderMap, start: &'a str) -> impl Iterator<Item = &'a str> {
     let all = header(headers, "cookie").unwrap_or_default().split(';');
     all.filter_map(move |cookie| cookie.trim().strip_prefix(start))

@@ -20,7 +20,7 @@ pub(crate) struct Snapshot {
     pub(crate) account: Account,
     pub(crate) status: pb::StatusResponse,
     pub(crate) overview: pb::ClusterOverview,
-    /// Of nodes, services and tasks, by ID.
+    /// The resource usage of nodes, services and tasks, by ID.
     pub(crate) usage: BTreeMap<String, pb::UsageReading>,
     pub(crate) history: Vec<pb::UsagePoint>,
     /// Oldest first.

@@ -12,10 +12,10 @@ pub(crate) async fn list(client: &Client, snapshot: &Snapshot) -> Result<Vec<Pro
     let request = pb::ListProblemsRequest {};
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;
     let problems = listed.problems.into_iter();
-    Ok(problems.map(|problem| shown(snapshot, problem)).collect())
+    Ok(problems.map(|problem| to_view(snapshot, problem)).collect())
 }
 
-fn shown(snapshot: &Snapshot, problem: pb::Problem) -> Problem {
+fn to_view(snapshot: &Snapshot, problem: pb::Problem) -> Problem {
     let (kind, name) = (problem.object_kind.as_str(), problem.object_name.as_str());
     let href = match kind {
         "service" | "node" => path(kind, name),

@@ -25,8 +25,8 @@ use crate::{Visitor, app};
 /// The connection limit. Each open page uses two or three connections.
 const CONNECTIONS_MAX: usize = 512;
 
-/// Browsers take a cookie with this prefix only over HTTPS, and only from the host itself, so no
-/// application on another host of the domain can set it.
+/// The name of the session cookie. Browsers accept a `__Host-` cookie only over HTTPS and only from
+/// the host itself, so an application on another host of the domain cannot set it.
 const COOKIE: &str = "__Host-swarm-console=";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
@@ -42,8 +42,9 @@ pub trait Manager: Send + Sync + 'static {
     /// Authenticates a credential, and returns its user as a visitor from the address `from`.
     fn visitor(&self, login: Login, from: IpAddr) -> Option<Visitor>;
 
-    /// Returns the manager's own client, which only starts and ends sessions. A user's call would
-    /// be cancelled when it revokes its own credential.
+    /// Returns a client with the manager's own identity, which is used only to start and end
+    /// sessions. A logout cannot use the user's client, because revoking the session would cancel
+    /// that call.
     fn own_client(&self) -> Client;
 
     /// Writes a login or logout to the audit log.
@@ -96,7 +97,8 @@ async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply 
     Box::pin(app::respond(&visitor, request)).await
 }
 
-/// Only the proxy can connect, and it sets this header.
+/// Returns the visitor's IP address from `X-Real-IP`. The header is trusted, because only the
+/// ingress proxy can connect, and the proxy sets it.
 fn address(headers: &HeaderMap) -> IpAddr {
     let given = header(headers, "x-real-ip").and_then(|text| text.parse().ok());
     given.unwrap_or(Ipv4Addr::UNSPECIFIED.into())

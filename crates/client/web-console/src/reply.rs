@@ -96,14 +96,15 @@ impl Fields {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
-    /// `None` if the form is too large or too slow.
+    /// Reads a form from a request body. Returns `None` if the body is too large or arrives too
+    /// slowly.
     pub(crate) async fn read(body: Incoming) -> Option<Self> {
         let whole = Limited::new(body, FORM_BYTES_MAX).collect();
         let whole = tokio::time::timeout(FORM_TIMEOUT, whole).await.ok()?.ok()?;
         Some(Self::parse(&whole.to_bytes()))
     }
 
-    /// Empty if it is absent.
+    /// Returns the value of a field, or an empty string if the field is absent.
     pub(crate) fn get(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)

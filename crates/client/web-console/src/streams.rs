@@ -16,11 +16,12 @@ use wire::swarm::v1 as pb;
 
 use crate::reply::{self, Reply};
 
-/// Past lines of each task.
+/// The number of past log lines to show for each task.
 const TAIL_LINES: i64 = 100;
 const LINE_BYTES_MAX: usize = 8 << 10;
 
-/// Without writes, a browser that has vanished would keep its stream for ever.
+/// The interval between keep-alive messages on an idle stream. Without writes, the server would
+/// never notice that a browser has disappeared.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 fn send(events: impl Stream<Item = String> + Send + 'static) -> Reply {
@@ -59,7 +60,8 @@ pub(crate) async fn logs(client: &Client, selector: api::LogSelector) -> Result<
     })))
 }
 
-/// JSON has no raw line breaks, so a task's output cannot end the event.
+/// Formats a log message as a server-sent event. The data is JSON, which has no raw line breaks, so
+/// a task's output cannot end the event or forge another.
 pub(crate) fn line(message: &api::LogMessage) -> String {
     let text = String::from_utf8_lossy(&message.data[..message.data.len().min(LINE_BYTES_MAX)]);
     let event = json!({

@@ -79,7 +79,7 @@ fn pages_are_rendered_as_recorded() {
 }
 
 #[test]
-fn names_errors_and_log_lines_stay_text() {
+fn escapes_names_errors_and_log_lines() {
     for page in pages(&sample("\"x='<blink>")) {
         let html = page.render().unwrap();
         assert!(html.contains("blink"), "{html}");

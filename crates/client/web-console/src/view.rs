@@ -33,7 +33,7 @@ pub(crate) mod tone {
 #[derive(Default, Template)]
 #[template(path = "page.html")]
 pub(crate) struct Page {
-    /// Empty for a page without navigation.
+    /// The current section in the navigation, or an empty string for a page without navigation.
     pub(crate) section: &'static str,
     pub(crate) title: String,
     pub(crate) subtitle: String,
@@ -42,7 +42,8 @@ pub(crate) struct Page {
     pub(crate) buttons: Vec<Cell>,
     pub(crate) parts: Vec<Part>,
     pub(crate) account: Account,
-    /// Whether the browser keeps it up to date. A form must keep the version that it showed.
+    /// Whether the browser refreshes the page automatically. Forms are not refreshed, because they
+    /// must submit the object version that the user saw.
     pub(crate) is_live: bool,
 }
 
@@ -53,7 +54,7 @@ pub(crate) enum Part {
     Charts(Vec<Chart>),
     Table(Table),
     Facts(&'static str, Vec<(&'static str, Cell)>),
-    /// The address of the stream.
+    /// Live logs, with the URL of their event stream.
     Logs(String),
     Form(Form),
     Text(String),
@@ -127,7 +128,7 @@ impl Cell {
         Self::styled(&format!("badge {tone}"), text)
     }
 
-    /// A link to an object of a section; a dash if there is none.
+    /// Creates a link to an object's page, or a dash if `text` is empty.
     pub(crate) fn link(text: &str, section: &str, key: &str) -> Self {
         match text {
             "" => Self::text(""),
@@ -154,7 +155,8 @@ impl Cell {
     }
 }
 
-/// The address of an object. Names go into the query, where `..` and `/` mean nothing.
+/// Returns the URL of an object's page. The key is a query parameter, so that `..` or `/` in a name
+/// cannot change the path.
 pub(crate) fn path(section: &str, key: &str) -> String {
     let key: String = form_urlencoded::byte_serialize(key.as_bytes()).collect();
     format!("/{section}?id={key}")
@@ -171,7 +173,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// `columns` are separated by commas.
+    /// Creates a table. `columns` is a comma-separated list of headings.
     pub(crate) fn new(
         (title, columns): (&'static str, &'static str),
         rows: impl Iterator<Item = Vec<Cell>>,

@@ -18,12 +18,13 @@ pub struct Visitor {
 #[derive(Clone, Default)]
 pub struct Account {
     user: pb::UserSummary,
-    /// Whether they have a session that they can end.
+    /// Whether the visitor has a session to log out of.
     pub(crate) can_log_out: bool,
 }
 
 impl Visitor {
-    /// A visitor whose client calls as this user. A user without a name is a control socket.
+    /// Creates a visitor whose client acts as `user`. An empty user name means a client of the
+    /// control socket.
     pub fn new(client: Client, user: pb::UserSummary) -> Self {
         let account = Account::of(user);
         Self { client, account }
@@ -38,7 +39,7 @@ impl Account {
         }
     }
 
-    /// Empty for a control socket.
+    /// Returns the user's name, or an empty string for a client of the control socket.
     pub(crate) fn name(&self) -> &str {
         &self.user.name
     }
@@ -58,7 +59,7 @@ impl Account {
         }
     }
 
-    /// Whether their role may use a route.
+    /// Returns whether the account's role may use the page or action at `path`.
     pub(crate) fn may_use(&self, path: &str) -> bool {
         policy::console_row(path).is_some_and(|row| row.allows(CallerKind::User(self.role())))
     }

@@ -16,7 +16,8 @@ const PORTS_MAX: usize = 65_536;
 /// The top-level mappings besides `services`.
 pub(super) const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
 
-/// Converts the services and resources of one document.
+/// Converts the services and resources of one document to canonical form, in which each key has a
+/// single syntax.
 pub(super) fn document(model: &mut Value, warnings: &mut Vec<String>) -> Result<()> {
     for (name, value) in entries(model, "services") {
         let field = Field::at(format!("services.{name}"), value);
@@ -60,7 +61,7 @@ fn service(service: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
             "ports" => ports(&field)?,
             "extra_hosts" => hosts(&field)?,
             "networks" => names(&field, &Value::Null)?,
-            "depends_on" => names(&field, &started())?,
+            "depends_on" => names(&field, &default_dependency())?,
             "deploy" => deploy(&field)?,
             _ => field.value.clone(),
         };
@@ -69,7 +70,7 @@ fn service(service: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
     Ok(Value::Object(fields))
 }
 
-fn started() -> Value {
+fn default_dependency() -> Value {
     json!({"condition": "service_started", "required": true})
 }
 
@@ -95,7 +96,7 @@ fn mapping(field: &Field<'_>, absent: Value) -> Result<Value> {
     Ok(Value::Object(entries.collect()))
 }
 
-/// A mapping, also from a list of its keys.
+/// Converts a list of names to a mapping from each name to `default`. A mapping is unchanged.
 fn names(field: &Field<'_>, default: &Value) -> Result<Value> {
     if field.value.is_object() {
         return Ok(field.value.clone());
@@ -149,7 +150,7 @@ fn ports(field: &Field<'_>) -> Result<Value> {
     Ok(ports.into())
 }
 
-/// A list of `NAME=ADDRESS`.
+/// Converts `extra_hosts` to a list of `NAME=ADDRESS` strings.
 fn hosts(field: &Field<'_>) -> Result<Value> {
     let mut hosts = Vec::new();
     let mut add = |name: &str, addresses: &str| {
@@ -197,7 +198,7 @@ pub(super) fn complete(
         *test = json!(["CMD-SHELL", test]);
     }
     for (_, options) in entries(service, "depends_on") {
-        let mut whole = started();
+        let mut whole = default_dependency();
         for (key, value) in options.as_object().into_iter().flatten() {
             whole[key] = value.clone();
         }

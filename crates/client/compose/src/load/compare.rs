@@ -10,12 +10,13 @@ use crate::error::ComposeError;
 use crate::field::{Field, join};
 use crate::host::Host;
 
-/// How many keys one warning names.
+/// The maximum number of keys that one warning lists.
 const KEYS_MAX: usize = 12;
 
 impl Project {
-    /// Warnings for a project in the stack dialect that was loaded with `options`. They name keys
-    /// but no values, which are often passwords.
+    /// Returns warnings about everything that `compose up` would read differently. The project must
+    /// have been loaded in the stack dialect with `options`. The warnings list keys but omit their
+    /// values, which are often passwords.
     pub fn differences(&self, host: &Host, options: &Options) -> Vec<String> {
         let mut warnings = Vec::new();
         if let [file] = &self.files[..]
@@ -93,7 +94,7 @@ fn compare(path: &str, ours: &Value, theirs: &Value, keys: &mut Vec<String>) {
             keys.extend(inner.first().map(|_| path.to_owned()));
         }
         _ if text(ours) == text(theirs) => {}
-        // Where a number is meant, it does not matter how it is written.
+        // These keys are numeric, so different spellings of the same number are equal.
         (Value::String(written), _)
             if matches!(name, "cpus" | "mode" | "max_failure_ratio")
                 && number::parse(written).as_ref() == Some(theirs) => {}

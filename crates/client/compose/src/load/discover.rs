@@ -15,7 +15,7 @@ const COMPOSE_FILES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 
-/// The same for `stack deploy`.
+/// The default file names, in the order in which `stack deploy` prefers them.
 const STACK_FILES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
@@ -64,7 +64,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
     }
     let mut env_files = absolute(host, &options.env_files);
     if env_files.is_empty() {
-        env_files = listed(host, variables.get("COMPOSE_ENV_FILES"), ",");
+        env_files = split_path_list(host, variables.get("COMPOSE_ENV_FILES"), ",");
     }
     let is_disabled = variables.get("COMPOSE_DISABLE_ENV_FILE");
     let is_disabled = is_disabled.is_some_and(|v| matches!(&*v.to_lowercase(), "1" | "t" | "true"));
@@ -80,7 +80,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         let separator = variables
             .get("COMPOSE_PATH_SEPARATOR")
             .filter(|s| !s.is_empty());
-        files = listed(
+        files = split_path_list(
             host,
             variables.get("COMPOSE_FILE"),
             separator.map_or(":", |s| s),
@@ -126,7 +126,7 @@ fn absolute(host: &Host, paths: &[PathBuf]) -> Vec<PathBuf> {
     paths.iter().map(whole).collect()
 }
 
-fn listed(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
+fn split_path_list(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
     let paths = list.into_iter().flat_map(|list| list.split(separator));
     let paths: Vec<_> = paths
         .filter(|path| !path.is_empty())
@@ -135,7 +135,8 @@ fn listed(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
     absolute(host, &paths)
 }
 
-/// The name from the flag, the environment, the key `name` or the directory, in this order.
+/// Returns the project name. Its sources, in order of precedence, are the flag, the environment,
+/// the `name` key and the name of the project directory.
 pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -> Result<String> {
     if let Some(name) = &options.name {
         return Ok(name.clone());
@@ -147,7 +148,7 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     {
         return match normalized(name) == *name {
             true => Ok(name.clone()),
-            false => Err(unusable(name)),
+            false => Err(invalid_name_error(name)),
         };
     }
     let mut written = String::new();
@@ -163,7 +164,7 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     let mut names = [normalized(&written), normalized(&dir)].into_iter();
     names
         .find(|name| !name.is_empty())
-        .ok_or_else(|| unusable(&dir))
+        .ok_or_else(|| invalid_name_error(&dir))
 }
 
 fn normalized(name: &str) -> String {
@@ -172,7 +173,7 @@ fn normalized(name: &str) -> String {
     name.trim_start_matches(['-', '_']).to_owned()
 }
 
-fn unusable(name: &str) -> ComposeError {
+fn invalid_name_error(name: &str) -> ComposeError {
     ComposeError::invalid("", format!("\"{name}\" is not a valid project name"))
         .with_hint("choose one with -p, using lowercase letters, digits, hyphens and underscores")
 }

@@ -82,7 +82,7 @@ fn quoted<'a>(name: &str, text: &'a str, quote: char) -> Result<(String, &'a str
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match c {
-            // A file with Windows line ends gives the same value as any other.
+            // Drop the carriage return, so that CRLF and LF line endings give the same value.
             '\r' if chars.as_str().starts_with('\n') => {}
             '\\' if chars.as_str().starts_with("\r\n") => value.push(c),
             '\\' => match chars.next() {

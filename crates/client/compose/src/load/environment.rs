@@ -51,7 +51,8 @@ impl<'a> EnvFile<'a> {
         host.text(&self.path).or_else(unreadable)
     }
 
-    /// Its `NAME=VALUE` lines as `docker run --env-file` reads them: quotes are part of the value.
+    /// Reads the file's `NAME=VALUE` lines as `docker run --env-file` does: quotes are part of the
+    /// value.
     pub(crate) fn raw(&self, host: &Host, variables: &Variables) -> Result<Vec<String>> {
         let lines = docker_cli::parse::env::file(&self.text(host)?, |n| variables.get(n).cloned());
         lines.or_else(|why| {

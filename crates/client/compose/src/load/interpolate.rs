@@ -12,7 +12,8 @@ use crate::field::join;
 /// The maximum nesting of `${A:-${B}}`, which prevents a stack overflow.
 const DEPTH_MAX: usize = 64;
 
-/// How much text variables may insert in one project. `A=$A$A` doubles with each line.
+/// The maximum number of bytes that variables may insert in one project. Without a limit, repeated
+/// `A=$A$A` lines would exhaust the memory.
 const INSERTED_BYTES_MAX: usize = 64 << 20;
 
 const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
@@ -69,10 +70,11 @@ impl Interpolator {
                 (Some('$'), _) => ("$".to_owned(), &after[1..]),
                 (Some('{'), _) => {
                     let inner = &after[1..];
-                    let end = closing(inner, self.dialect).map_err(invalid)?;
+                    let end = find_closing_brace(inner, self.dialect).map_err(invalid)?;
                     (self.braced(&inner[..end], path, lookup)?, &inner[end + 1..])
                 }
-                // This is usually a password hash, whose other parts would be read as variables.
+                // A `$` before a digit usually belongs to a password hash such as `$2y$05$abc`.
+                // Fail, because `$abc` would otherwise be expanded as a variable.
                 (Some('0'..='9'), _) if self.dialect == Dialect::Stack => {
                     return Err(invalid("the value has a $ without a variable name"));
                 }
@@ -137,8 +139,9 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// Whether a default in a stack file is taken as it is written. `docker stack` never expands one,
-/// and release 0.2.0 always did. A default that 0.2.0 could expand completely keeps that meaning.
+/// Returns whether the default in a stack file's `${NAME:-default}` is used without expansion.
+/// `docker stack` never expands defaults, but release 0.2.0 always did. For compatibility, a
+/// default that 0.2.0 could expand completely is still expanded.
 fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
     let is_not_variable = |after: &str| match split_name(after) {
         ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
@@ -149,7 +152,7 @@ fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
 }
 
 /// The position of the brace that closes an open one; defaults may have braces of their own.
-fn closing(text: &str, dialect: Dialect) -> std::result::Result<usize, &'static str> {
+fn find_closing_brace(text: &str, dialect: Dialect) -> std::result::Result<usize, &'static str> {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {
         match c {

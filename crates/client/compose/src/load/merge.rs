@@ -11,7 +11,7 @@ pub(super) fn merge(under: &mut Value, over: Value, path: &[&str]) {
         | ["services", _, "healthcheck", "test"]
         | ["services", _, "environment" | "ulimits", _]
         | ["networks", _, "ipam", "config"] => true,
-        // The options of one driver mean nothing to another.
+        // Logging options are specific to a driver, so a new driver discards the old options.
         ["services", _, "logging"] => {
             let drivers = under.get("driver").zip(over.get("driver"));
             drivers.is_some_and(|(old, new)| old != new)

@@ -38,7 +38,8 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     match (normalized(key, under.take()), normalized(key, over)) {
         (Value::Object(mut fields), Value::Object(over)) => {
             if key == "logging" && differs(&fields, &over, "driver") {
-                // Options of one driver mean nothing to another.
+                // Logging options are specific to a driver, so a new driver discards the old
+                // options.
                 fields.clear();
             }
             for (name, value) in over {

@@ -55,9 +55,9 @@ pub struct Options {
     pub env_files: Vec<PathBuf>,
     /// The enabled profiles.
     pub profiles: Vec<String>,
-    /// The services that the command applies to; all enabled ones if there is none.
+    /// The services that the command applies to. An empty list selects all enabled services.
     pub services: Vec<String>,
-    /// Whether the dependencies of those services are left out.
+    /// Whether to leave out the dependencies of `services`.
     pub no_deps: bool,
 }
 
@@ -136,7 +136,8 @@ impl Project {
         }
     }
 
-    /// Completes the selected services, which are in canonical form.
+    /// Reads the env files, splits the commands and fills in the defaults of the selected services.
+    /// The services must be in canonical form.
     fn complete(&mut self, reader: &mut Reader<'_>) -> Result<()> {
         for name in &self.selection.selected {
             let mut service = environment::resolve(reader, self, name)?;
@@ -199,7 +200,8 @@ impl Project {
         }
     }
 
-    /// The full name of a resource: one that is created for the project begins with its name.
+    /// Returns the full name of a network, volume, secret or config. The project's name is added as
+    /// a prefix, unless the resource is external or has an explicit `name`.
     pub(crate) fn full_name(&self, name: &str, declared: &Field<'_>) -> Result<String> {
         if let Some(name) = declared.get("name")?.filter(|name| !name.is_empty()) {
             return name.text();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// `FILE:LINE` by the path of a key. The empty path has the file alone.
+/// Maps the path of each key to its `FILE:LINE` location. The empty path maps to the file name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origins(BTreeMap<String, String>);
 

@@ -29,7 +29,7 @@ pub(super) struct Scope<'a> {
     /// The base of relative paths.
     pub dir: &'a Path,
     pub variables: &'a Variables,
-    /// The files that led here by `include`.
+    /// The chain of files that included these files, for detecting cycles.
     pub parents: &'a [PathBuf],
 }
 
@@ -160,7 +160,7 @@ impl<'a> Reader<'a> {
         let mut extended = Vec::new();
         for (name, service) in document.value["services"].as_object().into_iter().flatten() {
             if service.get("extends").is_some() {
-                let service = self.extended(source, name, scope.variables, bases, &[])?;
+                let service = self.resolve_extends(source, name, scope.variables, bases, &[])?;
                 extended.push((name.clone(), service));
             }
         }
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The services and resources of one entry of `include`, with paths that fit `scope`.
+    /// Loads one `include` entry, and rebases its relative paths to the directory of `scope`.
     fn include(&mut self, from: &Path, entry: &Field<'_>, scope: &Scope<'_>) -> Result<Value> {
         let (mut files, mut env_files, mut dir) = (Vec::new(), Vec::new(), None);
         let fields = match entry.value.is_object() {
@@ -240,8 +240,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A service merged into the one that it extends. `chain` has the services that led here.
-    fn extended(
+    /// Resolves a service's `extends` by merging the service over its base. `chain` lists the
+    /// services that are already being resolved, for detecting cycles.
+    fn resolve_extends(
         &mut self,
         source: Source<'_>,
         name: &str,
@@ -284,7 +285,7 @@ impl<'a> Reader<'a> {
             let why = format!("{} has no service \"{base}\"", self.host.shown(from.path));
             return field.fail(why).map_err(locate);
         }
-        let mut merged = self.extended(from, &base, variables, bases, &chain)?;
+        let mut merged = self.resolve_extends(from, &base, variables, bases, &chain)?;
         if from.dir != source.dir {
             paths::map_service(&mut merged, &|path| {
                 paths::rebased(path, from.dir, source.dir)
@@ -302,7 +303,7 @@ impl<'a> Reader<'a> {
         Ok(merged)
     }
 
-    /// A chain of `extends` with one more link, unless that closes a cycle or passes a limit.
+    /// Appends `link` to a chain of `extends`. Fails if that forms a cycle or exceeds a limit.
     fn extend_chain(
         &self,
         chain: &[String],

@@ -41,7 +41,7 @@ impl Project {
             out["services"][name] = service.into();
         }
         for part in RESOURCES {
-            for name in used(&mut out, part) {
+            for name in referenced_resources(&mut out, part) {
                 let declared = self.model[part][&name]
                     .as_object()
                     .cloned()
@@ -68,7 +68,7 @@ impl Project {
         out
     }
 
-    /// The same as YAML.
+    /// Returns [`Self::rendered`] as YAML.
     pub fn to_yaml(&self) -> String {
         let mut text = String::new();
         yaml(&self.rendered(), 0, &mut text);
@@ -77,7 +77,7 @@ impl Project {
 }
 
 /// The names in one top-level mapping that services refer to.
-fn used(model: &mut Value, part: &str) -> BTreeSet<String> {
+fn referenced_resources(model: &mut Value, part: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (_, service) in entries(model, "services") {
         let value = service.get(part).unwrap_or(&Value::Null);
@@ -120,7 +120,7 @@ fn yaml(value: &Value, depth: usize, out: &mut String) {
     }
 }
 
-/// A text, in quotes unless every YAML reader takes it for a text without them.
+/// Formats a string for YAML, with quotes if any parser could misread it without them.
 fn scalar(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
     let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')

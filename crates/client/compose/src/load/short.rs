@@ -63,7 +63,7 @@ pub(super) fn volume(field: &Field<'_>, warnings: &mut Vec<String>) -> Result<Va
             "" | "cached" | "delegated" | "consistent" => {}
             "ro" | "rw" => long["read_only"] = (option == "ro").into(),
             "nocopy" if !is_path(source) => long["volume"]["nocopy"] = true.into(),
-            // The engine labels the content of a volume by itself.
+            // Ignore these options, because the engine applies SELinux labels to volumes itself.
             "z" | "Z" if !is_path(source) => {}
             "z" | "Z" => long["bind"]["selinux"] = option.into(),
             _ if is_propagation(option) && is_path(source) => {

@@ -5,7 +5,8 @@
 pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
-    // A quote, or the character that closes a command substitution, which stays a part of its word.
+    // The character that closes the current quote or command substitution. Quotes are removed, but
+    // a substitution stays in its word with its delimiters.
     let mut closer = None;
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

@@ -14,18 +14,20 @@ use crate::field::join;
 /// The maximum nesting depth, which prevents a stack overflow.
 const DEPTH_MAX: usize = 64;
 
-/// How many values aliases may repeat. A text counts once more for each [`BYTES_PER_VALUE`].
+/// The maximum number of values that aliases may copy. A string counts as one more value for every
+/// [`BYTES_PER_VALUE`] bytes.
 const REPEATED_MAX: usize = 100_000;
 const BYTES_PER_VALUE: usize = 256;
 
 /// The maximum number of bytes that are parsed again to work around misplaced brackets.
 const REPARSED_BYTES_MAX: usize = 32 << 20;
 
-/// Lines are not recorded for longer paths, so that their memory stays bounded.
+/// The length of the longest key path whose line number is recorded. This bounds memory use.
 const PATH_BYTES_MAX: usize = 256;
 
-/// The parser needs a space after a colon, although YAML allows a tab. This stands for `:\t` while
-/// the text is parsed, and is unusual enough to be turned back inside of values.
+/// A placeholder for `:\t` during parsing. YAML allows a tab after a colon, but the parser requires
+/// a space. The sequence is unusual enough that it can safely be replaced with `:\t` again in the
+/// parsed values.
 const COLON_TAB: &str = ": \t  \t   \t \t";
 
 /// A tagged value is wrapped in a mapping with one of these keys until the document is complete.
@@ -71,7 +73,8 @@ pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<
     }
 }
 
-/// Names white space that looks like spaces in an editor.
+/// Returns a note for a syntax error if the text has a no-break space or is indented with a tab.
+/// Both look like ordinary spaces in an editor.
 fn invisible_cause(text: &str) -> String {
     let line = |is_it: fn(&str) -> bool| text.lines().position(is_it).map(|at| at + 1);
     let tab = line(|line| line.trim_start_matches(' ').starts_with('\t') && line.trim() != "");
@@ -136,7 +139,8 @@ impl<'a> Reader<'a> {
                     let value = self.node(first, Some(""), 0)?;
                     let mut replaced = Vec::new();
                     documents.push(Document {
-                        value: untagged(value, &mut Vec::new(), &mut replaced).unwrap_or_default(),
+                        value: strip_tags(value, &mut Vec::new(), &mut replaced)
+                            .unwrap_or_default(),
                         replaced,
                         lines: std::mem::take(&mut self.lines),
                     });
@@ -176,7 +180,7 @@ impl<'a> Reader<'a> {
                 let is_text = tag.as_ref().is_some_and(|tag| tag.suffix == "str");
                 let value = match style == TScalarStyle::Plain && !is_text {
                     true => scalar(text, self.dialect),
-                    false => self.restored(text).into(),
+                    false => self.restore_tabs(text).into(),
                 };
                 (value, anchor, tag)
             }
@@ -184,14 +188,14 @@ impl<'a> Reader<'a> {
             Event::MappingStart(anchor, tag) => (self.mapping(path, depth)?, anchor, tag),
             _ => return syntax_error(mark, "a value is missing"),
         };
-        let value = tagged(value, tag, mark)?;
+        let value = apply_tag(value, tag, mark)?;
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
         }
         Ok(value)
     }
 
-    fn restored(&self, text: String) -> String {
+    fn restore_tabs(&self, text: String) -> String {
         match self.has_tabs {
             true => text.replace(COLON_TAB, ":\t"),
             false => text,
@@ -213,7 +217,7 @@ impl<'a> Reader<'a> {
         loop {
             let (key, mark) = match self.next()? {
                 (Event::MappingEnd, _) => break,
-                (Event::Scalar(key, ..), mark) => (self.restored(key), mark),
+                (Event::Scalar(key, ..), mark) => (self.restore_tabs(key), mark),
                 (_, mark) => return syntax_error(mark, "a key must be a text"),
             };
             let path = path.map(|path| join(path, &key));
@@ -234,7 +238,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn tagged(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
+fn apply_tag(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
     let own = tag.filter(|tag| tag.handle == "!");
     match own.as_ref().map(|tag| tag.suffix.as_str()) {
         None => Ok(value),
@@ -244,25 +248,26 @@ fn tagged(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
     }
 }
 
-/// Unwraps tagged values and collects their paths. A value that is reset is gone.
-fn untagged(value: Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) -> Option<Value> {
+/// Unwraps values tagged `!override`, drops values tagged `!reset`, and adds the paths of both to
+/// `found`.
+fn strip_tags(value: Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) -> Option<Value> {
     match value {
         Value::Object(mut fields)
             if fields.contains_key(RESET) || fields.contains_key(OVERRIDE) =>
         {
             found.push(path.clone());
-            untagged(fields.shift_remove(OVERRIDE)?, path, found)
+            strip_tags(fields.shift_remove(OVERRIDE)?, path, found)
         }
         Value::Object(fields) => {
             let fields = fields.into_iter().filter_map(|(key, value)| {
                 path.push(key);
-                let value = untagged(value, path, found);
+                let value = strip_tags(value, path, found);
                 path.pop().zip(value)
             });
             Some(Value::Object(fields.collect()))
         }
         Value::Array(items) => {
-            let item = |item| untagged(item, &mut Vec::new(), &mut Vec::new());
+            let item = |item| strip_tags(item, &mut Vec::new(), &mut Vec::new());
             Some(items.into_iter().filter_map(item).collect())
         }
         value => Some(value),

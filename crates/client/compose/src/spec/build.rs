@@ -12,17 +12,17 @@ pub struct Build {
     pub flags: Vec<String>,
     /// An absolute path or a URL.
     pub context: String,
-    /// For standard input: the Dockerfile, if the compose file contains it.
+    /// The inline Dockerfile, if any, which `docker build` reads from standard input.
     pub input: Option<String>,
     /// Variables that hold secrets of the build.
     pub env: Vec<(String, String)>,
-    /// Whether the file names an image, which a registry may have.
+    /// Whether the service has an `image` key, so that the image may exist in a registry.
     pub has_image: bool,
-    /// Whether each deploy builds it: `pull_policy: build`.
+    /// Whether every deployment rebuilds the image (`pull_policy: build`).
     pub is_always: bool,
 }
 
-/// The name that `docker compose` gives the image of a service that names none.
+/// Returns the image name that `docker compose` generates for a service without an `image` key.
 pub(super) fn default_image(context: &Context<'_>, service: &str) -> String {
     format!("{}-{service}", context.project.name).to_lowercase()
 }

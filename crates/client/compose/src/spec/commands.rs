@@ -5,7 +5,8 @@ use super::files::{File, Source};
 use crate::field::quoted;
 
 impl Stack {
-    /// Commands that do the same, in their order. `switches` are added to each service.
+    /// Returns the `swarmctl` commands that create this stack, in order. `switches` are added to
+    /// each `service create`.
     pub fn commands(&self, switches: &[String]) -> Vec<String> {
         let networks = self.networks.iter().map(|network| {
             let line = [&network.flags[..], std::slice::from_ref(&network.name)].concat();
@@ -49,7 +50,7 @@ fn command(verb: &str, words: &[String]) -> String {
     format!("swarmctl {verb} {}", words.join(" "))
 }
 
-/// A word as a shell takes it, in quotes only if it needs them.
+/// Quotes a word for the shell if necessary.
 fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
     match !text.is_empty() && text.chars().all(is_plain) {

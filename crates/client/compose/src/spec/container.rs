@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::field::{Field, quoted};
 use crate::load::environment::EnvFile;
 
-/// A key with a single value.
+/// Converts a container key that has a single value, such as `user` or `tty`.
 pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let flag = &value.key().replace('_', "-");
     match value.key() {
@@ -82,7 +82,8 @@ pub(super) fn environment(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> 
     Ok(())
 }
 
-/// The env files of a stack. In the other dialect the loader has read them.
+/// Reads `env_file` in the stack dialect. In the Compose dialect, the loader has already merged
+/// these files into `environment`.
 pub(super) fn env_files(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let project = b.context.project;
     let mut variables = Vec::new();
@@ -139,7 +140,8 @@ pub(super) fn logging(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// `memswap_limit` counts memory and swap together, and a spec has the swap alone.
+/// Converts `memswap_limit`, which is the sum of memory and swap, to the spec's limit on swap
+/// alone.
 pub(super) fn swap(b: &mut Builder<'_>) -> Result<()> {
     let value = b.field.get("memswap_limit")?;
     let Some(value) = value.filter(|value| b.context.is_compose() && !value.is_empty()) else {

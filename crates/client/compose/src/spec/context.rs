@@ -22,12 +22,12 @@ pub(super) struct Notes {
     pub files: BTreeMap<String, File>,
 }
 
-/// The project and its cross-service facts. They are computed from all services, so that a spec
-/// does not depend on which ones are selected.
+/// The project, and the settings of one service that affect other services. These settings are
+/// collected from all services, so that a spec does not depend on which services are selected.
 pub(super) struct Context<'a> {
     pub project: &'a Project,
     pub host: &'a Host,
-    /// Services that others wait for to complete.
+    /// The services that run as jobs because another service waits for their completion.
     pub jobs: BTreeSet<String>,
     /// The names that `links` give to each service.
     pub link_aliases: BTreeMap<String, BTreeSet<String>>,
@@ -94,7 +94,8 @@ impl<'a> Context<'a> {
         });
     }
 
-    /// Leaves a key out of a stack, as `docker stack` does, and refuses it otherwise.
+    /// Handles an unsupported key. The stack dialect ignores it, as `docker stack` does, and the
+    /// Compose dialect rejects it.
     pub(super) fn leave_out(&self, field: &Field<'_>, hint: &'static str) {
         match self.is_compose() {
             true => self.refuse(field, hint),

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::field::Field;
 
 /// Returns the non-empty fields of a mapping, without `x-` extensions.
-fn given<'a>(field: &Field<'a>) -> Result<Vec<(&'a str, Field<'a>)>> {
+fn non_empty_fields<'a>(field: &Field<'a>) -> Result<Vec<(&'a str, Field<'a>)>> {
     let mut fields = field.map()?;
     fields.retain(|(key, value)| !value.is_empty() && !key.starts_with("x-"));
     Ok(fields)
@@ -45,7 +45,7 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// When a job runs: a cron expression, or a mapping with one.
+/// Converts `x-schedule`, which is a cron expression or a mapping with a `cron` key.
 fn schedule(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     if !field.value.is_object() {
         b.args.options.schedule = b.value("schedule", field)?;
@@ -71,7 +71,7 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
         _ => &["pause", "continue"],
     };
     let mut policy = Policy::default();
-    for (key, value) in &given(field)? {
+    for (key, value) in &non_empty_fields(field)? {
         let flag = &format!("{prefix}-{}", key.replace('_', "-"));
         match *key {
             "parallelism" => policy.parallelism = b.value(flag, value)?,
@@ -104,7 +104,7 @@ fn update_extensions(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
 }
 
 fn restart_policy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
-    for (key, value) in &given(field)? {
+    for (key, value) in &non_empty_fields(field)? {
         let flag = &format!("restart-{}", key.replace('_', "-"));
         match *key {
             "condition" => match value.text()?.as_str() {
@@ -168,7 +168,8 @@ pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
     match (b.context.is_compose(), b.mode.ends_with("-job")) {
         _ if !is_unspecified || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
         (true, true) => condition(b, "none"),
-        // Compose never restarts it. A cluster must, or the service would end with its node.
+        // By default, Compose never restarts a container. A cluster must replace failed tasks, or
+        // the service would stay down after a node failure.
         (true, false) => condition(b, "on-failure"),
         (false, _) if is_implied_job => condition(b, "none"),
         (false, _) => {}
@@ -177,20 +178,20 @@ pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
 }
 
 fn resources(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
-    for (part, amounts) in given(field)? {
+    for (part, amounts) in non_empty_fields(field)? {
         let prefix = match part {
             "limits" => "limit",
             "reservations" => "reserve",
             _ => return amounts.fail("unknown key"),
         };
-        for (key, value) in given(&amounts)? {
+        for (key, value) in non_empty_fields(&amounts)? {
             amount(b, (prefix, key), &value)?;
         }
     }
     Ok(())
 }
 
-/// One limit or reservation.
+/// Converts one resource limit or reservation.
 pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>) -> Result<()> {
     match which {
         ("limit", "cpus") => {
@@ -232,7 +233,7 @@ fn generic(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
 }
 
 fn placement(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
-    for (key, value) in given(field)? {
+    for (key, value) in non_empty_fields(field)? {
         match key {
             "constraints" => b.texts(List::Constraint, &value)?,
             "max_replicas_per_node" => {
@@ -250,7 +251,8 @@ fn placement(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// `OS[/ARCHITECTURE[/VARIANT]]`, or an architecture alone. Nodes report no variant.
+/// Converts `platform`, which is `OS[/ARCHITECTURE[/VARIANT]]` or an architecture alone. Placement
+/// ignores the variant, because nodes do not report theirs.
 pub(super) fn platform(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let text = value.text()?.to_lowercase();
     let (os, architecture) = match text.split('/').collect::<Vec<_>>()[..] {

@@ -47,7 +47,8 @@ pub struct File {
     pub kind: FileKind,
     /// The name in the cluster.
     pub name: String,
-    /// Whether the compose file chose that name, so that others may rely on it.
+    /// Whether the compose file sets the name explicitly, in which case other stacks may rely on
+    /// it.
     pub has_fixed_name: bool,
     /// The value.
     pub data: Vec<u8>,
@@ -99,7 +100,7 @@ impl File {
                 (Err(why), from) => return Err(unreadable(&from, &why)),
             },
         };
-        // The cluster stores no empty value, but a template may expand to nothing.
+        // The cluster rejects empty values, so store a template that expands to an empty string.
         let is_empty = data.is_empty() && context.is_compose();
         if is_empty {
             data = br#"{{""}}"#.to_vec();
@@ -157,7 +158,7 @@ pub(super) fn references(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             false => item.text()?,
         };
         let mut pairs = vec![("source", name_in_cluster(b.context, kind, &source, &item)?)];
-        // By default the file has the name in this document, not that in the cluster.
+        // The default target uses the name in the compose file, without the project's prefix.
         let mut target = match kind {
             FileKind::Config => format!("/{source}"),
             FileKind::Secret => source,

@@ -53,7 +53,7 @@ fn command(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The services that this one waits for to complete.
+/// Returns the services whose successful completion `service` waits for.
 pub(super) fn awaited_jobs(service: &Field<'_>) -> Result<Vec<String>> {
     let named = service
         .get("depends_on")?
@@ -64,7 +64,8 @@ pub(super) fn awaited_jobs(service: &Field<'_>) -> Result<Vec<String>> {
     Ok(jobs.map(|(name, _)| name).collect())
 }
 
-/// Docker's orchestrators start everything at once; here a service can wait for others.
+/// Converts `depends_on`. Unlike Docker Swarm, which starts all services at once, the cluster
+/// delays a service until its dependencies meet their conditions.
 pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
     for (name, mut options) in value.named()? {
@@ -109,7 +110,7 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A link is also a dependency.
+/// Adds a dependency on each linked service that `depends_on` does not already list.
 pub(super) fn links(b: &mut Builder<'_>, _: &Field<'_>) -> Result<()> {
     for (name, _) in networks::links(&b.field)? {
         if b.field.value["depends_on"].get(&name).is_none() {

@@ -206,7 +206,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         Rule::Elsewhere | Rule::NoEffect => {}
         Rule::LeftOut("") => context.ignore(value.path.clone()),
         Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
-        // `oom_kill_disable: false` asks for nothing.
+        // Accept an unsupported feature that is turned off, such as `oom_kill_disable: false`.
         Rule::Refused if value.boolean() == Ok(false) => {}
         Rule::Refused => context.refuse(value, key.note),
     }

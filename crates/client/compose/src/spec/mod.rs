@@ -49,9 +49,9 @@ pub const DIRECTORY_LABEL: &str = "swarmctl.project-directory";
 pub struct Stack {
     /// The name of the stack.
     pub name: String,
-    /// The networks that are created for it. External ones are not listed.
+    /// The networks to create for the stack. External networks are not listed.
     pub networks: Vec<Network>,
-    /// The secrets and configs that are created for it.
+    /// The secrets and configs to create for the stack.
     pub files: Vec<File>,
     /// The selected services.
     pub services: Vec<Service>,
@@ -109,7 +109,7 @@ impl Stack {
     /// Converts the selected services and what they use, and reads the files that they name.
     ///
     /// # Errors
-    /// At the first value that is invalid, or with all keys that are not supported.
+    /// Fails at the first invalid value. Unsupported keys are collected and reported in one error.
     pub fn of(project: &Project, host: &Host) -> Result<Self> {
         Self::convert(project, host).map_err(|error| project.located(error))
     }

@@ -47,8 +47,8 @@ pub(super) fn derived(text: &str) -> String {
     hashed(text, FILE_NAME_BYTES_MAX)
 }
 
-/// The readable part of a text, followed by a hash of all of it. Volumes are found again by such
-/// names, so the result must never change.
+/// Returns a readable prefix of `text`, followed by a hash of the whole text. The result must never
+/// change between releases, because existing volumes are looked up by these names.
 fn hashed(text: &str, bytes_max: usize) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut slug = words

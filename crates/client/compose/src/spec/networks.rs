@@ -63,7 +63,7 @@ pub(super) fn attach_all(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     named.try_for_each(|(name, options)| attach(b, &name, &options))
 }
 
-/// A service that names no network is on the default one.
+/// Attaches the service to the project's default network if it has no other network.
 pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
     match b.networks.is_empty() {
         true => attach(b, "default", &Field::at(&b.field.path, &Value::Null)),

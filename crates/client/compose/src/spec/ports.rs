@@ -24,7 +24,7 @@ pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             false => short(b, &item)?,
         };
         port::publish(&text).or_else(|why| item.fail(why))?;
-        // Files list a port twice to publish it on both 0.0.0.0 and [::].
+        // Skip duplicates, which arise when a file publishes a port on both 0.0.0.0 and [::].
         if known.insert(text.clone()) || !b.context.is_compose() {
             b.add(List::Publish, [text]);
         }
@@ -55,7 +55,7 @@ fn long(b: &Builder<'_>, field: &Field<'_>) -> Result<String> {
     let mut pairs = Vec::new();
     for (key, value) in field.map()? {
         match key {
-            // Compose takes one free port of a range.
+            // Compose publishes any one free port of a range. Use the first port.
             "published" if b.context.is_compose() => {
                 let text = value.text()?;
                 pairs.push((key, text.split('-').next().unwrap_or_default().to_owned()));

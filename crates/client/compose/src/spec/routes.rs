@@ -31,8 +31,8 @@ pub(super) fn scale(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Whether `x-scale` is meant for the cluster. Files that earlier releases accepted may use the
-/// name for something else.
+/// Returns whether `x-scale` is an autoscaling policy. Earlier releases ignored the key, so
+/// existing files may use it for another purpose.
 pub(super) fn is_scale(b: &Builder<'_>, field: &Field<'_>) -> Result<bool> {
     let has = |key| field.value.get(key).is_some();
     Ok(b.field.get("x-routes")?.is_some() || (has("max") && (has("cpu") || has("requests"))))
@@ -56,7 +56,8 @@ fn text(item: &Field<'_>) -> Result<String> {
     Ok(pairs.join(","))
 }
 
-/// A deployment replaces and removes its own secrets, so a certificate must be an external one.
+/// Returns the cluster name of the secret that holds a route's certificate. The secret must not
+/// belong to the stack, because deployments replace and remove the stack's own secrets.
 fn secret(b: &Builder<'_>, name: &str, item: &Field<'_>) -> Result<String> {
     match b.context.declared("secrets", name)? {
         None => Ok(name.to_owned()),

@@ -11,7 +11,7 @@ use crate::field::Field;
 const GPU_HINT: &str = "request GPUs once with `capabilities: [gpu]` and without `options`, and \
     list other devices under `devices`";
 
-/// A key with a single value.
+/// Converts a run option that has a single value, such as `pid` or `shm_size`.
 pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let (args, text) = (&mut b.args.run, value.text()?);
     let (flag, field) = match value.key() {
@@ -108,7 +108,8 @@ pub(super) fn requests(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A request as the value of `--gpus`; `None` if it asks for something else.
+/// Converts a device request to a `--gpus` value. Returns `None` if the request is not for GPUs, or
+/// has `options`.
 fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
     let (mut fields, mut has_choice) = (Vec::new(), false);
     for (key, value) in item.map()?.iter().filter(|(_, value)| !value.is_empty()) {
@@ -131,7 +132,7 @@ fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
     if !has_choice {
         fields.push("count=all".to_owned());
     }
-    // The order of keys in the file must not replace tasks.
+    // Sort, so that reordering keys in the file does not change the spec and restart the tasks.
     fields.sort();
     Ok(is_gpu.then(|| fields.join(",")))
 }

@@ -133,7 +133,7 @@ services:
 }
 
 #[test]
-fn cycles_and_bombs_are_refused_with_file_line_and_cause() {
+fn rejects_cycles_and_exponential_expansion() {
     let cycle =
         "services:\n  a:\n    extends: b\n  b:\n    extends: {file: compose.yaml, service: a}";
     let said = refused(&[("compose.yaml", cycle)]);

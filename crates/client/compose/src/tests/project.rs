@@ -64,7 +64,7 @@ fn devices_and_gpus_are_read_in_each_of_their_forms() {
 }
 
 #[test]
-fn a_seccomp_profile_travels_with_the_service() {
+fn embeds_the_seccomp_profile_in_the_spec() {
     let dir = Dir::with(&[("profile.json", "\u{feff}{\r\n  \"a\": 1\r\n}\r\n")]);
     let stack = stack(
         &dir,
@@ -75,7 +75,7 @@ fn a_seccomp_profile_travels_with_the_service() {
 }
 
 #[test]
-fn keys_that_a_stack_leaves_out_keep_their_meaning() {
+fn converts_keys_that_the_stack_dialect_ignores() {
     let (task, container) = converted(
         "mem_limit: 1g, memswap_limit: 3g, cpus: 0.50, shm_size: 128m, platform: linux/arm64/v8, \
          security_opt: ['no-new-privileges:true', seccomp=unconfined, 'label:type:t'], \
@@ -106,7 +106,7 @@ fn keys_that_a_stack_leaves_out_keep_their_meaning() {
 }
 
 #[test]
-fn a_container_that_compose_would_not_restart_does_not_run_for_ever() {
+fn maps_restart_settings_to_restart_conditions() {
     for (keys, condition) in [
         ("", RestartCondition::OnFailure),
         ("restart: 'no'", RestartCondition::None),
@@ -140,7 +140,7 @@ fn a_link_is_an_alias_and_an_anonymous_volume_stays_with_its_slot() {
     );
     let (task, container) = parts(&stack, 1);
     assert_eq!(task.networks[0].aliases, ["db", "sql"]);
-    // Data is found again by this name.
+    // This name must never change, or existing services would lose their volumes.
     assert_eq!(
         container.mounts[0].source,
         "shop_db-data-0d7479cd-{{.Task.Slot}}"
@@ -148,7 +148,7 @@ fn a_link_is_an_alias_and_an_anonymous_volume_stays_with_its_slot() {
 }
 
 #[test]
-fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
+fn reports_all_unsupported_keys_with_line_and_hint() {
     let keys = [
         ("cgroup_parent: a", "cgroup_parent"),
         ("pid: 'container:db'", "pid"),
@@ -176,7 +176,7 @@ fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
 }
 
 #[test]
-fn files_and_read_only_directories_of_the_project_travel() {
+fn bound_project_files_become_configs_and_secrets() {
     let dir = Dir::with(&[
         ("app.conf", "a"),
         ("key.pem", "k"),
@@ -237,7 +237,7 @@ fn a_data_directory_becomes_one_volume_for_writers_and_readers() {
     let converted = stack(&dir, services).unwrap();
     for at in 0..2 {
         let mount = &parts(&converted, at).1.mounts[0];
-        // Data is found again by this name.
+        // This name must never change, or existing services would lose their volumes.
         assert_eq!(
             (mount.source.as_str(), mount.readonly),
             ("shop_data-56bad212", at == 1)
@@ -250,7 +250,7 @@ fn a_data_directory_becomes_one_volume_for_writers_and_readers() {
 }
 
 #[test]
-fn a_data_directory_with_content_travels_as_one_archive_that_changes_only_with_the_content() {
+fn packs_a_data_directory_into_one_deterministic_archive() {
     let dir = Dir::with(&[("data/b/rows", "1"), ("../outside", "private")]);
     dir.write("data/a", vec![7; 600 << 10]);
     symlink("../../outside", dir.path().join("data/link")).unwrap();

@@ -44,7 +44,8 @@ struct Line {
     policies: Policies,
 }
 
-/// Release 0.2.0 made the spec from these flags, so the same file must give the same spec.
+/// Asserts that a service's recorded flags produce its spec. Release 0.2.0 built specs from these
+/// flags, and an unchanged file must still give the same spec.
 fn assert_flags_give_the_spec(service: &Service) {
     let line = Line::parse_from(&service.flags);
     let new = build::New {
@@ -64,7 +65,8 @@ fn assert_flags_give_the_spec(service: &Service) {
     assert_eq!(spec, service.spec);
 }
 
-/// A stack in `/srv/shop`, without the labels that every part has.
+/// Converts files to a stack. In the recorded flags, replaces the project directory with
+/// `/srv/shop` and removes the standard stack labels.
 fn stack(texts: &[&str]) -> Result<Stack, ComposeError> {
     let (dir, options) = project(texts);
     let mut stack = dir.stack(&options)?;
@@ -476,7 +478,7 @@ fn errors_have_a_path_and_ignored_keys_are_listed() {
 }
 
 #[test]
-fn a_port_that_is_bound_to_one_address_is_not_opened_on_all() {
+fn rejects_ports_on_unsupported_addresses() {
     for port in [
         "'[::1]:80:80/udp'",
         "'[fe80::1]:80-81:80-81'",
@@ -529,7 +531,7 @@ fn accepts_dockers_syntax_with_the_same_meaning() {
 }
 
 #[test]
-fn variables_without_value_or_default_are_named_and_nesting_is_bounded() {
+fn reports_unset_variables_and_limits_nesting() {
     let (dir, options) = project(&["a: $A ${B} ${C:-c} ${D:+d}"]);
     assert_eq!(dir.load(&options).unwrap().unset, ["A", "B"]);
     let deep = format!("a: {}{}", "${A:-".repeat(20_000), "}".repeat(20_000));
@@ -537,13 +539,13 @@ fn variables_without_value_or_default_are_named_and_nesting_is_bounded() {
 }
 
 #[test]
-fn a_no_break_space_from_a_web_page_is_named() {
+fn syntax_error_points_out_a_no_break_space() {
     let said = refused("services:\n  a:\n    image:\u{a0}a\n    tty: true");
     assert!(said.contains("line 3 has a no-break space"), "{said}");
 }
 
 #[test]
-fn options_of_a_volume_that_mean_nothing_are_noted_and_paths_of_windows_refused() {
+fn ignores_unknown_volume_options_and_rejects_windows_paths() {
     let file = |mount| format!("services: {{a: {{image: a, volumes: ['{mount}']}}}}");
     let read = stack(&[&file("/a:/b:ro,rslave,/c")]).unwrap();
     assert_eq!(read.ignored, ["services.a.volumes[0]:/c"]);
@@ -683,7 +685,7 @@ fn a_compose_file_can_encrypt_a_network() {
 }
 
 #[test]
-fn keys_that_compose_would_read_differently_are_named_without_their_values() {
+fn reports_dialect_differences_without_their_values() {
     let differences = |files: &[(&str, &str)]| {
         let dir = Dir::with(files);
         let options = Options {

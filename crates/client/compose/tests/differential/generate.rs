@@ -119,7 +119,7 @@ impl Generator {
         self.some(most, |g| g.pick(pieces).to_owned())
     }
 
-    /// A text as editors save it.
+    /// Randomly adds CRLF line endings or a byte order mark, as some editors do.
     fn saved(&mut self, text: String) -> String {
         match self.0.below(6) {
             0 => text.replace('\n', "\r\n"),
@@ -179,7 +179,7 @@ impl Generator {
             }
         };
         let mut values = [(); 4].map(|()| self.some(4, piece));
-        // Docker forgets an error when a valid variable follows it.
+        // Put the invalid variable last, because Docker drops the error if a valid one follows.
         if self.one_in(5) {
             values[0] += self.pick(&[
                 "${1}",

@@ -315,7 +315,7 @@ impl Edits {
         self.add.entry(list).or_default().push(value);
     }
 
-    /// Name of the flag that adds.
+    /// Returns the name of the flag that adds to a list, such as `env` or `env-add`.
     pub fn flag(&self, list: List) -> String {
         let flag = FLAGS.iter().find(|f| f.list == list);
         let name = flag.map_or("", |f| f.name);

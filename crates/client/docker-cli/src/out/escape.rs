@@ -55,7 +55,8 @@ pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
     }
 }
 
-/// `keeps` receives the rest of the text from each control character, and may exempt it.
+/// Escapes control characters. For each one, `keeps` receives the text from that character onward,
+/// and returns `true` to leave the character unescaped.
 fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
@@ -70,7 +71,7 @@ fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     out
 }
 
-/// Includes Unicode line separators and bidirectional controls.
+/// Returns whether `c` is a control character, a Unicode line separator or a bidirectional control.
 fn is_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')

@@ -118,7 +118,8 @@ pub struct Printer {
     text: String,
 }
 
-/// A table is buffered until the end, because its column widths depend on all rows.
+/// The output format and its state. Tables are buffered until the end, because their column widths
+/// depend on all rows.
 enum Form {
     Ids,
     Json,
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_leave_headers_whole_and_an_empty_list_shows_nothing() {
+    fn template_functions_preserve_headers_and_accept_empty_lists() {
         let last = "{{index (split .Labels \"=\") 1}}";
         let table = format!("table {{{{upper .Name}}}}\\t{last}");
         let expected = "NAME       LABELS\nWEB        1\nDATABASE   1\n";
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_field_is_named_even_in_an_empty_list() {
+    fn reports_an_unknown_field_even_for_an_empty_list() {
         let mut empty = listing();
         empty.rows.clear();
         let args = ListArgs {

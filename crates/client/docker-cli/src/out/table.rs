@@ -3,7 +3,8 @@
 /// Spaces between columns, as Docker's command line has them.
 const GAP: usize = 3;
 
-/// A longer cell pushes the rest of its own line aside, instead of widening every line.
+/// The maximum column width. A longer cell shifts the rest of its own line, and does not widen the
+/// column.
 const WIDTH_MAX: usize = 1_000;
 
 /// Aligns rows of cells in columns, and escapes control characters. The last column is not padded.

@@ -37,7 +37,8 @@ impl Template {
         })
     }
 
-    /// Whether values keep their line feeds and tabs, for a script that reads one of them.
+    /// Sets whether newlines and tabs in values are left unescaped, so that a script can read a
+    /// multiline value.
     #[must_use]
     pub fn keeping_lines(self, keeps_lines: bool) -> Self {
         Self {
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_map_lacks_and_fields_that_are_not_printed_are_no_errors() {
+    fn missing_map_keys_and_omitted_fields_render_without_error() {
         let labels = show::texts(&[("tier".to_owned(), "front".to_owned())].into());
         let value = show::Fields::default()
             .with("Labels", labels)

@@ -10,8 +10,8 @@ pub fn apply(add: &[String], drop: &[String], container: &mut ContainerSpec) {
         &mut container.capability_add,
         &mut container.capability_drop,
     );
-    let to_add = named(add, added);
-    let to_drop = named(drop, dropped);
+    let to_add = parse_capabilities(add, added);
+    let to_drop = parse_capabilities(drop, dropped);
     for name in to_drop.difference(&to_add) {
         add_or_cancel(name, dropped, added);
     }
@@ -21,7 +21,7 @@ pub fn apply(add: &[String], drop: &[String], container: &mut ContainerSpec) {
 }
 
 /// The capabilities that a flag names; `RESET` among them empties the flag's list first.
-fn named(texts: &[String], list: &mut Vec<String>) -> BTreeSet<String> {
+fn parse_capabilities(texts: &[String], list: &mut Vec<String>) -> BTreeSet<String> {
     let mut names: BTreeSet<_> = texts.iter().map(|text| capability(text)).collect();
     if names.remove("CAP_RESET") {
         list.clear();
@@ -38,7 +38,8 @@ fn capability(text: &str) -> String {
     }
 }
 
-/// Adding a dropped capability only cancels the drop, and vice versa.
+/// Adds a capability to `list`. If it is in `opposite`, removes it from there instead, so that
+/// adding and dropping cancel out.
 fn add_or_cancel(name: &str, list: &mut Vec<String>, opposite: &mut Vec<String>) {
     if opposite.iter().any(|other| other == name) {
         opposite.retain(|other| other != name);

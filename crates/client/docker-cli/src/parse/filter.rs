@@ -61,7 +61,7 @@ impl Filters {
     /// The values of a key as labels.
     ///
     /// # Errors
-    /// If one has no key.
+    /// Fails if a label has an empty key.
     pub fn labels(&self, key: &str) -> Result<BTreeMap<String, String>> {
         let read = |text: &String| label(text).map_err(|why| FilterError::new(text, why));
         self.get(key).iter().map(read).collect()
@@ -70,7 +70,7 @@ impl Filters {
     /// The values of a key, each read by `read`.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// Fails if `read` rejects a value.
     pub fn each<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>> {
         let values = self.get(key).iter();
         values

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_on_localhost_stays_there() {
+    fn preserves_a_localhost_bind_address() {
         let short = publish("127.0.0.1:8080:80").unwrap();
         assert_eq!(shown(&short[0]), "127.0.0.1:8080->80/tcp");
         assert_eq!(

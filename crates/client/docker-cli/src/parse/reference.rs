@@ -47,8 +47,9 @@ pub fn file(text: &str) -> Result<FileReference> {
     Ok(FileReference { source, file })
 }
 
-/// Parses a mode as octal. Docker reads a number without a leading zero as decimal. Such a number
-/// is rejected if, as octal, it lets others read but not the owner: 256 was meant as decimal.
+/// Parses a file mode as octal. Docker instead reads a number without a leading zero as decimal, so
+/// 256 means 0400 there. To catch such values, a number without a leading zero is rejected if, as
+/// octal, it would let others read the file but not the owner.
 fn mode(text: &str) -> Result<u32> {
     let mode = u32::from_str_radix(text.trim_start_matches("0o"), 8).ok();
     let is_meant = |mode: &u32| text.starts_with('0') || mode & 0o404 != 0o004;

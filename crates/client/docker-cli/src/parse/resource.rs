@@ -103,10 +103,10 @@ pub fn host(text: &str) -> Result<String> {
     Ok(format!("{address} {name}"))
 }
 
-/// `spread=node.labels.zone`.
+/// Parses a placement preference, such as `spread=node.labels.zone`.
 ///
 /// # Errors
-/// If it is another strategy or names nothing.
+/// Fails if the strategy is not `spread`, or the field is empty.
 pub fn preference(text: &str) -> Result<PlacementPreference> {
     let over = text.strip_prefix("spread=").filter(|over| !over.is_empty());
     let over = over.ok_or("expected spread=FIELD such as spread=node.labels.zone")?;

@@ -20,7 +20,7 @@ pub fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
     }
 }
 
-/// UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. The mark is dropped.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. Drops the mark.
 ///
 /// # Errors
 /// If the encoding is neither. The error has the line number, if known.

@@ -53,7 +53,7 @@ pub struct TaskFormatter {
 pub struct ListedService {
     /// Its name.
     pub name: String,
-    /// Its tasks have nodes instead of slots.
+    /// Whether the service is global, so that its tasks are named by node instead of by slot.
     pub by_node: bool,
     /// The job's current run, and the scheduled runs that were skipped since it began.
     pub left_out: Option<(u64, SkippedRuns)>,
@@ -196,7 +196,8 @@ impl TaskFormatter {
         (self.service(task), task.slot, rest)
     }
 
-    /// Slot 0 is ambiguous without the service, because both jobs and global services use it.
+    /// Returns whether a task is named by its node. If the service is unknown, assumes that slot 0
+    /// means a global service, although replicated jobs use that slot too.
     fn by_node(&self, task: &ListedTask) -> bool {
         let known = self.services.get(&task.service_id);
         known.map_or(task.slot == 0, |service| service.by_node)
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_has_a_slot_0_and_a_global_service_has_nodes() {
+    fn names_job_tasks_by_slot_and_global_tasks_by_node() {
         for (by_node, name) in [(false, "job.0"), (true, "job.n1")] {
             let view = TaskFormatter {
                 services: [served("s1", "job", by_node)].into(),

@@ -6,7 +6,7 @@ use docker_json::show::Fields;
 use serde_json::Value;
 use types::settings::{InspectFields, InspectValue};
 
-/// Unset fields are not printed, but templates can still refer to them.
+/// Converts settings to JSON. Unset fields are not printed, but templates can still refer to them.
 pub(super) fn to_json(fields: InspectFields) -> Value {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).into();
     let add = |object: Fields, (name, value)| match value {

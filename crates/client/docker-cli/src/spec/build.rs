@@ -36,7 +36,7 @@ pub struct New<'a> {
 pub struct Changes<'a> {
     /// Flags with one value.
     pub spec: &'a SpecArgs,
-    /// Both policies.
+    /// The update and rollback policies.
     pub policies: &'a Policies,
     /// Flags that may be repeated.
     pub edits: &'a Edits,

@@ -104,7 +104,7 @@ pub struct HealthArgs {
 /// # Errors
 /// If a value cannot be read, naming its flag.
 pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> Result<()> {
-    // No `..`: a new field does not compile before it has a flag.
+    // The pattern lists every field, so a new field is a compile error until it is handled here.
     #[rustfmt::skip]
     let ContainerSpec {
         hostname, user, dir, stop_signal, command, tty, open_stdin, read_only, init, oom_score_adj,

@@ -53,9 +53,9 @@ pub(super) struct Edit<'a> {
 type Read<T> = std::result::Result<T, String>;
 
 impl Edit<'_> {
-    /// Removes the items that `named` matches, then adds items, replacing those with the same
-    /// `key`. Duplicate files, mounts or ports in one command are rejected, because one would be
-    /// lost.
+    /// Removes the items that `named` matches, then adds the new items. A new item replaces an
+    /// existing item with the same `key`. Two files, mounts or ports with the same key in one
+    /// command are rejected, because the second would silently replace the first.
     pub(super) fn items<T, K: Eq + Hash>(
         &self,
         items: &mut Vec<T>,

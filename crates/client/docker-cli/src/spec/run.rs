@@ -152,7 +152,8 @@ fn edit_lines(
     let before: Vec<_> = lines.map(str::to_owned).collect();
     let mut after = before.clone();
     edit(&mut after)?;
-    // A label that another client wrote keeps its spelling, or the tasks would be replaced.
+    // Rewrite the label only if its lines changed. Another client may have formatted it
+    // differently, and reformatting it would change the spec and restart the tasks.
     if after != before {
         match after.is_empty() {
             true => labels.remove(&key),

@@ -355,7 +355,7 @@ fn opposite_capability_flags_cancel_out() {
 }
 
 #[test]
-fn log_options_without_a_driver_are_added_to_those_of_the_known_one() {
+fn log_options_without_a_driver_extend_the_current_driver() {
     let old = create("--log-driver json-file --log-opt max-file=3 --log-opt max-size=1m");
     let new = update(&old, "--log-opt max-size=5m").unwrap();
     let driver = task(&new).log_driver.as_ref().unwrap();
@@ -422,7 +422,7 @@ fn labels(spec: &ServiceSpec) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn options_travel_as_labels_and_updates_change_one_at_a_time() {
+fn options_are_stored_as_labels_and_updated_individually() {
     let spec = create(
         "--strategy binpack --priority 7 --affinity service==db --depends-on db \
          --rebalance auto --update-progress-deadline 90s --label tier=front",
@@ -522,7 +522,8 @@ fn bad_options_are_refused_with_their_flag() {
     }
 }
 
-/// A key that is escaped as another tool's label would be stored and silently ignored.
+/// If a setting's key were escaped, the cluster would store it as an ordinary label and silently
+/// ignore the setting.
 #[test]
 fn service_setting_keys_are_never_escaped() {
     for setting in types::settings::Carrier::ServiceLabel.settings() {

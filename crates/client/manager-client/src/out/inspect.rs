@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_that_one_object_lacks_leaves_the_others_shown() {
+    fn renders_all_objects_when_one_lacks_a_field() {
         let node = |id: &str, labels: &[(&str, &str)], message: &str| {
             let labels = labels.iter().map(|(k, v)| ((*k).into(), (*v).into()));
             let annotations = wire::api::Annotations {

@@ -61,8 +61,8 @@ pub fn print_formatted<T>(
     }
 }
 
-/// Keeps line breaks in values for scripts. On a terminal they are escaped, so that a value cannot
-/// forge lines of output.
+/// Parses the `--format` template for a single object. Line breaks in values are kept for scripts,
+/// but escaped on a terminal, so that a value cannot forge lines of output.
 fn object_template(format: &str) -> Result<Template> {
     let is_read_by_script = !std::io::stdout().is_terminal();
     Ok(Template::parse(&unescape(format))?.keeping_lines(is_read_by_script))

@@ -34,7 +34,8 @@ pub(super) struct Convergence {
     stable_since: Option<Duration>,
     /// A rolling update was observed. It monitors its own tasks, so no extra period is needed.
     update_seen: bool,
-    /// Ids of the tasks that were seen, by slot or node. The managers keep too few to count them.
+    /// The IDs of all tasks seen so far, by slot or node. The managers' task history is too short
+    /// to count restarts from it.
     attempts: BTreeMap<(u64, String), BTreeSet<String>>,
 }
 
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_that_was_seen_to_finish_needs_no_second_watch() {
+    fn observed_update_skips_the_monitor_period() {
         let mut web = watched();
         web.take(report(Phase::Updating, 6), SECOND);
         web.take(report(Phase::Converged, 7), SECOND * 2);

@@ -47,11 +47,12 @@ pub struct Target {
     pub job: bool,
     /// Whether the service is global.
     pub global: bool,
-    /// Tasks that fail are replaced without limit, so the managers never call it failed.
+    /// Whether failed tasks restart without limit, so that managers never report the service as
+    /// failed.
     pub restarts_forever: bool,
     /// The command did not change the service, so running tasks skip the monitor period.
     pub is_unchanged: bool,
-    /// Other services wait for it, so its failure ends the wait for all.
+    /// Whether other services depend on this service. If so, its failure ends the whole wait.
     pub is_dependency: bool,
 }
 

@@ -36,9 +36,9 @@ type Slots = BTreeMap<String, BTreeSet<u64>>;
 /// The tasks to wait for.
 #[derive(Debug)]
 pub enum Tasks {
-    /// Those of the services with these ids.
+    /// The tasks of the services with these IDs.
     OfServices(Vec<String>),
-    /// Those on the nodes with these ids.
+    /// The tasks on the nodes with these IDs.
     OnNodes(Vec<String>),
 }
 
@@ -210,7 +210,7 @@ async fn count_remaining(client: &Client, tasks: &Tasks) -> Result<Remaining> {
         ..<_>::default()
     };
     let mut on_nodes: BTreeMap<String, u64> = BTreeMap::new();
-    // A task that is still desired keeps running until its replacement does.
+    // The slots of tasks that keep running until their replacements have started.
     let mut kept: Slots = BTreeMap::new();
     let count = |task: api::Task| {
         if may_run(&task) {

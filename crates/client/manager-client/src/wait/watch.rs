@@ -25,7 +25,7 @@ const QUEUE: usize = 16;
 const REDRAW: Duration = Duration::from_millis(500);
 /// The delay before reconnecting to the manager.
 const RETRY: Duration = Duration::from_millis(500);
-/// Managers may change their leader; after this long without any contact the wait fails.
+/// How long the manager may be unavailable, for example during an election, before the wait fails.
 pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type ProgressReport = (usize, Result<ServiceProgress>);
@@ -47,7 +47,7 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
         _ => None,
     };
     if let Err(error) = ended {
-        // The progress line of a paused update leaves out the cause, and so does this error.
+        // Print why updates are paused, because neither their progress lines nor `error` say so.
         let paused = all.iter().filter(|w| w.progress.phase() == Phase::Paused);
         paused.filter_map(failure).for_each(|why| out::note(&why));
         return Err(error);

@@ -37,7 +37,7 @@ fn bare() -> Facts {
     }
 }
 
-/// What a step does to a machine.
+/// Simulates the effect of a step on a machine's facts.
 fn apply(facts: &mut Facts, step: &Step<'_>) {
     match step {
         Step::InstallPackages(_) => facts.commands.extend(PACKAGES.map(|p| p.0.to_owned())),
@@ -75,7 +75,7 @@ fn node() -> Facts {
     facts
 }
 
-fn described(facts: &Facts, source: &Source, goal: Goal<'_>) -> Vec<String> {
+fn step_descriptions(facts: &Facts, source: &Source, goal: Goal<'_>) -> Vec<String> {
     let steps = plan(facts, source, goal).unwrap();
     steps.iter().map(Step::to_string).collect()
 }
@@ -95,7 +95,7 @@ fn a_bare_machine_gets_everything_before_it_joins() {
         "check the ports",
         "join the cluster",
     ];
-    assert_eq!(described(&bare(), &source(1), JOIN), expected);
+    assert_eq!(step_descriptions(&bare(), &source(1), JOIN), expected);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn after_an_interruption_only_the_remaining_steps_are_planned() {
         assert!(steps.len() > 1);
         for (done, step) in steps.iter().enumerate() {
             apply(&mut facts, step);
-            // A check leaves nothing behind, so it is repeated.
+            // The port check does not change the facts, so it is planned again.
             let next = done + usize::from(*step != Step::CheckPorts);
             assert_eq!(plan(&facts, &source, goal).unwrap(), steps[next..]);
         }
@@ -116,23 +116,26 @@ fn after_an_interruption_only_the_remaining_steps_are_planned() {
 fn the_files_of_a_package_and_edited_settings_are_never_overwritten() {
     let mut facts = bare();
     facts.is_packaged = true;
-    let steps = described(&facts, &source(1), JOIN).join("\n");
+    let steps = step_descriptions(&facts, &source(1), JOIN).join("\n");
     assert!(!steps.contains("/usr/") && !steps.contains("/etc/"));
 
     let mut facts = node();
     facts
         .checksums
         .insert("/etc/default/swarmd".into(), "edited".into());
-    assert!(described(&facts, &source(1), UPGRADE).is_empty());
+    assert!(step_descriptions(&facts, &source(1), UPGRADE).is_empty());
 }
 
 #[test]
 fn a_node_that_is_added_again_is_started_but_not_upgraded() {
     let mut facts = node();
     facts.node = None;
-    assert!(described(&facts, &source(2), JOIN).is_empty());
+    assert!(step_descriptions(&facts, &source(2), JOIN).is_empty());
     facts.daemon = None;
-    assert_eq!(described(&facts, &source(2), JOIN), ["start the daemon"]);
+    assert_eq!(
+        step_descriptions(&facts, &source(2), JOIN),
+        ["start the daemon"]
+    );
 }
 
 type Change = fn(&mut Facts);
@@ -168,7 +171,7 @@ fn a_machine_that_cannot_join_is_refused() {
 }
 
 #[test]
-fn an_upgrade_that_would_lose_something_is_refused() {
+fn rejects_unsafe_upgrades() {
     let cases: [(Change, &str); 4] = [
         (|f| f.node = Some("n2".into()), "is not node n1"),
         (|f| f.is_packaged = true, "belong to a package"),

@@ -12,7 +12,7 @@ use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, ton
 /// The maximum number of nodes on the map.
 const COLUMNS_MAX: usize = 60;
 
-/// With more tasks on a node, the map shows squares without names.
+/// If any node has more tasks than this, the map shows all tasks as squares without names.
 const NAMED_TILES_MAX: usize = 14;
 
 pub(crate) fn overview(snapshot: &Snapshot, problems: Vec<Problem>) -> Page {
@@ -48,7 +48,7 @@ fn stats(snapshot: &Snapshot) -> Part {
     let is_reached = |member: &&pb::Member| match member.reachability() {
         Reachability::Reachable => true,
         Reachability::Unreachable => false,
-        // A follower talks only to the leader.
+        // A follower does not know whether other followers are reachable, so use the node's state.
         Reachability::Unspecified => {
             let node = snapshot.node(&member.node_id);
             snapshot.status.has_quorum && node.is_some_and(|node| node.state == "ready")

@@ -79,7 +79,8 @@ pub(in crate::spec) fn writable(service: &Field<'_>) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Converts a bind. Returns `false` in a stack, where it stays a path of the node.
+/// Converts a bind mount to configs, secrets or a volume. Returns `false` in the stack dialect,
+/// where it remains a bind mount of a path on the node.
 pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<bool> {
     let context = b.context;
     let path = context.project.dir.join(&bind.source);
@@ -192,7 +193,7 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, content: Option<&Path>) -> Resul
         ("source", name),
         ("target", context.literal(&bind.target)),
         ("readonly", bind.is_read_only.to_string()),
-        // A bind mount hides what the image has there.
+        // Hide the image's files at the target, as a bind mount would.
         ("volume-nocopy", "true".to_owned()),
         (
             "volume-label",
@@ -247,7 +248,7 @@ fn directory(b: &mut Builder<'_>, bind: &Bind<'_>, path: &Path) -> Result<()> {
         }
     };
     empty_directory(b, bind, &bind.target)?;
-    // Other mounts of the service cover what the directory has at their targets.
+    // Skip entries that another mount of the service would hide.
     let volumes = b.field.items_of("volumes")?;
     let targets = volumes
         .iter()
@@ -284,7 +285,7 @@ fn walk(project: &Path, root: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
                     "it has more than {ENTRIES_MAX} files and directories"
                 ));
             }
-            // A link must not send a file of this machine that the user did not name.
+            // Reject symbolic links that lead outside, so that no unrelated local file is uploaded.
             let real = entry.path().canonicalize().unwrap_or_default();
             if !allowed.iter().any(|dir| real.starts_with(dir)) {
                 return refuse(format!(
@@ -313,7 +314,7 @@ fn walk(project: &Path, root: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
     Ok(found)
 }
 
-/// One file, with its owner and mode.
+/// Mounts one project file as a config or secret, and preserves its owner and mode.
 fn file(
     b: &mut Builder<'_>,
     bind: &Bind<'_>,

@@ -70,7 +70,8 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
     };
     if has("type").is_some_and(|kind| kind == "volume") && has("source").is_none() {
         if context.is_compose() {
-            // Compose keeps an anonymous volume when it replaces the container.
+            // Give the volume a stable name, because Compose keeps an anonymous volume when it
+            // replaces the container.
             let target = has("target").unwrap_or_default();
             pairs.push(("source", anonymous_name(context.project, owner, &target)));
             pairs.push(stack_label(context));
@@ -137,7 +138,8 @@ pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
     Ok(())
 }
 
-/// `SOURCE:TARGET:OPTIONS` in a stack; a source that looks like a path is one of the node.
+/// Converts `SOURCE:TARGET:OPTIONS` in the stack dialect. A source that looks like a path becomes a
+/// bind mount of that path on the node.
 fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let text = field.text()?;
     let (source, target, options) = checked_volume_parts(field, &text)?;
@@ -219,7 +221,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
     Ok(())
 }
 
-/// A path on the nodes; one that is relative begins at the project directory.
+/// Converts a bind mount of a path on the node. Relative paths start at the project directory.
 fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs> {
     let path = clean(&context.project.path(field, source)?);
     let source = context.literal(&path.display().to_string());

@@ -10,7 +10,7 @@ use crate::load::Project;
 use crate::spec::context::is_external;
 use crate::spec::{DIRECTORY_LABEL, STACK_LABEL};
 
-/// The name of a volume, or of one volume for each replica.
+/// A volume name. If it ends with the slot template, it matches the volume of every replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeName(String);
 
@@ -24,8 +24,8 @@ impl VolumeName {
         }
     }
 
-    /// The volumes that a deployed service has created for its project. A directory of the project
-    /// is not among them: `docker compose` never deletes one.
+    /// Returns the project's volumes that a deployed service mounts. Volumes that replace a bound
+    /// project directory are excluded, because `docker compose` never deletes such a directory.
     pub fn of_service(project: &str, spec: &ServiceSpec) -> Vec<Self> {
         let runtime = spec.task.as_ref().and_then(|task| task.runtime.as_ref());
         let Some(Runtime::Container(container)) = runtime else {

@@ -1,4 +1,5 @@
-//! Packs a writable directory of the project, with which a node fills a new volume.
+//! Packs a writable project directory into a seed: an archive that a node extracts into a new
+//! volume. The archive is split into parts, and each part is stored as a secret.
 
 use std::fs::{self, Metadata};
 use std::io::{self, Read};
@@ -16,7 +17,7 @@ use crate::spec::{STACK_LABEL, names};
 /// The size of one part, below the limit for a secret.
 const PART_BYTES: usize = 480 << 10;
 
-/// Gives the service the archive of `dir` for a volume, and returns the number of its parts.
+/// Adds the archive of `dir` to the service as secrets, and returns the number of parts.
 pub(super) fn attach(b: &mut Builder<'_>, volume: &str, dir: &Path) -> io::Result<usize> {
     let project = &b.context.project.name;
     let part_name = |part: usize| names::derived(&format!("{volume} seed {part}"));
@@ -65,7 +66,8 @@ fn target(volume: &str, part: usize) -> FileTarget {
     }
 }
 
-/// The same content always gives the same bytes, so that an unchanged directory changes no service.
+/// Packs `dir` into a tar archive. The output is deterministic, so deploying an unchanged directory
+/// does not update the service.
 fn pack(dir: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     let root = PathBuf::from(types::seed::ROOT);
@@ -118,7 +120,7 @@ fn append(
     header.set_mtime(0);
     header.set_size(0);
     if metadata.is_symlink() {
-        // As in a bind mount, the container resolves a link. Nothing outside is read here.
+        // Store the link without following it. The container resolves it, as in a bind mount.
         header.set_entry_type(EntryType::Symlink);
         archive.append_link(&mut header, name, fs::read_link(path)?)
     } else if metadata.is_dir() {
