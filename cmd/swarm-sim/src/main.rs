@@ -11,7 +11,7 @@ use swarm_sim::{
     unviolated_rules,
 };
 
-/// The C library's allocator spends an eighth of the run time on its free lists.
+/// Replaces the C library's allocator, which spends an eighth of the run time on its free lists.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -23,7 +23,7 @@ const SHRINK_LIMITS: ShrinkLimits = ShrinkLimits {
     time: Duration::from_secs(180),
 };
 
-/// The soak's batch, which must catch the planted bugs: the number of seeds, and ticks of faults.
+/// The default number of seeds and ticks of faults for `--bugs`. They match the soak test's batch.
 const BATCH: (u64, u64) = (500, 10_000);
 
 const USAGE: &str =
@@ -115,13 +115,13 @@ fn parse() -> Result<Args, String> {
 fn main() -> ExitCode {
     let done = parse().and_then(|args| match &args {
         args if args.bugs => bugs(args),
-        args if args.twice => twice(args),
-        args if args.shrink => shrunk(args),
+        args if args.twice => check_determinism(args),
+        args if args.shrink => run_shrink(args),
         args if args.print => {
             print!("{}", args.scenario()?);
             Ok(true)
         }
-        args if args.show || args.scenario.is_some() => one(args),
+        args if args.show || args.scenario.is_some() => run_one(args),
         args => Ok(batch(args)),
     });
     match done {
@@ -135,7 +135,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed or scenario, with a row per event if asked for.
-fn one(args: &Args) -> Result<bool, String> {
+fn run_one(args: &Args) -> Result<bool, String> {
     let until = args.until.unwrap_or(u64::MAX).saturating_mul(1_000_000);
     let row = move |at: u64, who: &str, what: &str| {
         if at <= until {
@@ -232,7 +232,7 @@ fn bugs(args: &Args) -> Result<bool, String> {
     }
     if let Some(path) = &args.write {
         let text = std::fs::read_to_string(path).map_err(|e| e.to_string())?;
-        let text = replaced(&text, &table).ok_or("the file has no place for the table")?;
+        let text = replace_table(&text, &table).ok_or("the file has no place for the table")?;
         std::fs::write(path, text).map_err(|e| e.to_string())?;
     }
     let hidden = unviolated_rules(&caught);
@@ -254,7 +254,7 @@ fn first_line(failure: &Failure) -> String {
 }
 
 /// Replaces the table between the marker comments.
-fn replaced(text: &str, table: &str) -> Option<String> {
+fn replace_table(text: &str, table: &str) -> Option<String> {
     const BEGIN: &str = "<!-- planted bugs: begin -->\n";
     const END: &str = "<!-- planted bugs: end -->";
     let (before, rest) = text.split_once(BEGIN)?;
@@ -263,7 +263,7 @@ fn replaced(text: &str, table: &str) -> Option<String> {
 }
 
 /// Shrinks a failing run and prints it as a scenario.
-fn shrunk(args: &Args) -> Result<bool, String> {
+fn run_shrink(args: &Args) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
     let Some(found) = shrink(&args.scenario()?, args.bug, SHRINK_LIMITS) else {
         println!("# It does not fail.");
@@ -280,7 +280,7 @@ fn shrunk(args: &Args) -> Result<bool, String> {
 }
 
 /// Runs seeds in two processes each and compares what they print.
-fn twice(args: &Args) -> Result<bool, String> {
+fn check_determinism(args: &Args) -> Result<bool, String> {
     let own = std::env::current_exe().map_err(|e| e.to_string())?;
     for seed in args.seed..args.seed + args.seeds.unwrap_or(1) {
         let show = || {

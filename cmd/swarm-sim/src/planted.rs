@@ -52,8 +52,9 @@ impl Trial {
     }
 }
 
-/// Runs each bug over the seeds until it is caught. Threads prefer different bugs. The lowest seed
-/// counts, so the result does not depend on the number of threads.
+/// Runs each bug over the seeds until it is caught. A free thread takes the bug with the fewest
+/// runs in progress. The lowest failing seed is reported, so the result does not depend on the
+/// number of threads.
 pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: usize) -> Vec<Catch> {
     let trial = |bug: &Bug| Trial {
         bug: *bug,
@@ -101,7 +102,7 @@ pub fn unviolated_rules(caught: &[Catch]) -> Vec<&'static str> {
     all.filter(|rule| !seen.contains(*rule)).collect()
 }
 
-/// Whether enough were caught.
+/// Whether at least [`CAUGHT_MIN_PERCENT`] percent of the bugs were caught.
 pub fn is_enough(caught: &[Catch]) -> bool {
     let count = caught.iter().filter(|c| c.caught.is_some()).count();
     count * 100 >= caught.len() * CAUGHT_MIN_PERCENT

@@ -71,7 +71,8 @@ pub fn shrink(scenario: &Scenario, bug: Option<Bug>, limits: ShrinkLimits) -> Op
 }
 
 impl Shrinker {
-    /// Takes a candidate if the same invariant breaks in it.
+    /// Runs a candidate, and keeps it as the best scenario if it violates the same invariant as the
+    /// original. Returns whether it was kept.
     fn try_out(&mut self, candidate: Scenario) -> bool {
         let spent = self.runs >= self.runs_max || Instant::now() >= self.until;
         if spent || candidate == self.best {

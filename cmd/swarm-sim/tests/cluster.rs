@@ -61,6 +61,6 @@ fn planted_bugs_are_caught_within_a_handful_of_seeds() {
 }
 
 #[test]
-fn there_are_as_many_planted_bugs_as_are_promised() {
+fn at_least_25_bugs_can_be_planted() {
     assert!(BUGS.len() >= 25);
 }

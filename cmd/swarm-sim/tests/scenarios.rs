@@ -16,7 +16,8 @@ fn run(name: &str, text: &str) -> Marks {
     outcome.marks
 }
 
-/// Also fails on an unexpected rejection, which would make the scenario meaningless.
+/// Runs a scenario, and checks that operator requests are rejected only if [`REFUSED`] lists it.
+/// After an unexpected rejection, the scenario would not test what it describes.
 fn holds(name: &str, text: &str) {
     let refused = run(name, text).contains_key("operator refused");
     assert_eq!(
@@ -50,7 +51,7 @@ fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
 }
 
 #[test]
-fn volumes_arrive_or_stay_whatever_happens_in_each_phase() {
+fn volume_operations_complete_despite_faults() {
     let text = scenario!(volumes_are_moved_and_restored_under_faults);
     let marks = run(text, text);
     for reached in ["volume moved", "volume restored", "volume backed up"] {
@@ -76,7 +77,7 @@ fn leader_detects_managers_restored_from_old_copies() {
     assert_eq!(noticed, Some(&2));
 }
 
-/// A job's slots run once each, an update replaces each slot once, whoever leads.
+/// Despite leader changes, each slot of a job runs once, and an update replaces each slot once.
 #[test]
 fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
     let jobs = scenario!(jobs_run_as_often_as_asked_whoever_leads);
@@ -89,7 +90,8 @@ fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
     assert_eq!(times, (Some(&12), Some(&2)));
 }
 
-/// Two tasks, a canary, four more of the old version, and five after the promotion.
+/// Expects 12 assignments: two initial tasks, one canary, four that the autoscaler adds with the
+/// old version, and five replacements after the canary is promoted.
 #[test]
 fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
     let text = scenario!(an_autoscaled_canary_outlasts_its_leaders);
@@ -106,7 +108,7 @@ fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
     );
 }
 
-/// Orders are lost with their leaders, but only before the CA has issued anything for them.
+/// A leader's crash may lose an ACME order, but only one that the CA has issued nothing for.
 #[test]
 fn each_host_gets_one_certificate_although_leaders_die_at_each_step() {
     let text = scenario!(leaders_die_while_they_order_certificates);
@@ -118,9 +120,9 @@ fn each_host_gets_one_certificate_although_leaders_die_at_each_step() {
     assert!(count("CA hands out a certificate again") > 0, "{marks:?}");
 }
 
-/// Of four workers, one has a volume and one returns in time.
+/// Two of the four workers are removed. The third has a volume, and the fourth returns in time.
 #[test]
-fn down_nodes_are_removed_by_time_that_has_really_passed() {
+fn removes_only_nodes_without_data_that_stay_down() {
     let text = scenario!(only_nodes_without_data_that_stay_down_are_removed);
     assert_eq!(run(text, text).get("a down node is removed"), Some(&2));
 }
@@ -134,7 +136,8 @@ fn new_leader_continues_shortening_certificates() {
     assert_eq!(asked, Some(&6), "{marks:?}");
 }
 
-/// Six tasks before the backup and four after it; only the three on lost managers are placed again.
+/// Expects 13 assignments: six before the backup, four after it, and replacements for only the
+/// three tasks that ran on the lost managers.
 #[test]
 fn workers_keep_the_tasks_that_a_restored_backup_knows() {
     let text = scenario!(all_managers_are_lost_and_a_backup_is_restored);

@@ -46,13 +46,13 @@ fn a_run_with_a_planted_bug_shrinks_to_a_few_steps_that_break_the_same_rule() {
 }
 
 #[test]
-fn a_run_that_holds_has_nothing_to_shrink() {
+fn passing_run_is_not_shrunk() {
     let quiet: Scenario = "seed 1\nset chaos 1000000".parse().expect("it reads");
     assert!(shrink(&quiet, None, LIMITS).is_none());
 }
 
 #[test]
-fn shrinking_ends_when_its_effort_is_used_up() {
+fn shrinking_stops_at_the_run_limit() {
     let whole: Scenario = WHOLE.parse().expect("it reads");
     let little = ShrinkLimits { runs: 3, ..LIMITS };
     let found = shrink(&whole, Some(Bug::SecretEarly), little).expect("the bug is seen");

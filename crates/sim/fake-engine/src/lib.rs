@@ -4,8 +4,8 @@
 //! records and run nothing. A test decides the order of events: it edits the [`Model`] directly,
 //! publishes events when it chooses, and injects a fault into the next request of a kind.
 //!
-//! It shows what our code does for a given order of events. Only the tests with real engines show
-//! that an engine behaves this way.
+//! A test with this engine shows what swarmd does for a given order of events. Only the tests with
+//! real engines show that Docker produces that order.
 
 mod api;
 mod model;
@@ -22,8 +22,9 @@ use tokio::sync::oneshot;
 pub use crate::model::{Container, Model};
 use crate::server::{Fault, Shared};
 
-/// How long a test waits for something that must happen. Generous for a busy machine, and shorter
-/// than the checks that the product repeats every minute, which would hide a missed event.
+/// How long a test waits for something that must happen. The limit is generous enough for a busy
+/// machine. It stays below one minute, because the product repeats its checks every minute, and
+/// such a check would hide a missed event.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// An engine that serves until it is dropped. It has a runtime of its own, so it must not be
@@ -67,20 +68,20 @@ impl FakeEngine {
         })
     }
 
-    /// Its address in the form of `DOCKER_HOST`.
+    /// Returns the engine's address in the form of `DOCKER_HOST`.
     pub fn host(&self) -> String {
         format!("tcp://{}", self.address)
     }
 
-    /// Reads or changes its state. No event is published unless `access` does that.
+    /// Reads or changes the engine's state. No event is published unless `access` publishes one.
     pub fn with<T>(&self, access: impl FnOnce(&mut Model) -> T) -> T {
         self.shared.with(access)
     }
 
-    /// Waits until its state meets a condition.
+    /// Waits until the engine's state meets a condition.
     ///
     /// # Panics
-    /// If it does not within the [`DEADLINE`].
+    /// If the condition is not met within the [`DEADLINE`].
     #[track_caller]
     pub fn wait_until(&self, what: &str, condition: impl Fn(&Model) -> bool) {
         let is_met = self.shared.wait_until(condition);

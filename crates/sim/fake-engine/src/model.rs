@@ -72,7 +72,7 @@ impl Container {
         })
     }
 
-    /// As for Docker, a container that waits for its restart counts as running.
+    /// Whether the container is running. As in Docker, this includes waiting for a restart.
     pub(crate) fn is_running(&self) -> bool {
         ["running", "restarting"].contains(&self.status)
     }

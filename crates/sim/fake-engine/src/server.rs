@@ -84,14 +84,16 @@ pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((stream, _)) = listener.accept().await {
         let shared = shared.clone();
         let service = service_fn(move |request| serve(shared.clone(), request));
-        // Without reuse of connections, no client repeats a lost request by itself.
+        // Clients may retry a request that fails on a reused connection, which would hide an
+        // injected fault. So each connection serves only one request.
         let mut builder = http1::Builder::new();
         builder.keep_alive(false);
         tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
     }
 }
 
-/// An error closes the connection without an answer.
+/// Handles one request, with the fault that was injected for it, if any. Returning an error closes
+/// the connection without a response.
 async fn serve(
     shared: Arc<Shared>,
     request: Request<Incoming>,

@@ -1,4 +1,5 @@
-//! The work that is counted. Each case checks that its work was done.
+//! The operations whose instructions are counted. Each case also checks that its operation had the
+//! intended effect.
 
 use std::hint::black_box;
 use std::ops::RangeInclusive;
@@ -19,22 +20,24 @@ use crate::leader::{NETWORK, World, new_world};
 /// How often a case repeats a small operation.
 const TIMES: u64 = 20;
 
-/// The valid sizes. Ports and addresses must suffice for ten times as much.
+/// The valid values of `SIZE`. The cases also run at ten times that size, and must not run out of
+/// ports or addresses there.
 pub(crate) const SIZES: RangeInclusive<u64> = 50..=2_500;
 
-/// Runs all cases, and prints a line for each: the number of its units, and its name.
+/// Runs all cases. Prints a line for each, with the number of tasks or operations that it covers
+/// (its units) and its name.
 pub(crate) fn run(size: u64) -> Result<()> {
     one_large_service(size)?;
     many_services(size)
 }
 
-/// Callgrind counts from here ...
+/// Marks the start of a case. Callgrind resets its counters when this function is called.
 #[inline(never)]
 fn begin() {
     black_box("begin");
 }
 
-/// ... to here.
+/// Marks the end of a case. Callgrind writes its counters to a file when this function is called.
 #[inline(never)]
 fn end() {
     black_box("end");
@@ -112,7 +115,7 @@ fn many_services(size: u64) -> Result<()> {
     })
 }
 
-/// A service on the network.
+/// Returns the spec of a service that is attached to [`NETWORK`].
 fn spec(name: &str, mode: ServiceMode) -> ServiceSpec {
     let mut spec = ServiceSpec {
         annotations: Annotations::named(name),
@@ -134,7 +137,7 @@ fn spec(name: &str, mode: ServiceMode) -> ServiceSpec {
     spec
 }
 
-/// A service of one task with a port of its own on every node.
+/// Returns the spec of a service with one replica and a unique port on the routing mesh.
 fn published(number: u64) -> ServiceSpec {
     let port = PortConfig {
         target_port: 80,

@@ -22,7 +22,8 @@ const NODES: usize = 4;
 
 const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 1 };
 
-/// The reports per pass. A low number makes the cost of a pass visible in the cost of a task.
+/// The maximum number of status reports per pipeline pass. A low limit forces many passes, so a
+/// pass that gets slower in a large cluster shows in the cost per task.
 const REPORTS_MAX: usize = 20;
 
 /// The steps per transaction. This many updates of whole services fit into one log entry.

@@ -14,11 +14,11 @@ use anyhow::{Context, bail, ensure};
 /// The smaller size: the replicas of the large service, and the number of services.
 const SIZE_DEFAULT: u64 = 500;
 
-/// The allowed cost ratio. An extra tree level adds up to a third, and a full scan several times
-/// more.
+/// The highest allowed ratio between an operation's cost at the large and at the small size. Deeper
+/// trees in the cluster state add up to a third, whereas a full scan multiplies the cost.
 const GROWTH_MAX: f64 = 1.5;
 
-/// The argument with which it runs itself.
+/// The argument that this program passes to the copy of itself that runs under callgrind.
 const COUNTED: &str = "--counted";
 
 fn main() -> anyhow::Result<ExitCode> {

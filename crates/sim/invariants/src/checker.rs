@@ -13,13 +13,15 @@ use crate::{Verdict, access, must, networks, services, slots, stops, tasks, volu
 /// second, and the rest allows for operators and lost nodes.
 const CREATIONS_PER_MINUTE_MAX: usize = 75;
 
-/// The extra tasks allowed per new spec, which must fail three times before it counts as a loop.
+/// The extra tasks allowed for each new spec. The tasks of a new spec must fail three times before
+/// the orchestrator treats them as a crash loop and slows their restarts.
 const CREATIONS_PER_SPEC: usize = 3;
 
-/// The limit when the history is too short to detect a loop: ten per second.
+/// The limit per slot and minute when the task history is too short for the orchestrator to detect
+/// a crash loop. It allows about ten tasks per second.
 const BLIND_CREATIONS_PER_MINUTE_MAX: usize = 650;
 
-/// The history limit must exceed this to reveal a loop.
+/// The orchestrator can detect a crash loop only if the task history limit exceeds this number.
 const LOOP_RECORDS_MIN: i64 = 3;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -32,7 +34,7 @@ type Creation = (Timestamp, Option<u64>);
 pub struct Checker {
     /// Every task ever created, with the state version and a sequence number.
     pub(crate) created: BTreeMap<TaskId, (u64, u64)>,
-    /// Tasks that took over from one of another version.
+    /// The update steps: tasks that replaced a task with a different workload.
     pub(crate) steps: BTreeSet<TaskId>,
     /// Tasks that were asked to stop before they ended.
     pub(crate) asked_to_stop: BTreeSet<TaskId>,

@@ -92,7 +92,8 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
     for service in state.services().iter() {
         let asked = constraints(&service.spec.task);
         let tasks = state.tasks().of_service(service.id);
-        // The task's own constraints held at assignment, so its node must have changed.
+        // The task's own constraints held when it was assigned. If they fail now as well as the
+        // service's, the node has changed, and the task must be evicted.
         let moved = |t: &Task, n: &Node| {
             let own = constraints(t.spec());
             !constraint::check_all(&asked, n) && !constraint::check_all(&own, n)
@@ -148,7 +149,7 @@ fn service(state: &State, service: &Arc<Service>) -> Verdict {
     let (mut taken, mut waiting) = (0, 0u64);
     let mut free = BTreeSet::new();
     for (key, tasks) in &slots {
-        match satisfied(state, service, *key, tasks)? {
+        match classify_slot(state, service, *key, tasks)? {
             SlotCondition::Taken => taken += 1,
             SlotCondition::Waiting => waiting += 1,
             SlotCondition::Free => drop(free.insert(*key)),
@@ -185,7 +186,7 @@ fn service(state: &State, service: &Arc<Service>) -> Verdict {
         // The update waits for capacity, or times out (see `updates_timed_out`).
         return Ok(());
     }
-    settled(state, service)
+    check_update_ended(state, service)
 }
 
 /// Whether an update or a rollback of any service is under way.
@@ -217,11 +218,11 @@ pub fn updates_timed_out(state: &State) -> Verdict {
     };
     let mut over = state.services().iter().filter(|s| !has_no_deadline(s));
     let stuck = over.find(|s| updates(s));
-    stuck.map_or(Ok(()), |s| settled(state, s))
+    stuck.map_or(Ok(()), |s| check_update_ended(state, s))
 }
 
 /// Checks that the service's update has ended.
-fn settled(state: &State, service: &Service) -> Verdict {
+fn check_update_ended(state: &State, service: &Service) -> Verdict {
     let tasks: Vec<_> = state.tasks().of_service(service.id).collect();
     must!(
         !updates(service),
@@ -266,7 +267,7 @@ enum SlotCondition {
 }
 
 /// Classifies a slot. Fails if it has not converged.
-fn satisfied(
+fn classify_slot(
     state: &State,
     service: &Service,
     key: SlotKey,
@@ -343,7 +344,7 @@ fn satisfied(
 }
 
 /// Whether the restart policy leaves an ended task unreplaced. With a restart window, the records
-/// of earlier attempts may have been deleted, so one exit is accepted.
+/// of earlier attempts may have been deleted, so a single exit counts as using up all attempts.
 fn ended_permanently(task: &Task, slot: &[&Arc<Task>]) -> bool {
     let policy = task.spec().restart.clone().unwrap_or_default();
     let by_itself = |t: &Task| {
@@ -436,7 +437,7 @@ pub(crate) fn clash(one: &[(Protocol, u32)], two: &[(Protocol, u32)]) -> bool {
 /// because their records stay until the node reports or they are orphaned.
 ///
 /// # Errors
-/// The first slot with too many.
+/// Returns the first slot that has too many task records.
 pub fn history_is_bounded(state: &State) -> Verdict {
     let limit = state.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
         c.spec.task_history_retention_limit

@@ -36,8 +36,8 @@ struct CommittedEntry {
     term: u64,
     /// Hash of its content.
     hash: u64,
-    /// The term of the first member that applied it, by which it was committed. That can be much
-    /// later than the term in which it was proposed.
+    /// The term of the first member that applied the entry. The entry was committed in this term at
+    /// the latest, which can be much later than the term in which it was proposed.
     known_in: u64,
 }
 
@@ -137,8 +137,9 @@ impl Replication {
                 "member {from} voted twice in term {term}"
             );
         }
-        // A response to an earlier leader may refer to entries that the same write replaced. The
-        // later term on disk keeps that leader from committing on its basis.
+        // Only acknowledgements of the term on disk are checked. A response to an earlier leader
+        // may refer to entries that a later leader replaced within the same disk write. That is
+        // safe, because the later term keeps the earlier leader from committing those entries.
         let counts = kind == MessageKind::AppendResponse && !message.reject && state.term == term;
         must!(
             !counts || last >= message.index,
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_of_an_old_term_need_not_have_what_a_later_one_committed() {
+    fn leader_of_old_term_may_lack_entries_committed_in_later_term() {
         let mut members = Replication::default();
         let later = RaftId::new(1).unwrap();
         lead(&mut members, 1, 5, 7).unwrap();

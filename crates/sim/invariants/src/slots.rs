@@ -28,8 +28,8 @@ pub(crate) fn check(
     let goal = goal(service);
     let created = diff.old.is_none();
     let held = diff.old.as_ref().is_some_and(|t| t.desired_state < goal);
-    // The policy in effect depends on the update state, which a later step of this transaction may
-    // have changed.
+    // Start-first is accepted if the service used it before or after the transaction, because a
+    // later step of the transaction may have changed the policy in effect.
     let known = before.services().get(service.id);
     let beside = created
         && known
@@ -64,7 +64,8 @@ pub(crate) fn may_start_first(service: &Service) -> bool {
     configs.iter().flatten().any(first)
 }
 
-/// Whether a task is held back while one of its slot with another image is meant to run.
+/// Whether a task is a standby: it waits at desired state `Ready` while an active task of its slot,
+/// with a different image, is still meant to run.
 pub(crate) fn is_standby(task: &Task, slot: &[&Arc<Task>]) -> bool {
     let serves = |old: &Task| old.desired_state == TaskState::Running && old.is_active();
     task.desired_state == TaskState::Ready
@@ -77,8 +78,9 @@ fn has_other_image(a: &Task, b: &Task) -> bool {
     a.spec().container().map(|c| &c.image) != b.spec().container().map(|c| &c.image)
 }
 
-/// Whether `next` has taken over what `old` holds on their node: it was placed there as a standby,
-/// and the two are not meant to run at the same time.
+/// Whether `next` shares the ports and reservations of `old` on their node. That is allowed if
+/// `next` is a newer task of the slot with a different image, as a standby is, and the two are not
+/// meant to run at the same time.
 pub(crate) fn inherits(next: &Task, old: &Task) -> bool {
     let slot = |task: &Task| (task.service_id, SlotKey::of(task));
     let may_run = |task: &Task| task.desired_state == TaskState::Running;
@@ -102,12 +104,14 @@ pub(crate) fn records(state: &State, service: ServiceId, key: SlotKey) -> Vec<&A
     all.filter(|t| SlotKey::of(t) == key).collect()
 }
 
-/// O5: a slot has one runnable task, or two with start-first or a standby. This is checked at
-/// creation, the only change that makes a task runnable. So two that an earlier policy left are
-/// allowed until the next plan, but no third.
+/// O5: a slot has one runnable task, or two with start-first or a standby.
+///
+/// This is checked when a task is created, the only change that makes a task runnable. A slot may
+/// therefore keep two tasks after its service stops using start-first, but never gets a third.
 fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: bool) -> Verdict {
-    // Starting a job run writes only the service, so the next plan stops the earlier run's tasks.
-    // `slot_is_free` checks that the new run waits for them, and L1 that they stop.
+    // Only tasks of the same job run count. Starting a run writes only the service, so the earlier
+    // run's tasks stay runnable until the next plan. `slot_is_free` checks that the new run waits
+    // for those tasks, and L1 checks that they stop.
     let same_run = |t: &&&Arc<Task>| t.job_iteration == task.job_iteration;
     let runnable: Vec<_> = slot.iter().filter(same_run).collect();
     let runnable: Vec<_> = runnable.iter().filter(|t| t.is_runnable()).collect();
@@ -276,9 +280,9 @@ fn respects_parallelism(
     Ok(())
 }
 
-/// Whether a new task is an update step: it replaces a task of a different version that was meant
-/// to run. Filling an empty slot is not, because it costs no availability. Nor is moving a task
-/// with the same spec, which a rollback may have made current again.
+/// Whether a new task is an update step: it replaces a task that has a different workload and was
+/// meant to run. Filling an empty slot is not a step, because it costs no availability. Neither is
+/// replacing a task with an equal workload, such as one that a rollback made current again.
 pub(crate) fn is_step(checker: &Checker, before: &State, task: &Task) -> bool {
     let Some(service) = task.service_id else {
         return false;

@@ -11,9 +11,9 @@ use crate::convergence::{constraints, reserved};
 use crate::slots::records;
 use crate::{Verdict, must};
 
-/// Checks that a reason exists when a running task is asked to stop. A later step of the
-/// transaction may have removed it, so the earlier state counts too. A successor must exist
-/// afterwards.
+/// Checks that a reason exists when a running task is asked to stop. The reason may hold before or
+/// after the transaction, because a later step of the transaction may have removed it. A
+/// replacement task counts as a reason only if it exists after the transaction.
 pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Verdict {
     let (Some(old), Some(task)) = (&diff.old, &diff.new) else {
         return Ok(());
@@ -100,7 +100,7 @@ fn is_overbooked(state: &State, node: &Node) -> bool {
         || devices.any(|device| !has.generic.contains(device))
 }
 
-/// Whether another task of the slot is meant to run, or was and completed it.
+/// Whether another task of the same slot and job run is meant to run or has completed.
 fn has_successor(state: &State, task: &Task) -> bool {
     let fills = |t: &Task| t.is_runnable() || t.status.state == TaskState::Complete;
     let Some(service) = task.service_id else {
@@ -135,7 +135,7 @@ fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool
     outdated || too_many || is_overdue(state, task)
 }
 
-/// Whether the run of a job has taken longer than one of its tasks allows.
+/// Whether any task of this task's job run has exceeded the job deadline.
 fn is_overdue(state: &State, task: &Task) -> bool {
     let all = task
         .service_id

@@ -216,7 +216,8 @@ mod tests {
         }
     }
 
-    /// Tasks that reserve half a processor each, and hold a unit, on a node with one processor.
+    /// Checks O4 on a node with one CPU. Each generic resource in `units` is assigned to a separate
+    /// task, which also reserves half a CPU.
     fn tasks_on_a_node(units: &[GenericResource]) -> Verdict {
         let mut node = Node::new(NodeId::MAX, NodeSpec::default());
         node.description = Some(Arc::new(NodeDescription {

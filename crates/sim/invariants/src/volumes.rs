@@ -1,6 +1,9 @@
-//! A pinned task never starts away from its claim (V1), and never beside an earlier writer (V2).
+//! Invariants of volumes. A claim records which node has a volume's data. A task with a pinned
+//! volume is assigned only to that node (V1), and does not start while an earlier task of its slot
+//! may still write to the volume (V2).
 //!
-//! These rules know the volume names that the simulator uses: plain ones, and ones with the slot.
+//! The checks support only the volume names that the simulator uses: literal names, and templates
+//! with `{{.Task.Slot}}`.
 
 use cluster_state::{Diff, State};
 use types::container::MountKind;
@@ -14,20 +17,20 @@ use crate::{Verdict, must};
 const SLOT: &str = "{{.Task.Slot}}";
 
 /// The claim that a mount needs.
-struct Needed {
+struct RequiredClaim {
     volume: String,
     slot: u64,
-    /// Whether the task may not start without it.
+    /// Whether the task must run on the claim's node.
     is_pinned: bool,
 }
 
-fn needed(state: &State, task: &Task) -> Vec<Needed> {
+fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
     let is_single = !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
     let claim = |source: &str| {
         let is_sole = is_single || source.contains(SLOT);
-        Needed {
+        RequiredClaim {
             volume: source.replace(SLOT, &task.slot.to_string()),
             slot: if is_sole { 1 } else { task.slot },
             is_pinned: is_sole && state.pins_volumes(),
@@ -45,23 +48,24 @@ pub(crate) fn sources(task: &Task) -> impl Iterator<Item = &str> {
     volumes.map(|mount| mount.source.as_str())
 }
 
-fn claimed(state: &State, needed: &Needed) -> Option<NodeId> {
+fn claim_node(state: &State, needed: &RequiredClaim) -> Option<NodeId> {
     state.claim(&needed.volume, needed.slot).map(|c| c.node)
 }
 
-/// Whether a volume keeps a task on the node that it has.
+/// Whether the task has a pinned volume that is claimed on the task's current node.
 fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
-    let mut all = needed(state, task).into_iter();
-    task.node_id.is_some() && all.any(|one| one.is_pinned && claimed(state, &one) == task.node_id)
+    let mut all = required_claims(state, task).into_iter();
+    task.node_id.is_some()
+        && all.any(|one| one.is_pinned && claim_node(state, &one) == task.node_id)
 }
 
-/// Whether a move or a restore keeps a task from one of its volumes.
+/// Whether a move or a restore currently blocks access to one of the task's volumes.
 pub(crate) fn is_held(state: &State, task: &Task) -> bool {
-    let mut all = needed(state, task).into_iter();
+    let mut all = required_claims(state, task).into_iter();
     all.any(|one| state.operation_holding(&one.volume).is_some())
 }
 
-/// Whether a commit ends the last phase of an operation that has brought the data to this node.
+/// Whether the commit completes an operation that brought the volume's data to the claim's node.
 fn has_arrived((before, after): (&State, &State), claim: &Claim) -> bool {
     before.operations().iter().any(|one| {
         let next = after.operations().get(one.id).map(|next| next.phase);
@@ -73,9 +77,11 @@ fn has_arrived((before, after): (&State, &State), claim: &Claim) -> bool {
 
 /// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
-    let mut pinned = needed(state, task).into_iter().filter(|one| one.is_pinned);
+    let mut pinned = required_claims(state, task)
+        .into_iter()
+        .filter(|one| one.is_pinned);
     !is_held(state, task)
-        && pinned.all(|one| match claimed(state, &one) {
+        && pinned.all(|one| match claim_node(state, &one) {
             Some(home) => home == node.id,
             None => state.claims_of(&one.volume).all(|c| c.node == node.id),
         })
@@ -132,8 +138,8 @@ pub(crate) fn check_task((before, after): (&State, &State), diff: &Diff<Task>) -
 }
 
 fn is_at_its_claims(state: &State, task: &Task) -> Verdict {
-    for one in needed(state, task) {
-        let home = claimed(state, &one);
+    for one in required_claims(state, task) {
+        let home = claim_node(state, &one);
         must!(
             home.is_some() && (!one.is_pinned || home == task.node_id),
             "V1",
@@ -148,13 +154,14 @@ fn is_at_its_claims(state: &State, task: &Task) -> Verdict {
 
 /// V2: a stopping task may write until its node reports that it ended, even if that node is down.
 fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict {
-    // Start-first runs two on purpose, and warns about it.
+    // A start-first service runs two tasks per slot on purpose, and its user is warned about that.
     let service = task.service_id.and_then(|id| after.services().get(id));
     let Some(service) = service.filter(|service| !crate::slots::may_start_first(service)) else {
         return Ok(());
     };
     let shares = |other: &Task| sources(other).any(|a| sources(task).any(|b| a == b));
-    // The step may be older than the claim, or than the setting, which other stages write.
+    // The old task must be pinned both before and after the transaction. The orchestrator may have
+    // planned this step before the claim or the pinning policy was written.
     let is_pinned = |other: &Task| {
         [before, after]
             .iter()

@@ -58,7 +58,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Explains why the calls for a key, which are known not to be linearizable, are not.
+/// Builds the explanation for a key whose calls are already known not to be linearizable.
 pub(crate) fn violation<M: Model>(
     model: &M,
     key: &M::Key,

@@ -70,7 +70,7 @@ pub(crate) fn check_form<I, O>(history: &[Operation<I, O>]) -> Result<(), Malfor
 
 /// The operations of one key in the order of their calls.
 pub(crate) struct Calls<'a, I, O> {
-    /// In the order in which they were given.
+    /// The operations, in the order of the original list.
     given: Vec<&'a Operation<I, O>>,
     /// Indexes into `given`, in call order.
     by_call: Vec<usize>,
@@ -93,7 +93,7 @@ impl<'a, I, O> Calls<'a, I, O> {
         self.given[self.by_call[number]]
     }
 
-    /// Returns that operation's index in the original list.
+    /// Converts an operation's number in call order to its index in the original list.
     pub(crate) fn place(&self, number: usize) -> usize {
         self.by_call[number]
     }

@@ -24,7 +24,8 @@ pub trait Model {
     fn initial(&self) -> Self::State;
 
     /// Returns the state after an operation, or `None` if the response is impossible in this state.
-    /// Without a response, returns the state if it took effect, or `None` if it could not have.
+    /// An operation without a response is assumed to have taken effect, and `None` then means that
+    /// it could not have.
     fn step(
         &self,
         state: &Self::State,

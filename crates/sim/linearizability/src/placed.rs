@@ -8,9 +8,9 @@ const BITS: usize = 64;
 /// A set of numbers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Placed {
-    /// All words before this one are full.
+    /// The number of leading 64-bit words that have all bits set. They are not stored.
     full: usize,
-    /// The words after those, without empty ones at the end.
+    /// The remaining words, without trailing zero words.
     rest: Vec<u64>,
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_holds_what_was_put_in_whatever_the_order() {
+    fn contains_numbers_inserted_in_any_order() {
         let numbers: Vec<usize> = (0..200).map(|n| n * 7 % 200).collect();
         let mut set = Placed::default();
         for (count, number) in numbers.iter().enumerate() {
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_sets_are_equal_however_they_were_made() {
+    fn equality_ignores_insertion_order() {
         let up = (0..130).fold(Placed::default(), |set, n| set.with(n));
         let down = (0..130).rev().fold(Placed::default(), |set, n| set.with(n));
         assert_eq!(up, down);

@@ -35,7 +35,7 @@ pub(crate) struct Search<'a, M: Model> {
     calls: &'a Calls<'a, M::Input, M::Output>,
     /// The operations with a response, in call order.
     answered: Vec<usize>,
-    /// The operations without one, in call order.
+    /// The operations without a response, in call order.
     unknown: Vec<usize>,
     /// The sorted response times, with indexes into `answered`.
     answers: Vec<(u64, usize)>,
@@ -57,7 +57,7 @@ pub(crate) struct Longest<S> {
     pub(crate) stuck: Option<usize>,
 }
 
-/// Which operations have been placed.
+/// The operations that are already part of the order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct Configuration {
     answered: Placed,
@@ -70,7 +70,7 @@ struct Frame<S> {
     state: S,
     /// The number of consecutive responses that are ordered.
     answers: usize,
-    /// The next operation to try: of those with an answer, then of those without.
+    /// The next operation to try. Operations with a response are tried first.
     next: Next,
     /// If the last operation has an unknown outcome: its index and the state before it.
     last_unknown: Option<(usize, S)>,
@@ -145,7 +145,7 @@ impl<'a, M: Model> Search<'a, M> {
             match self.advance(frame) {
                 Some((number, child)) => {
                     order.push(number);
-                    self.note(&child, &order);
+                    self.record_if_longest(&child, &order);
                     path.push(child);
                 }
                 None => {
@@ -232,7 +232,7 @@ impl<'a, M: Model> Search<'a, M> {
             return None;
         }
         self.configurations += 1;
-        // Not memoized: it is visited once from each parent.
+        // This configuration is not added to `seen`, so it is visited once from each parent.
         Some(Frame {
             answers: frame.answers,
             next: Next::Answered(frame.placed.answered.first_missing()),
@@ -275,7 +275,7 @@ impl<'a, M: Model> Search<'a, M> {
         !in_turn && self.step(&without, last_unknown).as_ref() == Some(after)
     }
 
-    fn note(&mut self, frame: &Frame<M::State>, order: &[usize]) {
+    fn record_if_longest(&mut self, frame: &Frame<M::State>, order: &[usize]) {
         if frame.answers > self.longest.answers {
             let next = self.answers.get(frame.answers);
             self.longest = Longest {

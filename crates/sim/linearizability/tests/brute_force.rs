@@ -26,7 +26,7 @@ fn explicable<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -
     })
 }
 
-/// Heap's algorithm.
+/// Whether any permutation of the first `count` items satisfies `good`. Uses Heap's algorithm.
 fn some_order(items: &mut [usize], count: usize, good: &mut impl FnMut(&[usize]) -> bool) -> bool {
     if count <= 1 {
         return good(items);

@@ -20,7 +20,7 @@ fn done<I, O>(client: u64, from: u64, to: u64, input: I, output: O) -> Operation
     }
 }
 
-/// A call that was not.
+/// A call that was never answered.
 fn lost<I, O>(client: u64, from: u64, input: I) -> Operation<I, O> {
     Operation {
         client,
@@ -398,7 +398,7 @@ fn made(version: u64) -> O {
 #[expect(clippy::too_many_lines, reason = "a table")]
 fn classifies_known_object_histories() {
     use ObjectsOutput::{Missing, Removed, Stale, Taken};
-    // Whether it is possible if only clients raise versions, and if the cluster does too.
+    // The two flags say whether the history is linearizable with `OnlyClients` and `ClusterToo`.
     let table: Vec<(&str, (bool, bool), Vec<O>)> = vec![
         (
             "created, updated, removed",

@@ -30,7 +30,8 @@ fn verdicts_on_published_histories_match_porcupine() {
     }
 }
 
-/// A line is `… - CLIENT :invoke|:ok|:fail|:info :read|:write|:cas VALUE`; its time is its number.
+/// Parses a Jepsen log, whose lines are `… - CLIENT :invoke|:ok|:fail|:info :read|:write|:cas
+/// VALUE`. Line numbers serve as timestamps.
 fn read(text: &str) -> Vec<Operation<RegisterInput, RegisterOutput>> {
     let mut open: BTreeMap<u64, Operation<RegisterInput, RegisterOutput>> = BTreeMap::new();
     let mut all = Vec::new();

@@ -211,7 +211,7 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
             create(world, builder.spec)?;
         }
         "update" => {
-            let spec = changed(world, name, words)?;
+            let spec = edited_spec(world, name, words)?;
             let to = ServiceUpdate::to(world.service(name)?, spec);
             update(world, to)?;
         }
@@ -229,7 +229,7 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
     settled(world)
 }
 
-fn changed(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, String> {
+fn edited_spec(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, String> {
     let spec = ServiceSpec::clone(&world.service(name)?.spec);
     let mut builder = SpecBuilder { spec };
     builder.apply(words)?;
@@ -260,7 +260,7 @@ fn update(world: &mut World, update: ServiceUpdate) -> Result<(), String> {
 fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
     let mut draft = Draft::new(&world.state, world.now);
     let drafted = if let Ok(known) = world.service(name) {
-        let to = ServiceUpdate::to(known, changed(world, name, words)?);
+        let to = ServiceUpdate::to(known, edited_spec(world, name, words)?);
         service::update(&mut draft, to, world.now)
     } else {
         let mut builder = SpecBuilder::new(name);

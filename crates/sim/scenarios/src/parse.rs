@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_a_unit() {
+    fn durations_require_a_unit() {
         assert_eq!(duration("90s"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("2h"), Ok(Duration::from_secs(7_200)));
         assert!(duration("90").is_err() && duration("x").is_err());

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recording_keeps_comments_and_a_recorded_script_agrees_with_itself() {
+    fn rewritten_script_keeps_comments_and_passes() {
         let text = "# two nodes\n> nodes 2\n> service create web replicas=2\n\n> wait 5s\n\
                     > spread web\n  wrong\n";
         assert_eq!(run(text).len(), 1);

@@ -77,7 +77,7 @@ pub(crate) fn tasks(world: &World, only: Option<&str>) -> Outcome {
     Ok(text)
 }
 
-/// All records of a service, with those that ended.
+/// Lists all tasks of a service, including finished ones.
 pub(crate) fn history(world: &World, service: &str) -> Outcome {
     let tasks = sorted(world, Some(service))?;
     Ok(tasks.into_iter().map(|t| line(world, t)).collect())
@@ -108,7 +108,7 @@ fn line(world: &World, task: &Task) -> String {
     )
 }
 
-/// Tasks that are meant to run, by node.
+/// Prints how many runnable tasks of a service each node has.
 pub(crate) fn spread(world: &World, service: &str) -> Outcome {
     let id = world.service(service)?.id;
     let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
@@ -152,7 +152,7 @@ pub(crate) fn least_running(world: &mut World, service: &str) -> Outcome {
     Ok(world.leader.take_least_running(id).to_string())
 }
 
-/// Prints which filter rejects which nodes, and how the others rank.
+/// Prints which filter rejects which nodes for a task, and how the suitable nodes rank.
 pub(crate) fn explain(world: &World, wanted: &str) -> Outcome {
     let task = task(world, wanted)?;
     let seen =
@@ -216,7 +216,7 @@ pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
     text
 }
 
-/// Moves with their reasons.
+/// Prints the moves of a rebalance plan and the services that it skips, each with the reason.
 pub(crate) fn moves(world: &World, outlook: &RebalancePlan) -> String {
     let mut text = String::new();
     for found in &outlook.moves {

@@ -11,7 +11,8 @@ use crate::{World, show};
 
 type Outcome = Result<String, String>;
 
-/// A mount from a word such as `data,pin=false,ro`. `SLOT` stands for the template of the slot.
+/// Parses a mount such as `data,pin=false,ro`. In the volume name, `SLOT` stands for
+/// `{{.Task.Slot}}` and `NODE` for `{{.Node.ID}}`.
 pub(crate) fn mount(word: &str) -> Mount {
     let mut parts = word.split(',');
     let name = parts.next().unwrap_or_default();

@@ -24,7 +24,7 @@ fn command(world: &mut World, line: &str) -> String {
     scenarios::command(world, line).unwrap()
 }
 
-/// Two nodes with settled services, then some more nodes and maybe a request to use them.
+/// Runs the services on two nodes, then adds `joined` empty nodes. Requests a rebalance if `asked`.
 fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
     let mut world = new_world();
     command(&mut world, "nodes 2");
@@ -92,7 +92,7 @@ proptest! {
     })]
 
     #[test]
-    fn moves_keep_the_availability_of_the_update_policy_and_end(
+    fn rebalance_respects_update_policy_and_terminates(
         shapes in prop::collection::vec((1u64..9, 1u64..4, any::<bool>(), any::<bool>()), 1..4),
         joined in 1u64..4,
         asked in any::<bool>(),

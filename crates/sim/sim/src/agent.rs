@@ -100,17 +100,17 @@ pub(crate) struct Agent {
     pub(crate) paused_until: u64,
     /// The container engine does not answer until then.
     pub(crate) engine_down_until: u64,
-    /// Its node object was removed by an operator.
+    /// Whether the node was removed from the cluster.
     pub(crate) removed: bool,
-    /// It stays down after the faults end.
+    /// Whether the machine stays down after the faults end.
     pub(crate) lost: bool,
     /// When its certificate is due to be renewed.
     pub(crate) renew_at: u64,
-    /// The cluster requires it to renew its certificate.
+    /// Whether the node object calls for a new certificate, because of a rotation or a new role.
     pub(crate) certificate_differs: bool,
     /// The secrets and configs that it holds.
     pub(crate) files: BTreeSet<ItemId>,
-    /// Those that none of its tasks needs, and since when.
+    /// The entries of `files` that no task on the node needs, and since when.
     pub(crate) idle_files: BTreeMap<ItemId, u64>,
     /// The ID of the last applied message. `None` until the connection delivers a complete set.
     chain: Option<String>,
@@ -377,7 +377,8 @@ impl World {
         );
     }
 
-    /// Sends a call to the manager of the link, and waits for its answer if there is one.
+    /// Sends a call to the agent's manager. With `waits`, the agent expects a response, and
+    /// reconnects if none arrives within [`CALL_TIMEOUT`].
     pub(crate) fn call(&mut self, at: usize, waits: Option<PendingCall>, call: ToManager) {
         let number = self.number();
         let delay = self.agent_delay();
@@ -398,7 +399,8 @@ impl World {
         }
     }
 
-    /// Draws a message delay. After the faults end, it is too short to miss heartbeats.
+    /// Draws a message delay. The occasional tenfold delay stops when the faults end, so that a
+    /// healed cluster misses no heartbeats.
     fn agent_delay(&mut self) -> u64 {
         let delay = self.rng.between(50, self.params.agent_delay_max);
         match self.rng.chance(50) && !self.healed {
@@ -458,7 +460,7 @@ impl World {
         }
     }
 
-    /// Plants a bug: an empty complete set.
+    /// Plants a bug: passes an empty complete set of assignments, so the agent stops all its tasks.
     pub(crate) fn forget_everything(&mut self, at: usize) {
         let message = task_lifecycle::Assignments {
             complete: true,
@@ -481,7 +483,7 @@ impl World {
         } = answer
         {
             if self.is_current(at, (link, generation)) {
-                self.assigned(at, version, message);
+                self.apply_assignments(at, version, message);
             }
             return;
         }
@@ -518,7 +520,7 @@ impl World {
         }
     }
 
-    fn assigned(&mut self, at: usize, version: u64, message: Assignments) {
+    fn apply_assignments(&mut self, at: usize, version: u64, message: Assignments) {
         let number = message.results_in;
         self.note(("a", at), number, || crate::show::assignments(&message));
         let mut message = assignments(message);

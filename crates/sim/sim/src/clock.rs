@@ -35,7 +35,7 @@ impl Clock {
         }
     }
 
-    /// A process starts and reads the wall clock.
+    /// Reads the wall clock again, as a process does when it starts.
     pub(crate) fn restart(&mut self, now: u64) {
         let behind = self.frozen_until.saturating_sub(now);
         self.at_start = self.wall.saturating_sub_unsigned(behind * 1_000);
@@ -80,7 +80,7 @@ mod tests {
     const SEC: u64 = 1_000_000;
 
     #[test]
-    fn a_jump_shows_when_the_process_starts_again() {
+    fn clock_jump_takes_effect_after_restart() {
         let mut clock = Clock::new(0, 0);
         let before = clock.at(10 * SEC);
         clock.jump(3_600_000_000_000);

@@ -20,8 +20,8 @@ use crate::script::params::SEC;
 use crate::world::World;
 
 /// How long nodes must be connected to one leader before two containers in a slot are a violation.
-/// It covers three heartbeats, the longest backoff, and stopping a task with a grace period of 70
-/// s.
+/// This time covers three heartbeats, the longest reconnection backoff, and stopping a task with a
+/// grace period of 70 s.
 const CONNECTED: u64 = 180 * SEC;
 
 /// The time allowed for convergence after the faults end. The longest valid waits are a crash
@@ -32,7 +32,8 @@ pub const CONVERGED_WITHIN: u64 = 1_500 * SEC;
 /// The delay before the first convergence check, by which all pauses have ended.
 const AWAKE: u64 = 60 * SEC;
 
-/// The time for an unschedulable update and its rollback to time out, plus the slots in between.
+/// The time for an unschedulable update and then its rollback to reach their progress deadlines,
+/// plus the time to replace other slots in between.
 const UPDATE_TIMEOUT: u64 = 1_900 * SEC;
 
 /// How long an update waits for a task that has a node, such as a pinned one whose node is lost.
@@ -44,7 +45,7 @@ const COMPARISONS_MAX: usize = 6;
 /// How long a converged cluster must stay idle.
 pub const QUIET: u64 = 90 * SEC;
 
-/// The time between one move settling and the next starting.
+/// The time allowed for a rebalance to start its next move after the previous one has settled.
 const NEXT_MOVE: Duration = Duration::from_secs(10);
 
 /// The number of idle periods in which jobs may still complete tasks.

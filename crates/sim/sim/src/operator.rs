@@ -26,7 +26,7 @@ pub(crate) struct Operator {
     names: u64,
     /// Replicas of services before they were scaled to zero.
     before: Vec<(types::ServiceId, u64)>,
-    /// The number of temporary changes still to revert. The cluster has not converged until then.
+    /// The number of temporary changes still to revert. Convergence requires it to be zero.
     pending_reverts: usize,
 }
 

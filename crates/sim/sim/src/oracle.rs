@@ -32,7 +32,7 @@ struct CommitRecord {
 
 /// The cached result of applying an entry, shared by all managers that had an equal state.
 struct Replayed {
-    /// Managers of one lineage have equal states at equal versions.
+    /// Identifies a group of managers that have equal states at equal versions.
     lineage: u64,
     state: State,
     /// The transaction's changes, or `None` if the lineage starts here.

@@ -3,7 +3,7 @@
 use cluster_state::{Action, Object};
 use dispatcher::{AssignmentChange, Assignments, Item, ItemId};
 
-/// The last characters of an id: the first ones of random ids are much alike.
+/// Shortens an ID to its last five characters, which vary more than the first ones.
 pub(crate) fn short(id: impl std::fmt::Display) -> String {
     let text = id.to_string();
     text[text.len().saturating_sub(5)..].to_owned()

@@ -38,7 +38,7 @@ pub(crate) const TICK: u64 = consensus::TICK_MS * MS;
 /// An event in the queue.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// For the process of a manager, unless it was restarted since.
+    /// An event for a manager's process. It is dropped if the process has restarted meanwhile.
     Manager(usize, u64, ManagerEvent),
     /// A manager starts.
     BootManager(usize),
@@ -54,7 +54,7 @@ pub(crate) enum Event {
     ToManager(usize, u64, Box<ToManager>),
     /// A manager's message arrives at an agent.
     ToAgent(usize, u64, Box<ToAgent>),
-    /// For the process of an agent, unless it was restarted since.
+    /// An event for an agent's process. It is dropped if the process has restarted meanwhile.
     Agent(usize, u64, AgentEvent),
     /// An agent starts.
     BootAgent(usize),
@@ -125,6 +125,9 @@ pub type Show = Box<dyn FnMut(u64, &str, &str)>;
 pub type Marks = BTreeMap<&'static str, u64>;
 
 /// The whole state of a simulation.
+///
+/// In its methods, `at` is usually the index of a manager in `hosts` or of an agent in `agents`,
+/// and `us` is a duration in microseconds. The world is `healed` once the faults have ended.
 pub(crate) struct World {
     pub params: Params,
     /// Simulated time since the beginning, in microseconds.
@@ -329,7 +332,8 @@ impl World {
     }
 
     pub(crate) fn mark(&mut self, name: &'static str) {
-        // Keyed by address, because the names are long, similar, and marked millions of times.
+        // Use the string's address as the key. Comparing the names would be slow, because they are
+        // long and similar, and this runs millions of times.
         self.counts
             .entry(name.as_ptr() as usize)
             .or_insert((name, 0))

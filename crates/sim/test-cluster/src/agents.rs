@@ -1,6 +1,7 @@
 //! Simulated agents, which move tasks towards their desired states.
 //!
-//! They visit only the tasks that have something to report, because `growth` would count a scan.
+//! The agents visit only the tasks that have something to report. A scan of all tasks would distort
+//! the instruction counts of the `growth` benchmark.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

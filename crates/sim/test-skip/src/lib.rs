@@ -1,7 +1,7 @@
 //! Reports the tests that cannot run on this machine.
 //!
 //! Rust's test harness cannot skip a test at run time: one that returns early counts as passed, and
-//! its output is hidden. This crate writes past that capture.
+//! its output is hidden. This crate writes directly to stderr, which the harness does not capture.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -49,7 +49,8 @@ pub fn take_skipped() -> String {
     lines
 }
 
-/// The test programs of one run share their directory and their parent process.
+/// Returns the path of the file that lists the skipped tests. All test programs of one `cargo test`
+/// run get the same path, because they share their directory and their parent process.
 fn list_path() -> io::Result<PathBuf> {
     let name = format!("skipped-{}.txt", std::os::unix::process::parent_id());
     Ok(std::env::current_exe()?.with_file_name(name))

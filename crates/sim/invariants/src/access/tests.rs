@@ -84,11 +84,12 @@ fn detects_certificate_without_credential() {
     assert_eq!(check_rule(9, manager, Proof::Token("manage"), now), "");
     assert_eq!(check_rule(2, worker, Proof::Certificate(2), now), "");
     for (n, role, proof, now) in [
-        // The role of the other token, a revoked token, a node that is there already.
+        // A worker token for a manager, a revoked token, and a token for an existing node.
         (5, manager, Proof::Token("work"), now),
         (5, worker, Proof::Token("old"), now),
         (2, worker, Proof::Token("work"), now),
-        // Not promoted, unknown, another node's, expired, removed.
+        // Renewals: as a manager without a promotion, with an unknown certificate, with another
+        // node's, with an expired one, and for a removed node.
         (2, manager, Proof::Certificate(2), now),
         (2, worker, Proof::Certificate(99), now),
         (1, manager, Proof::Certificate(2), now),
@@ -204,7 +205,7 @@ fn detects_forwarding_by_non_manager() {
     // A demoted node that still has its manager certificate.
     let demoted = subject(2, NodeRole::Manager);
     assert_eq!(passed(demoted, manager, CallerKind::Manager), "X7");
-    // Rights that the caller would not have had.
+    // Forwarding must not give the caller more rights than a direct call would.
     assert_eq!(passed(manager, worker, CallerKind::Manager), "X7");
     assert_eq!(passed(manager, manager, CallerKind::LocalSocket), "X7");
 }

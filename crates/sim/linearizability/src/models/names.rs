@@ -24,9 +24,9 @@ pub enum NamesInput {
 /// A response from the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NamesOutput {
-    /// It was done.
+    /// The name was added or removed.
     Done,
-    /// The name was there already, or was not there.
+    /// The name to take was already present, or the name to release was absent.
     Refused,
     /// All names.
     All(BTreeSet<String>),

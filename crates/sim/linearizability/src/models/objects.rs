@@ -20,8 +20,8 @@ pub struct Objects {
 pub enum VersionWriters {
     /// Only the operations of the history.
     OnlyClients,
-    /// The cluster too, at any time and without changing the value. A rejection for a stale version
-    /// is then always valid.
+    /// The cluster also raises versions, at any time and without changing the value. A rejection
+    /// for a stale version is then always valid.
     ClusterToo,
 }
 
@@ -63,14 +63,14 @@ pub enum ObjectsInput {
 /// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectsOutput {
-    /// It was created or updated.
+    /// The object was created or updated.
     Stored {
         /// Its id.
         id: String,
         /// Its version now.
         version: u64,
     },
-    /// It is gone.
+    /// The object was removed.
     Removed,
     /// The name is taken.
     Taken,
@@ -107,7 +107,7 @@ pub enum Knowledge<T: Ord> {
 pub struct Object {
     /// Its id.
     pub id: Knowledge<String>,
-    /// Its version; nothing is known where the cluster raises versions.
+    /// Its version, which is always unknown with [`VersionWriters::ClusterToo`].
     pub version: Knowledge<u64>,
     /// Its value.
     pub value: String,
@@ -116,13 +116,13 @@ pub struct Object {
 /// The state of one name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ObjectsState {
-    /// The object that has it.
+    /// The object that has this name, if any.
     pub object: Option<Object>,
     /// The highest version that was seen.
     pub floor: u64,
 }
 
-// === impl Fact ===
+// === impl Knowledge ===
 
 impl<T: Ord + Clone> Knowledge<T> {
     fn open() -> Self {

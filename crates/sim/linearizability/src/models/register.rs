@@ -39,7 +39,7 @@ pub enum RegisterOutput {
     Value(Option<u64>),
     /// The value was written.
     Done,
-    /// It did not have the expected value.
+    /// The register did not have the expected value.
     Mismatch,
 }
 

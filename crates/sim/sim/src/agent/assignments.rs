@@ -11,7 +11,7 @@ use crate::bugs::Bug;
 use crate::script::params::SEC;
 use crate::world::World;
 
-/// Secrets and configs that tasks on a node need: those from ASSIGNED until they end.
+/// Returns the secrets and configs that a node needs: those of its assigned, unfinished tasks.
 pub(crate) fn needed_files(state: &State, node: NodeId) -> BTreeSet<ItemId> {
     let mut needed = BTreeSet::new();
     let tasks = state.tasks().on_node(node);

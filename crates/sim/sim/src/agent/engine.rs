@@ -23,7 +23,7 @@ pub(crate) struct Container {
     pub(crate) lifecycle: ContainerState,
     pub(crate) slot: Option<(ServiceId, SlotKey)>,
     pub(crate) since: u64,
-    /// Counts starts.
+    /// How often the container has been started.
     pub(crate) runs: u64,
     image: String,
     is_job: bool,
@@ -34,7 +34,7 @@ fn image(task: &Task) -> String {
     container.map_or_else(String::new, |c| c.image.clone())
 }
 
-/// Whether its container runs and is never healthy.
+/// Whether the task has the image whose containers fail their health check.
 fn is_sick(task: &Task) -> bool {
     image(task) == "sick"
 }
@@ -90,7 +90,7 @@ impl World {
             Command::Start(_) if image == "sick" && !self.healed => (2 * SEC, 20 * SEC),
             Command::Start(_) => (10 * MS, 500 * MS),
             Command::Wait => (0, 5 * MS),
-            // It ignores the signal, and the engine kills it after the grace period.
+            // The container ignores the signal, and the engine kills it after the grace period.
             Command::Stop if stubborn && self.rng.chance(8_000) => (10 * SEC, 11 * SEC),
             Command::Stop if stubborn && !self.healed => return None,
             Command::Stop => (5 * MS, 2 * SEC),

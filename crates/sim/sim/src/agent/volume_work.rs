@@ -31,14 +31,15 @@ const FAULTS: [(Act, u64); 6] = [
 /// What the nodes remember of their operations.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
-    /// The boot in which each node first saw each operation.
+    /// The agent's start count when each node first saw each operation, to detect restarts.
     boots: BTreeMap<(OperationId, NodeId), u64>,
-    /// Moves whose last pass is done, with the containers that the source had started by then.
+    /// The moves whose final copy pass is done. Each has the tasks that use its volumes and had
+    /// started on the source node by then.
     copied: BTreeMap<OperationId, Vec<TaskId>>,
 }
 
-/// Gives the cluster what real nodes and an operator would have: inventories and a target.
-fn equip(draft: &mut Draft) -> crate::script::edits::Edited {
+/// Adds what operations require: a volume inventory for each node, and a backup target.
+fn add_prerequisites(draft: &mut Draft) -> crate::script::edits::Edited {
     crate::script::edits::report_inventories(draft)?;
     if !draft.state().targets().is_empty() {
         return Ok(());
@@ -82,18 +83,18 @@ fn request(head: &State, act: Act, rng: &mut Rng) -> Option<StartOperationReques
 }
 
 impl World {
-    /// An operator moves, backs up or restores some volume.
+    /// Starts a move, backup or restore of a random volume, as an operator would.
     pub(crate) fn start_operation(&mut self, at: usize, step: &Step) {
         let mut rng = Rng::new(step.at);
         if let Some(request) = request(&self.head(at), step.act, &mut rng) {
             self.edit(at, |draft| {
-                equip(draft)?;
+                add_prerequisites(draft)?;
                 control::volume::backup::start(draft, &request, &mut rng).map(drop)
             });
         }
     }
 
-    /// Every node that is connected works on its operations.
+    /// Lets each connected node advance its active operations and report their next phases.
     pub(crate) fn work_on_operations(&mut self) {
         if self.oracle.state().operations().is_empty() {
             return;
@@ -131,7 +132,8 @@ impl World {
         }
     }
 
-    /// Every operation ends, except a restore whose node was lost as it exchanged the data.
+    /// L1: checks that no operation remains. A restore is exempt if its node was lost while it was
+    /// swapping in the restored data.
     pub(crate) fn operations_ended(&self) -> Verdict {
         let state = self.oracle.state();
         let may_wait = |one: &Operation| {
@@ -177,7 +179,8 @@ impl World {
         }
     }
 
-    /// The containers on the source of a move that mount one of its volumes.
+    /// Returns the tasks on a move's source node that mount one of the moved volumes, and whose
+    /// container state satisfies `counts`.
     fn writers(&self, moved: &Move, counts: impl Fn(ContainerState) -> bool) -> Vec<TaskId> {
         let (state, names) = (self.oracle.state(), moved.volumes());
         let mounts = |id: &TaskId| {
@@ -217,7 +220,8 @@ impl World {
         });
     }
 
-    /// A committed change of an operation.
+    /// Handles a committed phase change: records coverage, checks a finished move, and sometimes
+    /// injects a fault.
     pub(crate) fn operation_changed(&mut self, diff: &Diff<Operation>) {
         let was = diff.old.as_ref().map(|old| old.phase);
         let Some(operation) = diff.new.as_ref().filter(|new| Some(new.phase) != was) else {
@@ -234,12 +238,13 @@ impl World {
         });
         match operation.as_move() {
             Some(moved) if operation.phase == Phase::Done => self.check_copy(operation.id, moved),
-            _ if operation.is_active() && self.rng.chance(3_000) => self.disturb(operation),
+            _ if operation.is_active() && self.rng.chance(3_000) => self.inject_fault(operation),
             _ => {}
         }
     }
 
-    /// V3: no container has written to the source since the last pass of a move that is committed.
+    /// V3: checks that a finished move lost no writes. No container that uses its volumes may have
+    /// started on the source node after the final copy pass.
     fn check_copy(&mut self, id: OperationId, moved: &Move) {
         let known = self.operations.copied.remove(&id);
         let started = self.writers(moved, |lifecycle| lifecycle != ContainerState::Prepared);
@@ -248,8 +253,9 @@ impl World {
         }
     }
 
-    /// A fault hits the leader or a node of the operation in the phase that it has just entered.
-    fn disturb(&mut self, operation: &Operation) {
+    /// Schedules a random fault on the leader or on one of the operation's nodes. The fault follows
+    /// within 300 ms, so that it hits the phase that the operation has just entered.
+    fn inject_fault(&mut self, operation: &Operation) {
         let parties = (0..self.agents.len()).filter(|at| operation.involves(self.agents[*at].node));
         let party = self.rng.pick(&parties.collect::<Vec<_>>());
         let (act, longest) = self.rng.one_of(&FAULTS);

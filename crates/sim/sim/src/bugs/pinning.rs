@@ -14,7 +14,7 @@ pub(super) fn leave(plan: &mut Plan, head: &State) {
         let Action::Assign { task, node, .. } = action else {
             continue;
         };
-        // Other invariants would see a task on a node that does not fit it.
+        // Move only tasks that fit any node, or another invariant would fail before V1 does.
         let fits_anywhere = |task: &Task| {
             let spec = task.spec();
             spec.placement.is_none() && spec.reservations().is_none() && task.endpoint.is_none()
@@ -34,7 +34,7 @@ pub(super) fn leave(plan: &mut Plan, head: &State) {
 }
 
 /// Lets new tasks start at once although a pinned task of their slot may still run on a node that
-/// is down. On any other node, the rule for all slots would forbid it too.
+/// is down. Nodes that are up are left out, because O5 would catch the bug there too.
 pub(super) fn second_writer(plan: &mut Plan, head: &State) {
     for action in plan.steps.iter_mut().flat_map(|step| &mut step.actions) {
         let Action::NewTask(new) = action else {

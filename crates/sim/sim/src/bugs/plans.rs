@@ -58,9 +58,9 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
             plan.steps.retain(|s| !gone(s));
         }
         Bug::SecondWriter => pinning::second_writer(plan, head),
-        Bug::OneMoreInFlight => plan.steps.extend(one_more(plan, head, rng)),
+        Bug::OneMoreInFlight => plan.steps.extend(update_extra_slot(plan, head, rng)),
         Bug::OneMoreOfJob => plan.steps.extend(one_more_of_job(plan, head, rng)),
-        Bug::RestartForever => plan.steps.extend(once_more(head, rng)),
+        Bug::RestartForever => plan.steps.extend(restart_against_policy(head, rng)),
         Bug::RollBackNowhere => roll_back_nowhere(plan, head),
         _ => {}
     }
@@ -82,7 +82,7 @@ fn first_new(plan: &Plan, wanted: impl Fn(&NewTask) -> bool) -> Option<NewTask> 
 }
 
 /// Updates one more slot than the plan does.
-fn one_more(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<Step> {
+fn update_extra_slot(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     let replaced = plan.steps.iter().find_map(|step| {
         let new = step.actions.iter().find_map(|a| match a {
             Action::NewTask(new) => Some(new),
@@ -130,7 +130,7 @@ fn one_more_of_job(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<S
 }
 
 /// Restarts a task whose policy forbids it.
-fn once_more(head: &State, rng: &mut dyn Entropy) -> Option<Step> {
+fn restart_against_policy(head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     let given_up = |t: &&Arc<Task>| {
         let never = t.spec().restart.as_ref().map(|r| r.condition) == Some(RestartCondition::None);
         let service = t.service_id.and_then(|s| head.services().get(s));

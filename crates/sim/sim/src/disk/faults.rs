@@ -32,7 +32,7 @@ pub(crate) enum StateCopy {
         term: u64,
         /// The newest entry that the leader knows to be on this disk.
         entry: u64,
-        /// Since when it has received the leader's messages.
+        /// Since when the manager has been able to receive the leader's messages.
         since: u64,
     },
 }
@@ -143,9 +143,9 @@ impl World {
         }
     }
 
-    /// Replaces managers that run on old copies when an election starts. They have forgotten votes
-    /// and entries, and a new leader cannot detect that, so no guarantee holds. A pre-vote by the
-    /// copy itself is harmless.
+    /// Replaces managers that run on old copies when an election starts. Such a manager has
+    /// forgotten votes and entries, and a new leader cannot detect that, so raft's guarantees would
+    /// not hold. A pre-vote that the manager itself starts is harmless.
     pub(crate) fn replace_old_copies(&mut self, who: usize, role: Role, term: u64) {
         for at in 0..self.hosts.len() {
             let StateCopy::Runs { term: known, .. } = self.hosts[at].copy else {
@@ -185,7 +185,7 @@ impl World {
         }
     }
 
-    /// Whether messages of a manager arrive at another one.
+    /// Whether messages from manager `from` reach manager `at`.
     fn is_connected(&self, at: usize, from: usize) -> bool {
         let runs = |h: &Host| h.process.is_some() && h.paused_until <= self.now && !h.gone;
         let sends = self.hosts[from].clogged_until <= self.now;

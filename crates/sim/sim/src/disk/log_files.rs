@@ -24,7 +24,8 @@ const SECTOR: usize = 512;
 /// A run of zeros this long marks the preallocated space after the log.
 const WINDOW: u64 = 64 << 10;
 
-/// The maximum number of batches per log. Corruption of the last can look like a torn write.
+/// The maximum number of batches in which a log's entries are written. Several are needed, because
+/// corruption of the last batch can look like a torn write.
 const BATCHES_MAX: u64 = 6;
 
 /// The maximum number of flipped bits.
@@ -79,10 +80,10 @@ pub(crate) fn after_damage(held: &LoadedLog, rng: &mut Rng) -> Result<DamageOutc
     let mut files = Files::write(held, 1 + rng.under(BATCHES_MAX))?;
     let (fault, bytes) = files.damaged(rng);
     files.put(&bytes)?;
-    found(files, held).map_err(|why| format!("{fault}: {why}"))
+    check_reopened(files, held).map_err(|why| format!("{fault}: {why}"))
 }
 
-fn found(files: Files, held: &LoadedLog) -> Result<DamageOutcome, String> {
+fn check_reopened(files: Files, held: &LoadedLog) -> Result<DamageOutcome, String> {
     match files.read() {
         Ok(loaded) if loaded == *held => Ok(DamageOutcome::Harmless),
         Ok(_) => Err("what was acknowledged is gone and nothing says so".to_owned()),
@@ -93,7 +94,8 @@ fn found(files: Files, held: &LoadedLog) -> Result<DamageOutcome, String> {
     }
 }
 
-/// A log that was written, and the bytes of its file after every batch.
+/// A real log in a temporary directory. Each write is a step, and `steps` holds the bytes of the
+/// log file after each.
 struct Files {
     dir: TempDir,
     log: Option<EngineLog>,
@@ -111,8 +113,8 @@ impl Files {
         let log = Some(log);
         let steps = Vec::new();
         let mut files = Self { dir, log, steps };
-        files.note()?;
-        files.begin(held)?;
+        files.record_step()?;
+        files.write_snapshot_mark(held)?;
         let batches = usize::try_from(batches).unwrap_or(1);
         let size = held.entries.len().div_ceil(batches).max(1);
         for entries in held.entries.chunks(size) {
@@ -129,8 +131,8 @@ impl Files {
         Ok(files)
     }
 
-    /// A log that does not begin at the first entry follows a snapshot.
-    fn begin(&mut self, held: &LoadedLog) -> Result<(), String> {
+    /// Writes the snapshot mark that must precede the entries of a log that starts after index 1.
+    fn write_snapshot_mark(&mut self, held: &LoadedLog) -> Result<(), String> {
         let first = held.entries.first();
         let mark = match first {
             Some(entry) if entry.index <= held.snapshot.index => SnapshotMark {
@@ -156,12 +158,12 @@ impl Files {
         };
         let cut = self.log().truncate_prefix(held.snapshot, first.index);
         cut.map_err(|e| e.to_string())?;
-        self.note()
+        self.record_step()
     }
 
     fn append(&mut self, batch: &LogBatch<'_>) -> Result<(), String> {
         self.log().append(*batch).map_err(|e| e.to_string())?;
-        self.note()
+        self.record_step()
     }
 
     fn log(&mut self) -> &mut EngineLog {
@@ -169,8 +171,8 @@ impl Files {
     }
 
     /// Saves the file's current bytes, without the preallocated space.
-    fn note(&mut self) -> Result<(), String> {
-        let bytes = used(&self.file()?).map_err(|e| e.to_string())?;
+    fn record_step(&mut self) -> Result<(), String> {
+        let bytes = read_used_sectors(&self.file()?).map_err(|e| e.to_string())?;
         self.steps.push(bytes);
         Ok(())
     }
@@ -213,23 +215,23 @@ impl Files {
     }
 
     /// Returns the sectors that a step wrote and no later step rewrote.
-    fn own(&self, step: usize) -> Vec<usize> {
+    fn surviving_sectors(&self, step: usize) -> Vec<usize> {
         let later = |at: &usize| (step + 1..self.steps.len()).any(|s| self.wrote(s, *at));
         let mut own = self.written(step);
         own.retain(|at| !later(at));
         own
     }
 
-    /// Only the beginning of a write reached the disk.
+    /// Returns the file as if only the first sectors of a step had reached the disk.
     fn short(&self, step: usize, rng: &mut Rng) -> Vec<u8> {
-        let own = self.own(step);
+        let own = self.surviving_sectors(step);
         let kept = pick(rng, own.len());
         self.without(step, &own[kept..])
     }
 
-    /// At least one sector of a write did not reach the disk.
+    /// Returns the file as if random sectors of a step, at least one, had not reached the disk.
     fn torn(&self, step: usize, rng: &mut Rng) -> Vec<u8> {
-        let own = self.own(step);
+        let own = self.surviving_sectors(step);
         let lost = pick(rng, own.len());
         let mut gone = |n: usize| n == lost || rng.chance(5_000);
         let gone: Vec<usize> = (0..own.len())
@@ -251,7 +253,7 @@ impl Files {
     /// Corrupts acknowledged data. Returns the fault's name and the bytes.
     fn damaged(&self, rng: &mut Rng) -> (&'static str, Vec<u8>) {
         // Skip the last batch, because nothing in the file shows that it was acknowledged.
-        let steps = (1..self.newest()).filter(|s| !self.own(*s).is_empty());
+        let steps = (1..self.newest()).filter(|s| !self.surviving_sectors(*s).is_empty());
         let steps: Vec<usize> = steps.collect();
         match rng.under(3) {
             1 if !steps.is_empty() => ("short write", self.short(rng.one_of(&steps), rng)),
@@ -264,7 +266,7 @@ impl Files {
     }
 
     fn misdirected(&self, step: usize, rng: &mut Rng) -> Vec<u8> {
-        let at = rng.one_of(&self.own(step));
+        let at = rng.one_of(&self.surviving_sectors(step));
         let mut bytes = self.without(step, &[at]);
         let elsewhere = pick(rng, bytes.len() / SECTOR + 2);
         if !(step + 1..self.steps.len()).any(|s| self.wrote(s, elsewhere)) {
@@ -296,7 +298,7 @@ impl Files {
 }
 
 /// Returns the file's used sectors, which end at the first window of zeros.
-fn used(path: &Path) -> io::Result<Vec<u8>> {
+fn read_used_sectors(path: &Path) -> io::Result<Vec<u8>> {
     let blank = |bytes: &[u8]| bytes.iter().all(|b| *b == 0);
     let (mut file, mut bytes, mut from) = (fs::File::open(path)?, Vec::new(), 0);
     loop {
@@ -412,6 +414,6 @@ mod tests {
         let mut files = Files::write(&held, 3).unwrap();
         let earlier = files.bytes(files.newest() - 1).to_vec();
         files.put(&earlier).unwrap();
-        found(files, &held).unwrap_err();
+        check_reopened(files, &held).unwrap_err();
     }
 }

@@ -21,7 +21,7 @@ fn cpu(state: &State, task: &Task, now: Timestamp) -> Option<u64> {
         .ok()?;
     let tasks = state.tasks().of_service(service.id);
     let running = tasks.filter(|t| t.is_runnable() && t.status.state == TaskState::Running);
-    // Drawing from the world's numbers would change the history of everything else.
+    // Use a separate generator, because a draw from the world's would change all later draws.
     let percent = 67 + SeededEntropy::new(now.secs()).below(67);
     (milli_cpus * 10_000 * percent).checked_div(running.count() as u64)
 }

@@ -42,7 +42,7 @@ pub(crate) struct DispatcherDriver {
     links: BTreeMap<u64, Link>,
     streams: BTreeMap<StreamId, u64>,
     calls: BTreeMap<CallId, (u64, Call)>,
-    /// Batches with how many proposals are open, and whether one failed.
+    /// For each batch, the number of its proposals without an outcome, and whether one has failed.
     batches: BTreeMap<BatchId, (usize, bool)>,
     /// Assignments streams that wait for a read barrier: link, session and generation.
     opening: BTreeMap<consensus::ReadId, (u64, (String, u64))>,
@@ -255,7 +255,7 @@ impl World {
         let Some(link) = dispatch.streams.remove(&stream) else {
             return;
         };
-        // A stream replaced by the agent itself ends no session.
+        // Closing a stream that the agent has already replaced must not end its session.
         let side = dispatch.links.get(&link);
         let is_current = side.is_some_and(|l| {
             l.session == stream || l.assignments.is_some_and(|(a, _)| a == stream)
@@ -468,7 +468,8 @@ impl World {
         self.feed(at, Input::OpenSession(open));
     }
 
-    /// A complete set is sent only once a majority confirmed that this manager leads.
+    /// Requests a read barrier before opening an assignments stream. The stream starts with a
+    /// complete set, which may be sent only once a majority has confirmed that this manager leads.
     fn confirm_assignments(&mut self, at: usize, link: u64, asked: (String, u64)) {
         if self.bug == Some(Bug::TrustOwnLeadership) {
             return self.open_assignments(at, link, asked.0, asked.1);

@@ -13,7 +13,7 @@ use crate::script::schedule::{Act, Step};
 use crate::world::World;
 
 impl World {
-    /// An operator sets the time after which down nodes are removed, or certificates expire.
+    /// Sets the time after which down nodes are removed, or the lifetime of certificates.
     pub(crate) fn set_limit(&mut self, at: usize, step: &Step) {
         let limit = Duration::from_millis(step.ms);
         self.edit(at, |draft| {
@@ -25,7 +25,7 @@ impl World {
         });
     }
 
-    /// A leader removes the nodes that it has seen down for long enough.
+    /// Removes the nodes that have been down for longer than the limit, if the manager leads.
     pub(crate) fn remove_down_nodes(&mut self, at: usize) {
         let (clock, now) = (self.clock(at), self.now);
         let Some(process) = self.process(at) else {

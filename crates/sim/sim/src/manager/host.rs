@@ -56,9 +56,9 @@ pub(crate) struct Host {
     pub(crate) dies_in: Option<(u64, u64)>,
     /// A pending crash at the next write: the downtime.
     pub(crate) dies_writing: Option<u64>,
-    /// It was removed, or its state was lost: it never starts again.
+    /// Whether the manager never starts again, because it was removed or lost its state.
     pub(crate) gone: bool,
-    /// It stays broken when everything else heals.
+    /// Whether the manager stays crashed or partitioned after the faults end.
     pub(crate) lost: bool,
     pub(crate) copy: StateCopy,
     /// The highest feature level that its version supports.
@@ -90,7 +90,9 @@ pub(crate) enum ProposalOutcome {
 pub(crate) struct Process {
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
-    /// The oracle's lineage for this state. `None` after it applied its own proposal.
+    /// The key under which the oracle caches the results of applying entries to this state. It is
+    /// `None`, and is looked up again, after a start, a snapshot or one of the manager's own
+    /// proposals.
     pub(crate) lineage: Option<u64>,
     pub(crate) feed: History,
     pub(crate) leadership: Option<Leader>,
@@ -305,7 +307,7 @@ impl World {
         }
     }
 
-    /// Whether the manager dies here, between two effects.
+    /// Crashes the manager between two raft effects if a fault is due. Returns whether it is down.
     fn dies(&mut self, at: usize) -> bool {
         let per_effect = if self.healed {
             0
@@ -387,7 +389,7 @@ impl World {
         self.schedule(at, tick, ManagerEvent::Tick);
         self.raft(at, Input::Tick);
         if self.leading(at).is_none() && self.leads(at) {
-            // Free space and the applied index do not trigger a status change here.
+            // Poll, because no status event reports new free space or a higher applied index.
             self.check_leadership(at);
         }
         if (self.now / TICK).is_multiple_of(ROLES_TICKS) {
@@ -427,7 +429,7 @@ impl World {
         }
     }
 
-    /// Lets proposals that are made together share one append.
+    /// Performs raft's effects after a short delay, so that concurrent proposals share one append.
     pub(crate) fn drain_later(&mut self, at: usize) {
         let delay = self.rng.under(200);
         self.schedule(at, delay, ManagerEvent::Drain);

@@ -14,7 +14,7 @@ use crate::manager::host::Waiter;
 use crate::script::params::SEC;
 use crate::world::{TICK, World};
 
-/// Longer than any run, so that no certificate is renewed.
+/// The lifetime of ingress certificates. It exceeds any run, so that none is renewed.
 const LIFE: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
 /// The state of the ACME CA.

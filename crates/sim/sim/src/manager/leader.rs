@@ -20,7 +20,7 @@ use crate::manager::host::{ProposalOutcome, Waiter};
 use crate::script::params::MS;
 use crate::world::{ManagerEvent, World};
 
-/// A small number makes plans of several transactions common.
+/// The leader's limits. Transactions are kept small, so that plans often need several.
 const LIMITS: Limits = Limits {
     plan_actions_max: 20,
 };
@@ -180,7 +180,8 @@ impl World {
         self.links_end(leading.dispatch);
     }
 
-    /// An empty draft on a leader's head, unless too much is in flight.
+    /// Returns an empty draft on the leader's head. Returns `None` if the manager does not lead, or
+    /// has too many uncommitted proposals.
     pub(crate) fn draft(&mut self, at: usize) -> Option<Draft> {
         let clock = self.clock(at);
         self.leading(at)?.core.draft(clock)
@@ -333,8 +334,8 @@ impl World {
         self.run_stages(at);
     }
 
-    /// Runs stages until one has a plan, which is proposed a little later: the view may move
-    /// meanwhile.
+    /// Runs stages until one has a plan. The plan is proposed after a delay, during which other
+    /// writes may change the head.
     fn run_stages(&mut self, at: usize) {
         let (clock, bug, slow) = (self.clock(at), self.bug, self.params.pipeline_max);
         let mut rng = self.rng.clone();
@@ -400,7 +401,7 @@ impl World {
         }
     }
 
-    /// Proposes a plan as transactions of bounded size, dropping what no longer fits.
+    /// Proposes a plan as transactions of bounded size. Steps that no longer apply are dropped.
     pub(crate) fn propose_plan(
         &mut self,
         at: usize,

@@ -20,8 +20,8 @@ use crate::script::rng::mix;
 use crate::security::Keyring;
 use crate::world::{Event, World};
 
-/// The maximum time to detect a lost manager. No other is removed meanwhile, because a cluster of
-/// three does not survive losing two.
+/// The maximum time that a leader needs to detect a lost manager. No other manager is removed
+/// during that time, because a cluster of three does not survive losing two.
 const NOTICED: u64 = 10 * SEC;
 
 /// How long a membership change may take before another one is tried.
@@ -220,8 +220,9 @@ impl World {
         }
     }
 
-    /// R1: occasionally reports a forced new cluster that has only the first entry. The manager
-    /// must keep what it has committed since.
+    /// R1: occasionally sends the manager a removal notice from a peer that forced a new cluster
+    /// with only the first log entry. The manager has committed later writes, which would be lost,
+    /// so it must not accept the removal.
     pub(crate) fn report_forced_cluster(&mut self, at: usize) {
         let is_due = !self.healed && mix(self.seed ^ self.now).is_multiple_of(2_000);
         let end = if self.bug == Some(Bug::BelieveForced) {

@@ -1,7 +1,7 @@
 //! Rolling upgrades: managers change version when they restart, and the feature level follows.
 //!
-//! Every cluster begins at the oldest level. In some it rises at once, in some amid faults, in
-//! some never.
+//! Every cluster begins at the oldest level. Depending on the seed, the level rises at once, during
+//! the faults, or never.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::script::params::SEC;
 use crate::script::rng::mix;
 use crate::world::World;
 
-/// Short enough to pass between two faults.
+/// How long the leader waits before it raises the level. The wait fits between two faults.
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
 
 /// Returns the highest level that a machine's installed version supports. One machine in three is
@@ -37,7 +37,8 @@ impl World {
         let Some(process) = host.process.as_ref().filter(is_open) else {
             return;
         };
-        // A simulated joiner has its ID before its entry is applied, and cannot be rejected later.
+        // Wait for pending membership changes. A joining manager was admitted at the current level,
+        // and the simulator cannot reject it later.
         if self.healed || host.changes_members_after(process.applied) {
             return;
         }

@@ -26,8 +26,9 @@ fn broken(why: impl ToString) -> Violation {
 }
 
 impl Backup {
-    /// Writes a backup and reads it back with the cluster's unlock key. Returns it only if it has
-    /// the latest version, because the checker's state exists for no other.
+    /// Writes a backup and reads it back with the cluster's unlock key. Returns `None` unless the
+    /// backup has the latest committed version: a restore also rewinds the invariant checker, whose
+    /// state is available only for that version.
     ///
     /// # Errors
     /// Fails unless it holds exactly what was committed at one version.
@@ -111,8 +112,9 @@ impl Backup {
         recovery::objection(&status, "", former.id)
     }
 
-    /// Whether the current nodes can use the backup's root: no rotation has advanced since, and
-    /// none in the backup would have to wait for `unknown_nodes`.
+    /// Whether the current nodes can use the backup's root CA. The root must be unchanged. If the
+    /// backup holds a rotation, that rotation must not have advanced, and `unknown_nodes` must be
+    /// empty, because the rotation would not wait for nodes that the backup lacks.
     pub(crate) fn has_roots_for(&self, now: &State, unknown_nodes: &BTreeSet<NodeId>) -> bool {
         let Some((then, now)) = self.cluster_state.cluster().zip(now.cluster()) else {
             return false;

@@ -108,7 +108,8 @@ pub(crate) fn create(
     }
     mount_volume(&mut spec, number);
     if number.is_multiple_of(2) {
-        // It is refused below feature level 3, and while a task runs away from its claim.
+        // Ignore a rejection. Pinning cannot be enabled below feature level 3, or while a task runs
+        // on a node other than the one that its volume is claimed on.
         let _refused = control::volume::set_policy(draft, VolumePolicy::Pin);
     }
     service::create(draft, spec, now, rng).map(drop)
@@ -378,7 +379,7 @@ pub(crate) fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited 
     })
 }
 
-/// Every node reports that it has no volumes. Real nodes report theirs by themselves.
+/// Reports an empty volume inventory for every node, because simulated agents send none.
 pub(crate) fn report_inventories(draft: &mut Draft) -> Edited {
     for node in draft.state().clone().nodes().iter() {
         control::volume::report(draft, node.id, <_>::default())?;
@@ -432,7 +433,7 @@ fn new_config(
 
 /// Creates a secret, a config and a network, and removes the unused ones.
 pub(crate) fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edited {
-    let used = Used::of(draft.state());
+    let used = ReferencedObjects::of(draft.state());
     let secrets: Vec<_> = draft.state().secrets().iter().map(|s| s.id).collect();
     for id in secrets.iter().filter(|s| !used.secrets.contains(s)) {
         secret::remove(draft, &id.to_string())?;
@@ -457,13 +458,13 @@ pub(crate) fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edite
 
 /// The objects that current specs, previous specs or runnable tasks refer to.
 #[derive(Default)]
-struct Used {
+struct ReferencedObjects {
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
     networks: BTreeSet<NetworkId>,
 }
 
-impl Used {
+impl ReferencedObjects {
     fn of(head: &State) -> Self {
         let mut used = Self::default();
         let tasks = head.tasks().iter().filter(|t| t.is_runnable());

@@ -41,7 +41,8 @@ const BACKUP: &[Part] = &[
     (Act::JoinTwo, 4_000, 60_000, 0),
 ];
 
-/// The simulator adds faults in each phase of these.
+/// The episode of volume operations. It lists no faults, because `agent::volume_work` injects them
+/// when an operation changes phase.
 const VOLUMES: &[Part] = &[
     (Act::MoveVolume, 9_000, 0, 0),
     (Act::Update, 3_000, 4_000, 0),

@@ -165,7 +165,7 @@ acts! {
     RotateRoot = "rotate-root",
     /// A root rotation is aborted.
     AbortRotation = "abort-rotation",
-    /// Managers are locked with a new unlock key. One that starts waits a while for its operator.
+    /// Autolock is enabled with a new unlock key. A manager that starts then waits to be unlocked.
     NewUnlockKey = "new-unlock-key",
     /// Autolock is disabled.
     EndAutolock = "end-autolock",
@@ -180,9 +180,10 @@ acts! {
     MoveVolume = "move-volume",
     /// Some volume is backed up.
     BackUpVolume = "back-up-volume",
-    /// Some volume is restored on some node. Its own node is abandoned if it is down.
+    /// A random volume is restored on a random node. If the node that had the volume is lost, the
+    /// request abandons that node.
     RestoreVolume = "restore-volume",
-    /// All traffic is encrypted; if it is already, the nodes rotate their keys.
+    /// Traffic encryption is enabled. If it already is, the nodes rotate their keys.
     RotateTrafficKeys = "rotate-traffic-keys",
     /// Workers without data are removed once they have been down for `ms`.
     RemoveDownNodes = "remove-down-nodes",
@@ -352,7 +353,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
 }
 
 fn faults(rng: &mut Rng, params: &Params) -> Vec<Step> {
-    // Each seed omits some kinds, so that the others occur more often.
+    // Each seed omits some kinds of faults, so that the remaining kinds occur more often.
     let spared = rng.one_of(&[0, 2_000, 5_000, 8_000]);
     let kinds: Vec<_> = FAULTS
         .iter()
@@ -447,7 +448,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_survives_being_written_and_read() {
+    fn steps_round_trip_through_text() {
         let mut rng = Rng::new(3);
         let params = Params::from_rng(&mut rng);
         for step in from_seed(&mut rng, &params) {
@@ -477,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn every_act_has_a_word_of_its_own() {
+    fn act_keywords_are_unique() {
         let mut words: Vec<_> = Act::ALL.iter().map(|a| a.word()).collect();
         words.sort_unstable();
         words.dedup();

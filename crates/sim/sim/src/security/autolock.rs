@@ -9,7 +9,7 @@ use crate::world::{Event, World};
 /// The possible limits on the time that an operator takes to unlock a manager.
 const UNLOCKS_WITHIN: [u64; 4] = [SEC, SEC, 3 * SEC, 20 * SEC];
 
-fn of(at: usize, verdict: Verdict) -> Verdict {
+fn name_manager(at: usize, verdict: Verdict) -> Verdict {
     verdict.map_err(|v| Violation::new(v.rule, format!("m{at}: {}", v.text)))
 }
 
@@ -19,7 +19,8 @@ impl World {
         host.process.is_none() && !host.gone && !(host.lost && self.healed)
     }
 
-    /// Whether a manager that starts can read its keys. One that is locked waits for its operator.
+    /// Loads the keys of a starting manager and returns true. If the manager is locked, schedules
+    /// its unlocking and returns false.
     pub(crate) fn read_keys(&mut self, at: usize) -> bool {
         let is_locked = self.hosts[at].keyring.is_locked();
         if is_locked {
@@ -47,7 +48,7 @@ impl World {
 
     fn open_keyring(&mut self, at: usize) {
         let verdict = self.hosts[at].keyring.open(self.bug);
-        self.record_verdict(of(at, verdict));
+        self.record_verdict(name_manager(at, verdict));
     }
 
     pub(crate) fn close_keyring(&mut self, at: usize) {
@@ -62,7 +63,7 @@ impl World {
         let cluster = cluster.filter(|_| host.disk.hard_state.term == 0);
         let verdict = cluster.map_or(Ok(()), |cluster| host.keyring.adopt(cluster));
         host.keyring.write();
-        self.record_verdict(of(at, verdict));
+        self.record_verdict(name_manager(at, verdict));
     }
 
     /// Reconciles a manager's keys with its cluster state, unless its disk is full.
@@ -79,7 +80,7 @@ impl World {
             let verdict = host
                 .keyring
                 .reconcile(cluster, process.leadership.is_some(), self.bug);
-            self.record_verdict(of(at, verdict));
+            self.record_verdict(name_manager(at, verdict));
         }
     }
 
@@ -90,6 +91,6 @@ impl World {
         };
         let voters = self.voters.iter().map(|id| &self.hosts[index(*id)]);
         let mut there = voters.filter(|host| !host.lost);
-        there.try_for_each(|host| of(host.at, host.keyring.at_rest(cluster)))
+        there.try_for_each(|host| name_manager(host.at, host.keyring.at_rest(cluster)))
     }
 }

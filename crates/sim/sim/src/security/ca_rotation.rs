@@ -11,7 +11,8 @@ use crate::world::World;
 impl World {
     /// Starts a rotation, or aborts it if `back` is set.
     pub(crate) fn rotate_root(&mut self, at: usize, back: bool) {
-        // A rotation does not wait for nodes that a restore has yet to admit.
+        // Skip this until the cleanup after a restore is done. A rotation would not wait for the
+        // nodes that have yet to be admitted again.
         let Some(mut trust) = self.identities.trust.take_if(|_| self.recovery.is_done()) else {
             return;
         };
@@ -72,7 +73,7 @@ impl World {
         self.check_roots();
     }
 
-    /// Returns whether anything was stored, which requires free disk space.
+    /// Writes an agent's changed credentials unless its disk is full. Returns whether it wrote any.
     fn store_credentials(&mut self, at: usize) -> bool {
         let is_full = |host: usize| self.hosts[host].full_until > self.now;
         let has_space = !self.host_on(at).is_some_and(is_full);

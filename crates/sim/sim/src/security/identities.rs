@@ -103,7 +103,8 @@ impl Identities {
         control::ca::certificate::issued(subject.node_id, subject.role, Vec::new(), chain)
     }
 
-    /// Forgets the nodes that joined and left after a restored backup, which cannot know them.
+    /// Drops the old certificates of nodes that joined after the backup was taken. The restored
+    /// cluster state has no record of those nodes or of their removal.
     pub(crate) fn rewind(&mut self, cluster_state: &State) {
         self.old.retain(|old| {
             let node = old.certificate.subject.node_id;

@@ -13,10 +13,11 @@ use crate::script::rng::Rng;
 pub(crate) struct Keyring {
     file: Option<Vec<u8>>,
     /// The keys that the running process has loaded.
-    open: Option<Open>,
+    open: Option<LoadedKeys>,
     /// The keys that the stored data needs. `None` stands for plaintext.
     sealed: Vec<Option<KeyId>>,
-    /// The latest settings that the manager received and could store. Its operator has that key.
+    /// The latest encryption settings that the manager received and could store. The operator
+    /// unlocks the manager with the key from these settings.
     due: KeyProtection,
     /// Data keys that an older key file reveals without the current unlock key.
     exposed: Vec<KeyId>,
@@ -25,7 +26,7 @@ pub(crate) struct Keyring {
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct LoadedKeys {
     ring: KeyRing,
     /// The cluster object's version at the last reconciliation, and whether the manager led.
     followed: Option<(u64, bool)>,
@@ -67,9 +68,9 @@ impl Keyring {
                 ring.is_some(),
                 "a manager does not open with the key that it heard of last",
             )?;
-            self.open = ring.map(|ring| Open {
+            self.open = ring.map(|ring| LoadedKeys {
                 ring,
-                ..Open::default()
+                ..LoadedKeys::default()
             });
         }
         let has = |id: &KeyId| self.keys().iter().any(|key| key.id() == *id);

@@ -20,7 +20,7 @@ use crate::world::{Event, World};
 pub(crate) struct TrafficKeys {
     /// Whether the scenario encrypts traffic, so that nodes must advertise support.
     pub(crate) is_enabled: bool,
-    held: BTreeMap<NodeId, Held>,
+    held: BTreeMap<NodeId, NodeKeys>,
     /// The cluster's key generation at the last check.
     generation: u64,
     /// Keys that were published when a rotation was asked for.
@@ -28,7 +28,7 @@ pub(crate) struct TrafficKeys {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct NodeKeys {
     boot: u64,
     key: PublicKey,
     next: Option<PublicKey>,
@@ -44,7 +44,7 @@ pub(crate) struct KeyReport {
 }
 
 impl World {
-    /// An operator encrypts all traffic, or has the keys rotated.
+    /// Enables traffic encryption, or requests a key rotation if it is already enabled.
     pub(crate) fn rotate_traffic_keys(&mut self, at: usize) {
         let (enabled, force) = (true, true);
         let request = SetEncryptionRequest { enabled, force };
@@ -85,15 +85,16 @@ impl World {
         PublicKey(key)
     }
 
-    /// The keys of a node. A new daemon has no next key, and after a reboot none at all.
-    fn held(&mut self, at: usize) -> Held {
+    /// Returns a node's keys. A restarted agent has lost its proposed next key. It sometimes gets a
+    /// new current key too, as after a reboot.
+    fn node_keys(&mut self, at: usize) -> NodeKeys {
         let (node, boot) = (self.agents[at].node, self.agents[at].boot);
         let key = match self.traffic_keys.held.get(&node).copied() {
             Some(held) if held.boot == boot => return held,
             Some(held) if self.rng.chance(7_000) => held.key,
             _ => self.new_key(),
         };
-        Held {
+        NodeKeys {
             boot,
             key,
             next: None,
@@ -102,7 +103,7 @@ impl World {
     }
 
     fn follow_key(&mut self, agent: usize, link: u64, published: Option<Peer>) {
-        let mut held = self.held(agent);
+        let mut held = self.node_keys(agent);
         match KeyStep::of(published.as_ref(), held.key, held.next) {
             KeyStep::Keep => {}
             KeyStep::Propose => held.next = Some(self.new_key()),
@@ -159,7 +160,8 @@ impl World {
     fn check_traffic_keys(&mut self) {
         let (state, known) = (self.oracle.state().clone(), &mut self.traffic_keys);
         let generation = state.cluster().map_or(0, |c| c.traffic_key_generation);
-        // A restore undoes the request, and may bring back an earlier one.
+        // A lower generation means that a restore has undone a rotation request. The keys that are
+        // still due are collected again below.
         if std::mem::replace(&mut known.generation, generation) > generation {
             known.due.clear();
         }

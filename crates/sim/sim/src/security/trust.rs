@@ -111,7 +111,7 @@ impl Trust {
         };
     }
 
-    fn place(&mut self, root: &[u8]) -> usize {
+    fn root_index(&mut self, root: &[u8]) -> usize {
         let known = self.roots.iter().rposition(|known| known.pem() == root);
         known.unwrap_or_else(|| {
             self.roots
@@ -145,7 +145,7 @@ impl Trust {
             .expect("X5: the signer has its key");
         let chain = pki::issue(&signer, &order).expect("X5: the signer signs");
         let chain = NodeChain::parse(&chain).expect("X5: a chain is one");
-        let root = self.place(&roots.ca_cert);
+        let root = self.root_index(&roots.ca_cert);
         self.chains.insert(serial, (chain, root));
     }
 
@@ -153,7 +153,8 @@ impl Trust {
         self.chains[&serial].0.pem()
     }
 
-    /// Gives a machine a chain. The first one comes with the root, and both are stored.
+    /// Gives a machine a certificate chain in memory. A machine's first chain comes with the root
+    /// certificate, and both are also written to disk.
     pub(crate) fn hold(&mut self, node: NodeId, chain: u64) {
         let root = self.chains[&chain].1;
         let (memory, disk) = (Files { root, chain }, Files { root, chain });
@@ -173,7 +174,7 @@ impl Trust {
 
     /// Offers a root to a machine. Returns whether it switched to that root.
     pub(crate) fn offer_root(&mut self, node: NodeId, offered: &[u8]) -> bool {
-        let (Files { root, chain }, new) = (self.machines[&node].memory, self.place(offered));
+        let (Files { root, chain }, new) = (self.machines[&node].memory, self.root_index(offered));
         let is_taken = new != root
             && !rotation::is_older_root(
                 &self.chains[&chain].0,
