@@ -8,7 +8,8 @@ use types::{Annotations, Service};
 
 use crate::error::ControlError;
 
-/// Table size from which new IDs are clustered. A two-character prefix is ambiguous by then anyway.
+/// The table size from which new IDs share a prefix. That makes short ID prefixes ambiguous, but in
+/// a table of this size a two-character prefix is ambiguous anyway.
 const NEIGHBOURS_FROM_ROWS: usize = 4_096;
 
 /// Number of transactions after which new IDs get a different prefix.
@@ -54,8 +55,9 @@ pub fn run(draft: &mut Draft, action: Action) -> Result<(), ControlError> {
     Ok(draft.add(Step::unguarded(action))?)
 }
 
-/// Returns the value near which a large table's new IDs are generated. A random ID would make every
-/// manager load and copy an uncached path of the tree.
+/// Returns the value near which to generate new IDs, or `None` if the table is small. A table is a
+/// tree ordered by ID, so nearby IDs reuse the tree nodes that are in the CPU cache. A fully random
+/// ID would make every manager load and copy an uncached path of the tree.
 pub fn id_neighborhood<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) -> Option<u128> {
     let state = draft.state();
     // Multiplying by the golden ratio spreads consecutive numbers evenly.
@@ -140,7 +142,7 @@ where
     Ok(read.map_err(|e| e.inside("spec"))?)
 }
 
-/// Refuses what needs a higher feature level than the cluster has.
+/// Rejects the feature named `what` if the cluster's feature level is below `needed`.
 pub(crate) fn require_level(state: &State, needed: u32, what: &str) -> Result<(), ControlError> {
     match state.feature_level() < needed {
         true => Err(ControlError::Precondition(format!(

@@ -24,7 +24,7 @@ pub enum ControlError {
         /// The ID or name that the caller gave.
         id: String,
     },
-    /// The present state forbids it.
+    /// The current cluster state does not allow the operation.
     #[error("{0}")]
     Precondition(String),
     /// Tasks that are ending still use the object.

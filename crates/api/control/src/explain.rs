@@ -16,7 +16,8 @@ const HISTORY_MAX: usize = 5;
 
 /// Explains a task.
 pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb::ExplainResponse {
-    // The filters would find the ports and reservations of a standby taken by its predecessor.
+    // A standby shares ports and reservations with the task that it will replace. The scheduler's
+    // filters would report those as taken, so their verdict is omitted for a standby.
     let stands_by = task.is_active() && state.predecessor(task).is_some();
     let explanation = scheduling::task(state, task.id, now).filter(|_| !stands_by);
     let hostname = |id: NodeId| plan::hostname(state, id);

@@ -90,7 +90,8 @@ pub fn remove_resource(draft: &mut Draft, id: &str) -> Result<()> {
     crud::remove(draft, Key::Resource(id))
 }
 
-/// Tools name extensions and resources, so any printable text is allowed.
+/// Validates the annotations, which must include a name. Any printable text is a valid name,
+/// because the names of extensions and resources are chosen by tools.
 fn required_name(annotations: &Annotations) -> Result<()> {
     validate::counts(annotations, None)?;
     let why = match annotations.name.as_str() {

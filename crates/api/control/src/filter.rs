@@ -59,7 +59,8 @@ impl Prefixes {
         let mut all: Vec<_> = given.into_iter().collect();
         all.sort_unstable();
         all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
-        // An empty prefix has absorbed all others, and is the same as no filter.
+        // An empty prefix matches everything, so `dedup_by` has removed all other prefixes. Drop it
+        // too, because an empty list also means no filter.
         all.retain(|prefix| !prefix.is_empty());
         Self(all)
     }
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_one_field_are_alternatives_and_fields_narrow_down() {
+    fn objects_must_match_one_value_of_every_field() {
         let service = |(name, id)| {
             let spec = ServiceSpec {
                 annotations: types::Annotations::named(name),

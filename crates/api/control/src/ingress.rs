@@ -44,7 +44,7 @@ fn all_routes(state: &State) -> impl Iterator<Item = (&Arc<Service>, &Route)> {
     services.flat_map(|s| s.spec.options.routes.values().map(move |route| (s, route)))
 }
 
-/// The routed hosts, each with the secret that holds its certificate, if one does.
+/// Returns the routed hosts, each with the name of its certificate secret, if it has one.
 fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
     let mut hosts = BTreeMap::new();
     for (_, route) in all_routes(state) {
@@ -56,7 +56,8 @@ fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
     hosts
 }
 
-/// The content of a secret, if it can serve a host.
+/// Returns a secret's content and validity period, or why it is not a usable certificate for
+/// `host`.
 fn secret_certificate<'a>(
     state: &'a State,
     name: &str,
@@ -193,7 +194,7 @@ pub fn disable(draft: &mut Draft) -> Result<()> {
     crud::run(draft, Action::Update(ingress.into()))
 }
 
-/// Keeps a drill from ordering certificates for the hosts of the real cluster.
+/// Turns ACME off. A recovery drill must not order certificates for the hosts of the real cluster.
 pub(crate) fn stop_orders(draft: &mut Draft) -> Result<()> {
     let Some(mut ingress) = draft.state().ingress().map(|row| Ingress::clone(row)) else {
         return Ok(());

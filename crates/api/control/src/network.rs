@@ -68,7 +68,8 @@ pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
         );
         return Err(ControlError::Precondition(text));
     }
-    // A node that is down stops its tasks only when it returns, which may never happen.
+    // Ignore the tasks of nodes that are down. Such a node stops its tasks only when it returns, so
+    // they could block the removal forever.
     let is_there = |node| {
         let node = draft.state().nodes().get(node);
         node.is_some_and(|node| node.status.state != NodeState::Down)

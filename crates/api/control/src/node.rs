@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_node_is_remembered_for_as_long_as_a_certificate_from_before_may_last() {
+    fn removed_node_stays_blacklisted_while_an_older_certificate_may_be_valid() {
         let now = Timestamp::from_secs(1_700_000_000);
         let cluster = types::Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let nodes = [2, 3].map(|n| Object::from(renewed_hourly(n, now)));

@@ -13,15 +13,15 @@ use crate::error::ControlError;
 /// Evidence that a cluster is still running.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterAlive {
-    /// It has a leader.
+    /// The cluster has a leader with a quorum.
     #[error("{name:?} at {addr} leads this cluster with a majority")]
     Led {
-        /// Its host name.
+        /// The leader's host name.
         name: String,
-        /// Its address.
+        /// The leader's address.
         addr: String,
     },
-    /// It has continued without this manager.
+    /// The cluster has a quorum, and this node is not one of its managers.
     #[error("the manager at {0} says that this node is not a manager of its cluster (any more)")]
     Excluded(String),
     /// A manager runs and trusts a different root, so it cannot be asked.
@@ -30,14 +30,14 @@ pub enum ClusterAlive {
          now belongs to another cluster"
     )]
     OtherRoot(String),
-    /// A manager runs, and one of the two certificates was rejected, for this reason.
+    /// A manager is running, but its certificate or this node's was rejected. Holds the reason.
     #[error("a manager is running but cannot be queried ({0})")]
     Unverified(String),
 }
 
 /// Returns whether the cluster has a quorum, as the manager on `own` sees it. The leader counts the
-/// reachable voters. For a follower it is enough that there is a leader, which would otherwise step
-/// down.
+/// reachable voters. A follower only checks that there is a leader, because a leader without a
+/// quorum steps down.
 pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
     let Some(leader) = members.iter().find(|m| m.leader) else {
         return false;
@@ -66,9 +66,11 @@ pub fn first_manager(id: NodeId, chain: &[u8], availability: Availability) -> No
     new_node(id, NodeRole::Manager, availability, certificate, 0)
 }
 
-/// Returns the state of a backup with `manager` added. If the backup has that node, it keeps its
-/// labels and tasks, and its availability unless `manager` is paused or drained. A `drill` gets a
-/// different cluster ID, root CA and join tokens, so no node of the original can join.
+/// Returns the state of a backup with `manager` added. If the backup has that node, the node keeps
+/// its labels and tasks, and its availability unless `manager` is paused or drained.
+///
+/// A `drill` is a test restore beside the real cluster. It gets a different cluster ID, root CA and
+/// join tokens, so that no node of the real cluster can join it.
 pub fn restored(
     backup: &State,
     manager: Node,
@@ -76,7 +78,8 @@ pub fn restored(
     now: Timestamp,
 ) -> Result<State, ControlError> {
     let mut draft = Draft::new(backup, now);
-    // A restore of a volume that was under way then must not replace today's data.
+    // Drop the volume operations that were active at the time of the backup. If a volume restore
+    // resumed now, it would replace newer data.
     for operation in backup.operations().iter().filter(|o| o.is_active()) {
         crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
     }
@@ -88,7 +91,7 @@ pub fn restored(
     }
     if drill.is_some() {
         crate::ingress::stop_orders(&mut draft)?;
-        // All nodes of a drill are down, which must not trigger alerts.
+        // Remove the webhooks, which would report the real cluster's nodes as down.
         for webhook in backup.webhooks().iter() {
             crud::remove(&mut draft, Key::Webhook(webhook.id))?;
         }
@@ -103,14 +106,14 @@ pub fn restored(
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
     let action = match backup.nodes().get(manager.id) {
-        Some(known) => Action::Update(taken_over(known, manager).into()),
+        Some(known) => Action::Update(merge_manager(known, manager).into()),
         None => Action::Create(manager.into()),
     };
     crud::run(&mut draft, action)?;
     Ok(draft.finish().2)
 }
 
-fn taken_over(known: &Node, manager: Node) -> Node {
+fn merge_manager(known: &Node, manager: Node) -> Node {
     let mut node = Node {
         role: NodeRole::Manager,
         certificate: manager.certificate,

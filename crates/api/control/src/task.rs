@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_up_to_date_after_a_change_that_leaves_it_as_it_is() {
+    fn task_is_up_to_date_after_scaling_but_not_after_a_forced_update() {
         let scaled = ServiceMode::Replicated { replicas: 9 };
         assert!(passes_after(|s| s.mode = scaled));
         assert!(!passes_after(|s| s.task.force_update = 1));

@@ -40,7 +40,8 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
     if policy == VolumePolicy::Pin
         && let Some(problem) = problems::first_divergence(state)
     {
-        // With pinning, that task's next restart would switch it to a different copy of the data.
+        // A task runs on a node other than the one that its volume is claimed on. With pinning, its
+        // next restart would switch it to a different copy of the data.
         return refuse(&problem.message, &problem.hint);
     }
     let cluster = Cluster {
@@ -80,7 +81,8 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
     }
 }
 
-/// Names of the nodes that report an almost full disk. The report of a node that is down is stale.
+/// Returns the names of the nodes that report an almost full disk. Nodes that are down are omitted,
+/// because their reports are stale.
 pub fn nodes_with_full_disk(state: &State) -> Vec<String> {
     let full = state.inventories().iter().filter(|i| i.is_disk_full);
     let nodes = full.filter_map(|inventory| state.nodes().get(inventory.id));
@@ -135,7 +137,8 @@ pub fn pin(
         None => Action::Create(claim.into()),
     };
     crud::run(draft, action)?;
-    // A task that waits for the missing volume was assigned with the order not to create it.
+    // With `allow_empty`, also replace the tasks that are not ready yet. Their assignments may
+    // forbid the node to create the missing volume, so they would keep waiting for it.
     let waits = |task: &Task| request.allow_empty && task.status.state < TaskState::Ready;
     let users = Users::of(&state, name).tasks.into_iter();
     let users = users
@@ -158,7 +161,7 @@ fn slot_to_pin(state: &State, request: &pb::PinVolumeRequest) -> Result<u64> {
     }
 }
 
-/// Ends the claims of a volume, and forgets that nodes have reported it.
+/// Removes a volume from the claims and inventories of all nodes, or of the requested one.
 pub fn release(draft: &mut Draft, request: &pb::ReleaseVolumeRequest) -> Result<()> {
     let (state, name) = (draft.state().clone(), request.name.as_str());
     let mut nodes = volume_claims::holders(&state, name);

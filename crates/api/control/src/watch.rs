@@ -152,7 +152,7 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
         Change::Extension(d) => both(d, |e| ApiObject::Extension(e.into())),
         Change::Config(d) => both(d, |c| ApiObject::Config(c.into())),
         Change::Volume(d) => both(d, |v| ApiObject::Volume(v.into())),
-        // SwarmKit's messages have no form for these.
+        // SwarmKit's Watch API has no messages for these kinds of object.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
         Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
             (None, None)

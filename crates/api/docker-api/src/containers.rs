@@ -28,8 +28,8 @@ use crate::{ApiError, Result, find};
 /// Length of the ids of an engine's containers and execs.
 const ID_LEN: usize = 64;
 
-/// The shortest ID prefix that resolves to another node, so that a mistyped `docker kill db`
-/// cannot.
+/// The shortest ID prefix that can match a container on another node. With a shorter one, a name
+/// such as the one in `docker kill db` could match an unrelated container's ID.
 const PREFIX_LEN_MIN: usize = 4;
 
 /// The only release whose agents do not accept engine requests.
@@ -113,7 +113,7 @@ pub fn choose<'a>(
 /// so `restart` becomes `stop`, and the service replaces the task.
 ///
 /// # Errors
-/// If the cluster would undo the operation, or not finish it.
+/// Fails if the orchestrator would undo the operation, or might not replace the stopped task.
 pub fn operation<'a>(task: &Task, method: &Method, requested: &'a str) -> Result<&'a str> {
     let policy = task.spec().restart.as_ref();
     let is_replaced = policy.is_none_or(|policy| policy.condition == RestartCondition::Any);

@@ -14,7 +14,8 @@ use crate::{ApiError, Filters, Query, Result, containers, standalone};
 /// Types of events that no engine sends.
 const CLUSTER_TYPES: [&str; 4] = ["node", "service", "secret", "config"];
 
-/// The other types. Each type is also a filter, for the name or id of the object.
+/// The types of events that engines send. Each type is also a filter key, which selects objects by
+/// name or ID.
 const ENGINE_TYPES: [&str; 6] = [
     "network",
     "container",
@@ -28,7 +29,7 @@ const ENGINE_TYPES: [&str; 6] = [
 const CONTAINER_ACTIONS: [&str; 4] = ["create", "start", "die", "destroy"];
 
 /// The attributes whose changes an update event reports, as `NAME.old` and `NAME.new`.
-type Watched = Vec<(&'static str, String)>;
+type TrackedAttributes = Vec<(&'static str, String)>;
 
 /// The time range and the filters of an event stream.
 #[derive(Debug, Clone)]
@@ -156,7 +157,8 @@ impl EventFilter {
         all.map(|event| event.to_string() + "\n").collect()
     }
 
-    /// A task that ends before its start was reported yields three events at once.
+    /// Derives container events from a change of a task. A task that ends before its start was
+    /// reported yields `create`, `start` and `die` at once.
     fn container_events(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
         let task = diff.latest();
         let (id, filters) = (containers::id(task), &self.filters);
@@ -205,7 +207,7 @@ impl EventFilter {
         &self,
         diff: &Diff<T>,
         at: Timestamp,
-        watched: fn(&T) -> Watched,
+        watched: fn(&T) -> TrackedAttributes,
     ) -> Option<Value> {
         let object = diff.latest();
         let (kind, id, name) = (T::KIND.to_string(), object.id().to_string(), object.name());
@@ -235,7 +237,10 @@ impl EventFilter {
     }
 }
 
-fn differences(old: Watched, new: Watched) -> impl Iterator<Item = (String, String)> {
+fn differences(
+    old: TrackedAttributes,
+    new: TrackedAttributes,
+) -> impl Iterator<Item = (String, String)> {
     let changed = old.into_iter().zip(new).filter(|(old, new)| old != new);
     changed
         .flat_map(|((key, old), (_, new))| {
@@ -244,7 +249,7 @@ fn differences(old: Watched, new: Watched) -> impl Iterator<Item = (String, Stri
         .filter(|(_, value)| !value.is_empty())
 }
 
-fn node_attributes(node: &Node) -> Watched {
+fn node_attributes(node: &Node) -> TrackedAttributes {
     vec![
         ("availability", node.spec.availability.name().to_owned()),
         ("role", node.role.name().to_owned()),
@@ -252,7 +257,7 @@ fn node_attributes(node: &Node) -> Watched {
     ]
 }
 
-fn service_attributes(service: &Service) -> Watched {
+fn service_attributes(service: &Service) -> TrackedAttributes {
     let image = service.spec.task.container().map(|c| c.image.clone());
     let replicas = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.to_string(),

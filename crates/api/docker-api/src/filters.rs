@@ -9,7 +9,8 @@ use types::Labels;
 
 use crate::{ApiError, Query, Result};
 
-/// A short pattern can compile to megabytes, and read-only clients may send patterns.
+/// The size limit of a compiled regular expression. A short pattern can compile to megabytes, and
+/// even read-only clients may send patterns.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 const PATTERNS_MAX: usize = 256;
 
@@ -78,7 +79,8 @@ impl Filters {
         any(self.get(key), |wanted| wanted == value)
     }
 
-    /// `KEY` and `KEY=VALUE`, as `control` takes them.
+    /// Parses the `KEY` and `KEY=VALUE` entries of a label filter. A bare key gets an empty value,
+    /// which matches any value.
     pub(crate) fn labels(&self, key: &str) -> Labels {
         let pairs = self
             .get(key)

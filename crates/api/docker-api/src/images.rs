@@ -78,8 +78,8 @@ pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
     runs && own.is_none_or(|own| !is_same(own, image))
 }
 
-/// Whether two inspections show one image. The classic image store and containerd's give it
-/// different ids, and omit different empty fields.
+/// Whether two inspect responses describe the same image. Docker's classic image store and
+/// containerd's store give one image different IDs, and omit different empty fields.
 fn is_same(one: &Value, other: &Value) -> bool {
     let is_empty =
         |value: &Value| value.is_null() || [json!(""), json!([]), json!({})].contains(value);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_affinity_knows_an_image_by_name_tag_and_id() {
+    fn affinity_matches_image_by_name_tag_and_id() {
         let list = json!([{"Id": "sha256:0123456789abcdef", "RepoTags": ["nginx:1.27"]}]);
         for (text, holds) in [
             ("image==nginx", true),

@@ -30,7 +30,7 @@ pub enum Command {
         data_path_port: u16,
         /// Whether managers are locked.
         autolock: bool,
-        /// Whether its [`settings`] replace the root CA that it is created with.
+        /// Whether the request's [`settings`] change the root CA that the new cluster generates.
         sets_root: bool,
     },
     /// Join a cluster.
@@ -133,7 +133,8 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     })
 }
 
-/// The root that the external CAs of an `init` sign for, unless one signs for the present root.
+/// Returns the root certificate of the first external CA in an `init` request that names one.
+/// Returns `None` if any of the external CAs signs for the `current` root.
 fn external_root(init: &Json<'_>, current: &[u8]) -> Result<Option<Vec<u8>>> {
     let config = init.field("Spec")?.field("CAConfig")?;
     let given: Vec<api::ExternalCa> = config.get("ExternalCAs")?;
@@ -190,7 +191,8 @@ fn validate_settings(init: &Value) -> Result<bool> {
 fn node_options(json: &Json<'_>) -> Result<NodeOptions> {
     let advertised: String = json.get("AdvertiseAddr")?;
     let data_path: String = json.get("DataPathAddr")?;
-    // The advertised address is the default, and need not be one of the machine's.
+    // Treat a data path address that equals the advertised one as unset. That is the default
+    // anyway, and an advertised address need not belong to a local interface.
     let host = advertised.rsplit_once(':').map_or("", |(host, _)| host);
     let is_same = ["", host, &advertised].contains(&data_path.as_str());
     let listen: String = json.get("ListenAddr")?;
@@ -218,7 +220,7 @@ fn interface(given: &str) -> Option<String> {
 }
 
 fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
-    // Clients send this by default.
+    // Clients send `0.0.0.0:2377` by default, so it must not override the daemon's flag.
     if matches!(given, "" | "0.0.0.0:2377") {
         return Ok(None);
     }

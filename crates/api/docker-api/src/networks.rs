@@ -70,8 +70,8 @@ fn select<'a>(
 /// Fails if a filter is invalid.
 pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
     let filters = Filters::of(query)?.only("label label! until")?;
-    // The engine parses `until` in many formats and in its own time zone. A wrong guess could
-    // remove too much.
+    // With `until`, prune no cluster networks. The engine parses that filter in many formats and in
+    // its own time zone, and interpreting it differently here could remove too much.
     if !filters.get("until").is_empty() {
         return Ok(Vec::new());
     }
@@ -158,7 +158,7 @@ pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
 }
 
 /// Removes the options of Docker's own drivers that have no effect here, and returns a warning
-/// about them. dockerd ignores those that it does not know.
+/// about them. They are not rejected, because dockerd also ignores options that it does not know.
 pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
     let Some(driver) = &mut spec.driver_config else {
         return String::new();

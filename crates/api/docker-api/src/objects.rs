@@ -145,7 +145,8 @@ fn nodes(state: &State, filters: Filters) -> Result<Vec<&Arc<Node>>> {
     Ok(control::node::list(state, &filters))
 }
 
-/// The Docker CLI crashes on objects without a `ContainerSpec`, so they are listed only on request.
+/// Returns the runtimes to list, which is only `container` unless a filter names others. The Docker
+/// CLI crashes on objects without a `ContainerSpec`.
 fn runtimes(filters: &Filters) -> Vec<String> {
     match filters.get("runtime") {
         [] => vec!["container".to_owned()],

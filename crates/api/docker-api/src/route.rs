@@ -113,7 +113,7 @@ pub enum ClusterViewRoute {
 }
 
 impl ClusterViewRoute {
-    /// The route of a request, if it is one of these.
+    /// Returns the cluster view route of a request, if it has one.
     pub fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
         let path = percent_decode_str(path).decode_utf8_lossy();
         let (_, parts) = split(&path);
@@ -158,7 +158,8 @@ impl Route {
     /// # Errors
     /// Fails for a cluster path that is unknown or has an unsupported version.
     pub fn parse(method: &Method, path: &str) -> Result<(Self, Version)> {
-        // Decode as the engine does, so that no encoding can reach the engine's own swarm mode.
+        // Decode the path as the engine does. Otherwise an encoded path such as `/%73warm/init`
+        // would be forwarded, and reach the engine's own swarm mode.
         let path = percent_decode_str(path).decode_utf8_lossy();
         let (given, parts) = split(&path);
         let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;
@@ -169,7 +170,7 @@ impl Route {
         match route {
             Self::Engine | Self::CreateContainer | Self::ListContainers => Ok((route, version)),
             Self::Container(..) | Self::Exec(..) => Ok((route, version)),
-            // Clients read the limit from the end of these sentences.
+            // Clients parse the supported version from the end of these messages.
             _ if version > max => Err(ApiError::invalid(format!(
                 "client version {version} is too new. Maximum supported API version is {max}"
             ))),
@@ -238,7 +239,7 @@ impl Route {
         }))
     }
 
-    /// The name of its row in the policy table. A route without a row is refused.
+    /// Returns the route's name in the authorization policy. A route without a rule is rejected.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Ping => "Ping",

@@ -112,7 +112,7 @@ impl PlacementRequest {
             if is_everywhere(&target) || target.starts_with(host::CONTAINER_MODE_PREFIX) {
                 continue;
             }
-            // The node refuses one that is not attachable.
+            // A cluster network that is not attachable is kept here. The node rejects it later.
             match control::network::attachment::find(state, &target) {
                 Ok(None) => self.engine_networks.push(target),
                 _ => self.spec.task.networks.push(NetworkAttachmentConfig {
@@ -131,7 +131,8 @@ impl PlacementRequest {
 
     /// Restricts placement to `nodes`. `what` names the reason in error messages.
     pub fn restrict_to(&mut self, state: &State, nodes: &BTreeSet<NodeId>, what: &str) {
-        self.constraints().extend(only(state, nodes, ""));
+        self.constraints()
+            .extend(node_constraints(state, nodes, ""));
         self.requirements.push(match nodes.len() {
             0 => format!("{what} (on no node)"),
             1..=3 => {
@@ -144,7 +145,8 @@ impl PlacementRequest {
 
     /// Ranks these nodes before the others.
     pub fn prefer(&mut self, state: &State, nodes: &BTreeSet<NodeId>) {
-        self.constraints().extend(only(state, nodes, "~"));
+        self.constraints()
+            .extend(node_constraints(state, nodes, "~"));
     }
 
     /// Returns the request to send to the leader.
@@ -197,7 +199,7 @@ impl PlacementRequest {
 }
 
 /// Returns constraints that exclude every other node that accepts standalone containers.
-fn only(state: &State, nodes: &BTreeSet<NodeId>, strength: &str) -> Vec<String> {
+fn node_constraints(state: &State, nodes: &BTreeSet<NodeId>, strength: &str) -> Vec<String> {
     if let (Some(node), 1) = (nodes.first(), nodes.len()) {
         return vec![format!("node.id=={strength}{node}")];
     }
@@ -216,13 +218,13 @@ pub fn set(object: &mut Value, key: &str, value: Value) {
 
 /// The tasks of standalone containers that have a node.
 pub fn tasks(state: &State) -> impl Iterator<Item = &Arc<Task>> {
-    // Only tasks with a name of their own are in this index, so services cost nothing here.
+    // The name index holds only explicitly named tasks, so this does not scan those of services.
     let named = state.tasks().by_name_prefix("");
     named.filter(|task| task.is_standalone() && task.is_active())
 }
 
-/// The nodes with standalone containers. Filters cannot narrow them: only a container's engine
-/// knows the labels that come from its image.
+/// Returns the nodes that have standalone containers. A request's filters cannot exclude any of
+/// these nodes, because only a container's engine knows the labels that come from its image.
 pub(crate) fn nodes(state: &State) -> BTreeSet<NodeId> {
     tasks(state).filter_map(|task| task.node_id).collect()
 }

@@ -17,7 +17,7 @@ use wire::swarm::v1::{CheckChangesResponse, ProposedChange, StatusRequest};
 use crate::files;
 use crate::plan::{PLACEHOLDER_ID, Plan, container};
 
-/// Fails if the cluster would refuse a part.
+/// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
     require_seeding(client, plan).await?;
     match check(client, plan.changes()?).await {
@@ -33,7 +33,8 @@ pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()>
     locally(Checker::with_listed(listed, out::human::now()), plan)
 }
 
-/// A leader of an earlier release would start such a service on an empty volume.
+/// Fails if a service has a volume with initial content, and the cluster's feature level does not
+/// support that. A leader of an earlier release would start the service on an empty volume.
 async fn require_seeding(client: &Client, plan: &Plan) -> Result<()> {
     let is_seeded = |service: &&compose::Service| {
         let mounts = container(&service.spec).into_iter().flat_map(|c| &c.mounts);
@@ -73,7 +74,8 @@ pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
 
 fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     let mut changes = plan.changes()?;
-    // Placeholders follow the stack's networks, so that they do not take a requested subnet.
+    // Insert the placeholders after the stack's own networks. Otherwise a placeholder network could
+    // be allocated a subnet that one of those networks requests.
     let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
     changes.splice(at..at, placeholders(plan));
     for change in changes {
@@ -112,7 +114,8 @@ fn placeholders(plan: &Plan) -> Vec<Change> {
     files.chain(networks).collect()
 }
 
-/// Managers that cannot check a stack also refuse log options without a driver.
+/// Sets the log driver to `json-file` where a service has log options but no driver. Managers that
+/// are too old to check a stack reject such options.
 fn name_log_drivers(plan: &mut Plan) {
     for service in &mut plan.stack.services {
         let driver = service

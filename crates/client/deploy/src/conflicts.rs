@@ -79,7 +79,8 @@ fn of_network(existing: &Network, new: &NetworkSpec) -> Vec<String> {
         |spec: &NetworkSpec| pairs(&spec.driver_config.clone().unwrap_or_default().options);
     compare("driver_opts", &options(&old), &options(new));
     let labels = |spec: &NetworkSpec| spec.annotations.clone().unwrap_or_default().labels;
-    // Several stacks may declare one network by its name; its labels are those of the first.
+    // Several stacks may declare the same network. It has the labels of the stack that created it,
+    // so labels are compared only for that stack.
     if labels(&old).get(STACK_LABEL) == labels(new).get(STACK_LABEL) {
         compare("labels", &pairs(&labels(&old)), &pairs(&labels(new)));
     }

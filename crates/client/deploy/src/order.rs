@@ -1,7 +1,8 @@
-//! The order in which services are sent.
+//! The order in which the services of a stack are sent to the cluster.
 //!
-//! The cluster holds back only the first tasks of a service. For an update to wait for its
-//! migration, the client must send it after the migration has completed.
+//! The cluster enforces dependencies only for the first tasks of a service, not for updates. If an
+//! update depends on a job, such as a database migration, the client must therefore send the update
+//! after that job has completed.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub(crate) struct Node {
     pub dependencies: Vec<(usize, DependencyCondition)>,
 }
 
-/// Services that are sent together, and those that must converge before the next ones are.
+/// One round of a deployment. The services in `send` are sent together, and the services in `wait`
+/// must converge before the next wave starts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wave {
     pub send: Vec<usize>,
@@ -40,7 +42,7 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
                     DependencyCondition::Started => false,
                 }
         };
-        let held = held(nodes, &unsent, is_gate);
+        let held = blocked_services(nodes, &unsent, is_gate);
         let mut send: Vec<_> = unsent.difference(&held).copied().collect();
         let gates = held.iter().flat_map(|at| &nodes[*at].dependencies);
         let gates = gates.filter(|edge| is_gate(**edge) && !held.contains(&edge.0));
@@ -48,7 +50,8 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
         let mut wait = with_dependencies(nodes, gates.map(|edge| edge.0).collect());
         wait.retain(|at| !held.contains(at) && !converged.contains(at));
         if send.is_empty() && wait.is_empty() {
-            // A cycle, which the cluster refuses.
+            // The dependencies form a cycle. Send the remaining services, so the cluster rejects
+            // it.
             send.extend(held);
         }
         unsent.retain(|at| !send.contains(at));
@@ -62,7 +65,7 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
 }
 
 /// The services that cannot be sent yet.
-fn held(
+fn blocked_services(
     nodes: &[Node],
     unsent: &BTreeSet<usize>,
     is_gate: impl Fn((usize, DependencyCondition)) -> bool,
@@ -72,7 +75,7 @@ fn held(
         let must_wait = |at: &usize| {
             let node = &nodes[*at];
             node.dependencies.iter().any(|edge| {
-                // The cluster holds a new service until its new dependency is ready.
+                // If both services are new, the cluster enforces the dependency itself.
                 let both_are_new =
                     node.action == Action::Create && nodes[edge.0].action == Action::Create;
                 let is_gated = node.action != Action::Keep && !both_are_new && is_gate(*edge);
@@ -127,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_follows_a_migration_or_a_changed_dependency_is_held() {
+    fn updates_wait_only_for_jobs_and_changed_dependencies() {
         use Action::{Create, Keep, Update};
         assert_eq!(sent(&shop([Create; 4]), true), [vec![0, 1, 2, 3]]);
         assert_eq!(

@@ -44,7 +44,7 @@ async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
     Ok(listed.iter().map(|n| n.name().to_owned()).collect())
 }
 
-/// Removes services, then what they used.
+/// Removes a stack's services, and then its secrets, configs and networks.
 ///
 /// # Errors
 /// If the stack does not exist, or an object cannot be removed.
@@ -81,7 +81,7 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
     combine_errors(errors)
 }
 
-/// A network is free when the last task on it has ended.
+/// Removes a network. Retries for up to [`NETWORK_TIME_MAX`] while stopping tasks still use it.
 async fn remove_network(client: &Client, name: &str) -> Result<()> {
     let until = Instant::now() + NETWORK_TIME_MAX;
     loop {

@@ -104,8 +104,9 @@ pub fn new_node(
     }
 }
 
-/// Adds unknown nodes as workers, both the `named` and the `waiting` ones. Each is asked to renew
-/// its certificate, so that the cluster state has it.
+/// Adds nodes that the cluster state lacks, such as after a restore, as workers. `named` has the
+/// IDs that an operator gave, and `waiting` the nodes that are waiting for admission. Each new node
+/// is asked to renew its certificate, because its record has none yet.
 pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<Vec<NodeId>> {
     let mut ids = waiting.to_vec();
     ids.retain(|id| !crate::node::is_removed(draft.state(), *id));
@@ -172,8 +173,8 @@ pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<
     crud::update(draft, node, State::nodes)
 }
 
-/// Stores a certificate for a new key, and the previous key, which the node uses until it receives
-/// the response.
+/// Stores a node's certificate for a new key. Also records the node's previous key, because the
+/// node keeps using that key until it receives the response.
 pub fn renew(
     draft: &mut Draft,
     id: NodeId,
@@ -199,13 +200,13 @@ pub fn register_node(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     };
     let earlier = draft.state().nodes().iter().find(is_same).cloned();
     match earlier {
-        // Written again, so that the answer waits until that attempt is committed.
+        // Rewrite the record, so that the response waits until the first attempt is committed too.
         Some(earlier) => crud::update(draft, Node::clone(&earlier), State::nodes),
         None => crud::create(draft, node, State::nodes),
     }
 }
 
-/// The validity of a certificate is rounded to whole seconds.
+/// The tolerance when comparing lifetimes, because certificates store only whole seconds.
 const ROUNDING: Duration = Duration::from_secs(2);
 
 /// Returns the maximum lifetime of new certificates. It is unbounded with an external CA, which
@@ -220,8 +221,8 @@ pub fn life(state: &State) -> Duration {
     set.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
-/// Returns whether a node's certificate has a longer lifetime than this. The result does not depend
-/// on a clock.
+/// Returns whether the total lifetime of a node's issued certificate exceeds `life`. The result
+/// does not depend on the current time.
 pub fn outlives(node: &Node, life: Duration) -> bool {
     let chain = NodeChain::parse(&String::from_utf8_lossy(&node.certificate.certificate));
     let identity = chain.ok().and_then(|chain| chain.claimed_identity().ok());
@@ -233,7 +234,7 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
 /// The nodes that a leader still has to check after the certificate lifetime was shortened.
 #[derive(Debug, Default)]
 pub struct LifetimeSweep {
-    /// The setting when it was last read.
+    /// The configured certificate lifetime when it was last read.
     known: Option<Duration>,
     queue: VecDeque<NodeId>,
 }
@@ -243,7 +244,8 @@ impl LifetimeSweep {
     /// next one until [`Self::advance`] is called.
     pub fn peek(&mut self, state: &State) -> Option<(NodeId, bool)> {
         let life = life(state);
-        // A setting that changes during a round is noted after it, and may start another.
+        // A round checks every node once. The configured lifetime is recorded only between rounds,
+        // so shortening it during a round starts another round afterwards.
         if self.queue.is_empty() && self.known.replace(life).is_none_or(|known| known > life) {
             self.queue.extend(state.nodes().iter().map(|node| node.id));
         }
@@ -258,7 +260,7 @@ impl LifetimeSweep {
     }
 }
 
-/// Asks a node to renew its certificate, if that outlives the setting.
+/// Asks a node to renew its certificate if the certificate exceeds the configured lifetime.
 pub fn shorten(draft: &mut Draft, id: NodeId) -> Result<()> {
     let newest = draft.state().nodes().get(id);
     let Some(newest) = newest.filter(|node| outlives(node, life(draft.state()))) else {

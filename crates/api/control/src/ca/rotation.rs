@@ -20,11 +20,11 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// The change of the root CA that new settings request.
 #[derive(Debug)]
 pub enum RootChange {
-    /// These roots, which need no new signature.
+    /// The root CA record to store as it is. No new root has to be cross-signed.
     Roots(RootCa),
     /// A rotation to a root that the cluster generates.
     Fresh,
-    /// A rotation to this certificate, with its key unless only an external authority has that.
+    /// A rotation to this root certificate and key. The key is empty if only an external CA has it.
     Successor(Vec<u8>, SecretBytes),
 }
 
@@ -101,8 +101,9 @@ pub fn requested_change(
     Ok(RootChange::Successor(given, key))
 }
 
-/// Handles a root that the cluster already has. Giving the trusted root reverts a rotation. Either
-/// root may also get its key, or leave signing to an external CA.
+/// Returns the new root CA record if `given` is the trusted root or the target of a rotation, and
+/// `None` otherwise. Giving the trusted root during a rotation reverts the rotation. The request
+/// may also supply the root's key, or drop the key so that an external CA signs.
 fn with_known_root(
     roots: &RootCa,
     given: &[u8],

@@ -10,8 +10,8 @@ use types::{Cluster, Entropy};
 use crate::crud;
 use crate::error::ControlError;
 
-/// Metadata of `UpdateCluster`: the key to use if the update needs a new one. The client prints it
-/// first, so a lost response cannot lock the user out.
+/// Metadata of `UpdateCluster`: the unlock key to use if the update needs a new one. The client
+/// prints the key before it sends the request, so a lost response cannot lock the user out.
 pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
 
 /// Metadata of the `GetUnlockKey` response of a leader that accepts a chosen key. Leaders of 0.2.0

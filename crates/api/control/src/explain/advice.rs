@@ -38,7 +38,7 @@ pub(crate) fn hints(view: &State, task: &Task, explanation: &Explanation) -> Vec
         None => None,
     };
     short
-        .chain(coming(explanation))
+        .chain(pending_preemptions(explanation))
         .chain(preemption_hint(view, explanation))
         .chain(rule)
         .collect()
@@ -98,7 +98,7 @@ fn dependency_hint(task: &Task, unmet: &allocator::UnmetDependency) -> Option<St
     let (own, other) = (&task.service_annotations().name, &unmet.service);
     let first = match unmet.missing {
         UnmetReason::Service => format!("create service {other}"),
-        // The reason says what to write instead.
+        // No hint is needed, because the task's error already says how to correct the dependency.
         UnmetReason::OtherMode => return None,
         _ => format!("look at what service {other} waits for (`swarmctl service ps {other}`)"),
     };
@@ -120,7 +120,7 @@ fn shortage(short: &Exhausted) -> String {
     format!("it reserves {wanted}{of}; the most that is free on one node is {free}")
 }
 
-fn coming(explanation: &Explanation) -> impl Iterator<Item = String> {
+fn pending_preemptions(explanation: &Explanation) -> impl Iterator<Item = String> {
     explanation.preemptions.iter().map(|room| {
         let tasks = match room.ending.len() {
             1 => "a task".to_owned(),
@@ -156,7 +156,7 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
     let expression = || nearest.expression.as_deref().map(quoted);
     Some(match nearest.filter {
         Filter::Volumes => "use a mount of type volume or bind instead".to_owned(),
-        // Only a task that has a node, or has ended, gets here.
+        // A task that waits for a pinned volume has already got the volume's hint in `hints`.
         Filter::Pinning => return None,
         Filter::Ready => format!(
             "{}see with `swarmctl node ls` which nodes are not ready and start swarmd there",
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_name_that_a_shell_would_read_is_not_proposed() {
+    fn hints_use_the_node_id_if_the_host_name_is_not_shell_safe() {
         for name in ["", "a; b", "$(a)", "--force"] {
             assert_eq!(node_argument(name, NodeId::MAX), NodeId::MAX.to_string());
         }

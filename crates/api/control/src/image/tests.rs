@@ -109,7 +109,7 @@ fn an_image_in_use_can_lose_its_name_but_not_its_data() {
 }
 
 #[test]
-fn nothing_is_stored_below_its_level_and_no_service_names_what_is_not_stored() {
+fn rejects_low_feature_level_and_references_to_missing_images() {
     let mut old = Store::at(STORED_IMAGES - 1);
     let refused = old.push("web:1", 1).unwrap_err().to_string();
     assert!(refused.contains("needs feature level 3"), "{refused}");

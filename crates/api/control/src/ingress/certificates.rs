@@ -1,7 +1,8 @@
 //! Schedules the certificate orders of routed hosts, and stores their results.
 //!
-//! The manager and the simulator carry out a step, commit its result and ask again. So an order and
-//! its key are committed before the CA issues anything, and a new leader completes the same order.
+//! The caller takes a step from [`schedule`], performs it, and commits its result before it takes
+//! the next. So an order and its key are committed before the CA issues anything, and a new leader
+//! completes the same order.
 
 use std::time::Duration;
 
@@ -105,7 +106,8 @@ pub fn schedule(state: &State) -> Vec<(Timestamp, String, Step)> {
     let Some(ingress) = state.enabled_ingress() else {
         return Vec::new();
     };
-    // A challenge that no proxy answers would count against the CA's limit.
+    // Use ACME only while an entry node has a proxy. An unanswered challenge would count against
+    // the CA's limit on failures.
     let can_answer = state.proxies().iter().any(|proxy| {
         let node = state.nodes().get(proxy.id);
         !proxy.fingerprint.is_empty() && node.is_some_and(|node| is_entry(ingress, node))
@@ -157,12 +159,13 @@ pub fn placed(row: &mut HostCertificate, url: String, key: SecretBytes) {
     (row.attempts.order_url, row.attempts.order_key) = (url, key);
 }
 
-/// Stores a new certificate, which ends the attempts.
+/// Stores a new certificate, and clears the host's order and failure count.
 pub fn obtained(row: &mut HostCertificate, issued: IssuedCertificate) {
     (row.issued, row.attempts) = (Some(issued), Attempts::default());
 }
 
-/// The attempts after one more failure. The order is kept if it `is_transient`.
+/// Returns a host's attempts after one more failure, with the time of the next attempt. After a
+/// transient failure the order is kept, unless it has failed too often.
 pub fn failed(
     before: &Attempts,
     error: String,
@@ -190,7 +193,7 @@ pub fn failed(
     }
 }
 
-/// Changes the ingress, unless its settings are no longer those of `seen`.
+/// Edits the ingress. Fails if its settings have changed since the caller read `seen`.
 pub fn edit_ingress(
     draft: &mut Draft,
     seen: &Ingress,
@@ -201,7 +204,8 @@ pub fn edit_ingress(
     crud::run(draft, Action::Update(ingress.into()))
 }
 
-/// Changes the row of a host, unless the settings are no longer those of `seen`.
+/// Edits or creates a host's certificate record. Fails if the ingress settings have changed since
+/// the caller read `seen`.
 pub fn edit_host(
     draft: &mut Draft,
     (seen, host): (&Ingress, &str),

@@ -1,5 +1,5 @@
-//! The web console as a route of the ingress. It has its host to itself, because whatever else
-//! answered there would receive the cookies of its users.
+//! The web console as a route of the ingress. No service may share the console's host name, because
+//! browsers would send the users' session cookies to that service too.
 
 use std::net::IpAddr;
 
@@ -42,7 +42,9 @@ pub(super) fn servers(state: &State) -> impl Iterator<Item = NodeId> {
 /// Publishes the console, or withdraws it.
 pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::PublishConsoleResponse> {
     let state = draft.state();
-    let console = wanted.map(|wanted| checked(state, wanted)).transpose()?;
+    let console = wanted
+        .map(|wanted| validate_console(state, wanted))
+        .transpose()?;
     let Some(old) = state
         .ingress()
         .filter(|old| old.console != console)
@@ -51,7 +53,8 @@ pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::Publish
         let url = url(state).unwrap_or_default();
         return Ok(pb::PublishConsoleResponse { url });
     };
-    // Browsers would send their cookies to whatever gets the old host next.
+    // Revoke all logins when the host changes. Browsers would send their session cookies to any
+    // service that later takes over the old host.
     if old.console.as_ref().map(|c| &c.host) != console.as_ref().map(|c| &c.host) {
         revoke_logins(draft)?;
     }
@@ -64,7 +67,7 @@ pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::Publish
     Ok(pb::PublishConsoleResponse { url })
 }
 
-fn checked(state: &State, mut console: Console) -> Result<Console> {
+fn validate_console(state: &State, mut console: Console) -> Result<Console> {
     console.host.make_ascii_lowercase();
     let host = &console.host;
     let route = format!("host={host},port=1").parse::<Route>();
@@ -105,7 +108,7 @@ pub(super) fn check_route(state: &State, route: &Route) -> Result<()> {
     }
 }
 
-/// Refuses to remove the secret that holds its certificate.
+/// Rejects the removal of the secret that holds the console's certificate.
 pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
     match published(state).and_then(|console| console.certificate.as_deref()) {
         Some(name) if name.eq_ignore_ascii_case(secret) => {

@@ -59,19 +59,19 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
 
 /// The certificate that the entry nodes serve for a host.
 #[derive(Default)]
-struct Served {
+struct CertificateStatus {
     issuer: String,
     not_after: Timestamp,
     problem: String,
 }
 
-fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Served {
+fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> CertificateStatus {
     let validity = match secret_certificate(state, name, host) {
         Ok((_, validity)) => validity,
         Err(problem) => {
-            return Served {
+            return CertificateStatus {
                 problem,
-                ..Served::default()
+                ..CertificateStatus::default()
             };
         }
     };
@@ -81,14 +81,14 @@ fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Served {
         left if left < EXPIRY_NOTICE => "the certificate expires soon",
         _ => "",
     };
-    Served {
+    CertificateStatus {
         issuer: format!("secret {name}"),
         not_after,
         problem: problem.to_owned(),
     }
 }
 
-fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
+fn automatic_certificate(state: &State, host: &str, now: Timestamp) -> CertificateStatus {
     let row = row(state, host);
     let issued = row.and_then(|row| row.issued.as_ref());
     let failure = row
@@ -111,14 +111,15 @@ fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
             "ACME"
         }
     });
-    Served {
+    CertificateStatus {
         issuer: issuer.to_owned(),
         not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
         problem: problem(issued, cause, now),
     }
 }
 
-/// What is wrong with an automatic certificate. `cause` is why the leader gets no new one.
+/// Describes the problem of an automatically issued certificate, or returns an empty string.
+/// `cause` is the reason why the leader cannot obtain a new certificate, if one is known.
 pub(super) fn problem(
     issued: Option<&IssuedCertificate>,
     cause: Option<String>,
@@ -134,7 +135,8 @@ pub(super) fn problem(
             format!("the certificate has expired: {cause}")
         }
         (_, Some(cause)) => format!("cannot renew the certificate: {cause}"),
-        // Without a quorum, no attempt is made that could fail.
+        // Report an overdue renewal even if no attempt has failed. Without a quorum, there is no
+        // leader to attempt one.
         (left, None) if left < issued.not_after.since(issued.at) / 6 => {
             "the certificate expires soon, and has not been renewed".to_owned()
         }
@@ -151,7 +153,7 @@ pub fn routes(
     let hosts = hosts(state);
     let served = |host: &str| match hosts.get(host).copied().flatten() {
         Some(name) => of_secret(state, name, host, now),
-        None => automatic(state, host, now),
+        None => automatic_certificate(state, host, now),
     };
     let of_host = |host: &str| {
         let mut certificate = served(host);

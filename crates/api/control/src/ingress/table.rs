@@ -11,7 +11,8 @@ use types::{Node, NodeId, SecretBytes, ServiceId, Task, TaskState};
 
 use super::{all_routes, console, hosts, network};
 
-/// Whether a change may alter a table. `routed` are the services that had routes before it.
+/// Whether a change may alter a routing table. `routed` lists the services that had routes before
+/// the change.
 pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
     match change {
         Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) | Change::Node(_) => {
@@ -95,7 +96,8 @@ fn certificate<'a>(state: &'a State, host: &str, secret: Option<&str>) -> Option
     }
 }
 
-/// A browser stays with one manager, because another may not know of its login yet.
+/// Returns the route of the web console, if it is published. The route is sticky, so that a browser
+/// stays with one manager: another manager may not have applied the login yet.
 fn console_route(state: &State) -> Option<ingress_routes::Route> {
     let backend = |node: NodeId| Backend {
         task: ingress_routes::console::task(&node.to_string()),
@@ -149,7 +151,8 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
     }
 }
 
-/// The table for a node; `None` if it is to run no proxy. Only entry nodes get private keys.
+/// Returns a node's routing table, or `None` if the node should run no proxy. Only entry nodes,
+/// which accept the connections of clients, get certificates and their private keys.
 pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
     let (ingress, node) = (state.enabled_ingress()?, state.nodes().get(id)?);
     let mut table = Table {

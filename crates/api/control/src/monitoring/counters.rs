@@ -16,14 +16,14 @@ pub struct Counters {
     pub failures: BTreeMap<String, u64>,
     /// Tasks that have started.
     pub starts: u64,
-    /// The sum of their start times.
+    /// The total time that the started tasks took from creation to running.
     pub start_time: Duration,
     within: [u64; START_BOUNDS.len()],
 }
 
 impl Counters {
-    /// Gives every service a counter, so that its first failure is an increase, and drops the
-    /// counters of removed services.
+    /// Gives every service a failure counter, and drops the counters of removed services. A counter
+    /// must exist at zero, or monitoring would not see the first failure as an increase.
     pub fn follow_services(&mut self, state: &State) {
         let names = state.services().iter().map(|s| &s.spec.annotations.name);
         let counted =

@@ -92,7 +92,7 @@ impl EventLog {
         }
         events.sort_by_key(|event| position_of(event.id));
         let first = events.len().saturating_sub(tail);
-        // The reader may come from a manager that is ahead of this one.
+        // Never move the reader's position back. It may come from a manager that is further ahead.
         let (version, index) = after.max((self.version, u32::MAX));
         pb::EventBatch {
             events: events.into_iter().skip(first).cloned().collect(),

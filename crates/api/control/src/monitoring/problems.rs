@@ -18,7 +18,7 @@ const CRASH_WINDOW: Duration = Duration::from_secs(10 * 60);
 /// An update that has run this long is reported.
 const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// The hint for what `doctor` measures.
+/// The hint for problems that `swarmctl doctor` can diagnose.
 const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
 
 /// The managers as one of them sees them.
@@ -177,8 +177,9 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     all
 }
 
-/// Returns when an update began to replace tasks, not counting the time in which a canary waited
-/// for promotion. The time of the promotion is not stored, but it updated the service.
+/// Returns since when an update has been replacing tasks, or `None` if it is not. A canary's wait
+/// for promotion does not count. The time of a promotion is not stored, so the time of the
+/// service's last change is used for it.
 fn working_since(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
     match (status.state, status.canary) {
@@ -216,7 +217,7 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
     {
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
-        // The cause may quote what a dump command printed.
+        // Omit the cause, which may quote a dump command's output. Viewers must not see that.
         let what = health.message.split(':').next().unwrap_or_default();
         let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
         all.push(problem(

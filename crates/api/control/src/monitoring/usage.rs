@@ -29,9 +29,9 @@ const TASKS_MAX: usize = 10_000;
 /// One sample of resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reading {
-    /// The mean since the previous sample; 10^9 is one core.
+    /// The mean CPU usage since the previous sample; 10^9 is one core.
     pub nano_cpus: u64,
-    /// Without the page cache that the kernel can drop.
+    /// The memory in use, excluding the page cache that the kernel can drop.
     pub memory_bytes: u64,
 }
 
@@ -107,7 +107,7 @@ impl Usage {
         pb::ReportUsageResponse { wants_history }
     }
 
-    /// The latest figure of a task, unless it is out of date.
+    /// Returns a task's latest sample, unless its node's report has expired.
     pub fn task(&self, now: Duration, node: NodeId, task: TaskId) -> Option<Reading> {
         let known = self.nodes.get(&node).filter(|n| n.is_current(now))?;
         known.tasks.get(&task).map(|(_, reading)| *reading)
@@ -159,7 +159,7 @@ impl Usage {
                 }
             }
         }
-        // The present step lacks the nodes that have not reported in it yet.
+        // Drop the newest point. Its sum is too low until all nodes have reported in its interval.
         if sums.len() > 1 {
             sums.remove(&0);
         }
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_gets_the_last_hour_from_the_node_whatever_their_clocks_say() {
+    fn new_leader_imports_node_history_despite_different_clocks() {
         let (mut own, secs) = (History::default(), Duration::from_secs);
         for at in (0..7_200).step_by(5) {
             own.add_machine(secs(at), cores(if at % 10 == 0 { 3 } else { 1 }));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_figures_of_a_silent_node_become_unknown() {
+    fn usage_expires_when_a_node_stops_reporting() {
         let (mut leader, secs) = (Usage::default(), Duration::from_secs);
         let report = pb::UsageReport {
             machine: Some(cores(1).of(&"")),

@@ -71,8 +71,8 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
     crud::run(draft, Action::Update(new.into()))
 }
 
-/// Tracks when each unreported change to the problems began, for one webhook. A new leader starts
-/// with none, which only delays a notification.
+/// Tracks, for one webhook, when each problem appeared or disappeared that the webhook has not been
+/// notified of. A new leader starts these timers again, which only delays a notification.
 #[derive(Debug, Default)]
 pub struct PendingNotifications(BTreeMap<Difference, Timestamp>);
 
@@ -80,7 +80,8 @@ pub struct PendingNotifications(BTreeMap<Difference, Timestamp>);
 type Difference = (String, bool);
 
 impl PendingNotifications {
-    /// The keys to report now, if a problem has lasted, or has been gone, for the webhook's delay.
+    /// Returns the new set of reported problem keys if a notification is due. A problem enters or
+    /// leaves the set once it has been present or absent for the webhook's delay.
     pub fn due(
         &mut self,
         webhook: &Webhook,
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_change_that_lasts_is_reported_and_until_it_is_delivered() {
+    fn notification_is_due_after_the_delay_and_until_it_is_delivered() {
         let mut webhook = Webhook {
             id: WebhookId::MIN,
             meta: Meta::default(),

@@ -42,7 +42,7 @@ pub fn find<'a>(state: &'a State, wanted: &str) -> Result<Option<&'a Arc<Network
 
 fn check_network(state: &State, network: &Network) -> Result<()> {
     if !network.spec.attachable {
-        // Scripts look for these words of dockerd.
+        // This is dockerd's wording, which scripts match.
         let text = format!("network {} not manually attachable", network.name());
         return Err(ControlError::Forbidden(text));
     }

@@ -8,7 +8,8 @@ use cluster_state::State;
 use types::port_scope::{Bind, PortScope};
 use types::{Node, ServiceSpec};
 
-/// One warning for each scope.
+/// Returns one warning for each port scope that no node satisfies. A scope limits a published port
+/// to an address, an interface or certain nodes.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let scoped = ports.rev().filter(|port| port.is_scoped());
@@ -32,7 +33,7 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
             scope.constraints.join(" and ")
         ));
     };
-    if has(first, &scope.bind) || nodes.any(|node| has(node, &scope.bind)) {
+    if can_bind(first, &scope.bind) || nodes.any(|node| can_bind(node, &scope.bind)) {
         return None;
     }
     let which = match scope.constraints.is_empty() {
@@ -53,12 +54,12 @@ fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
     targets.any(|target| {
         let by_id = target.parse().ok().and_then(|id| state.networks().get(id));
         let network = by_id.or_else(|| state.networks().by_name(target).next());
-        // A network that the same deployment creates is not known yet.
+        // Do not warn about an unknown network, because the same deployment may create it.
         network.is_none_or(|network| network.has_external_ipv6())
     })
 }
 
-fn has(node: &Node, bind: &Bind) -> bool {
+fn can_bind(node: &Node, bind: &Bind) -> bool {
     let links = node.data_path.links.as_deref();
     match bind {
         Bind::Any => true,

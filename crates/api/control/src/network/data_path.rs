@@ -1,7 +1,8 @@
 //! The data path addresses and WireGuard keys of nodes, and the encryption of all traffic.
 //!
-//! Nodes repeat their reports while they wait for something, so every step is taken when a report
-//! arrives, from the cluster state alone. A new leader needs nothing else.
+//! Enabling encryption and rotating keys take several steps. Nodes repeat their reports while they
+//! wait for a step, so the leader takes each step when a report arrives. It decides from the report
+//! and the cluster state alone, so a new leader can continue at any point.
 
 #[cfg(test)]
 mod tests;
@@ -30,8 +31,8 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// Keys are rotated at this age.
 const KEY_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Pause between the key changes of two nodes. Handshakes that cross are lost, and WireGuard
-/// repeats them only after five seconds.
+/// The minimum time between the key changes of two nodes. If both changed keys at once, their
+/// handshakes would cross and be lost, and WireGuard retries only after five seconds.
 const KEY_CHANGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The first address inside WireGuard. The interface has a network namespace of its own, so these
@@ -43,7 +44,7 @@ fn cluster(state: &State) -> Result<Cluster> {
     cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))
 }
 
-/// The nodes that exchange traffic now.
+/// Returns the nodes that support overlay networks and are not down.
 fn participants(state: &State) -> impl Iterator<Item = &Node> {
     let nodes = state.nodes().iter().map(|node| &**node);
     nodes.filter(|node| node.status.state != NodeState::Down && node.carries_networks())
@@ -54,13 +55,14 @@ fn tunnels(state: &State) -> impl Iterator<Item = &Tunnel> {
     nodes.filter_map(|node| node.data_path.tunnel.as_deref())
 }
 
-/// Whether a node may take only encrypted traffic.
+/// Whether encryption of all traffic is on, so that nodes must reject cleartext traffic.
 pub fn must_encrypt(state: &State) -> bool {
     let cluster = state.cluster();
     cluster.is_some_and(|cluster| cluster.traffic_encryption == TrafficEncryption::On)
 }
 
-/// Refuses to start using WireGuard where the cluster cannot.
+/// Rejects `what`, a feature that needs WireGuard, if the feature level is too low or a service
+/// publishes WireGuard's port.
 pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
     crud::require_level(state, DATA_PATHS, what)?;
     let port = u32::from(wireguard_port(data_path_port(state)));
@@ -73,7 +75,8 @@ pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
     }
 }
 
-/// Stores what a node reports about itself, and takes the steps that have waited for it.
+/// Stores a node's data path report. Also turns encryption on once all nodes are ready for it, and
+/// starts a key rotation if the node's key is too old.
 ///
 /// # Errors
 /// If the address or the key cannot be the node's, or the feature level is too low.
@@ -97,7 +100,8 @@ pub fn report(
         .tunnel
         .as_ref()
         .map(|it| tunnel(&state, known, it, now));
-    // Every node reports its links, so they are ignored, not rejected, below their feature level.
+    // Nodes report their interfaces and addresses at any feature level. If the level is too low to
+    // store those, ignore them instead of rejecting the report.
     let links = report
         .links
         .as_ref()
@@ -134,7 +138,7 @@ pub fn report(
     Ok(())
 }
 
-/// What is stored of the links that a node reports.
+/// Drops invalid interface names from a node's report, and limits the length of both lists.
 fn bounded(links: &Links) -> Links {
     let names = links
         .interfaces
@@ -155,8 +159,9 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
         let why = "another node has this WireGuard key".to_owned();
         return Err(ControlError::Forbidden(why));
     }
-    // A daemon that restarts between proposing a key and using it returns with the one before, so
-    // only a proposed key, or a node's first one, is known to be newer than the last rotation.
+    // Only a proposed key, or a node's first key, is known to be newer than the last rotation. Any
+    // other key may be an old one: a daemon that restarts before it uses its proposed key reports
+    // its previous key again. Such a key gets the previous generation, so it is rotated.
     let is_new = stored.is_none() || report.next_key == Some(key);
     let generation = cluster
         .traffic_key_generation
@@ -173,10 +178,11 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
     })
 }
 
-/// The key that peers are to accept from a node.
+/// Returns the key that peers must accept from a node.
 ///
-/// A node that has lost its key cannot wait. A rotation waits until every node that is not down can
-/// be notified, so that the tasks of a stopped daemon keep their connections.
+/// If the node has lost its stored key, the key that it now uses is published at once. A key that
+/// it proposes for a rotation is published only while all participating nodes are ready. A node
+/// whose daemon is stopped could not learn the new key, and its tasks would lose their connections.
 fn published_key(
     state: &State,
     stored: Option<&Tunnel>,

@@ -13,11 +13,12 @@ use crate::{Member, crud};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// The shortest setting. A reboot takes about as long.
+/// The lowest allowed limit. With a lower one, a reboot could get a node removed.
 const LIMIT_MIN: Duration = Duration::from_secs(60);
 
-/// How long one leader must have seen a node down, unless the setting is shorter. A node may have
-/// returned while the managers were off, and the cluster's time may jump.
+/// How long the current leader must itself have seen a node down, unless the limit is shorter. The
+/// stored timestamp is not enough: the node may have returned while the managers were off, and the
+/// cluster's time may jump.
 const OBSERVATION_TIME: Duration = Duration::from_secs(300);
 
 /// Sets after how long nodes are removed; zero for never. Returns whether that is a change.
@@ -69,7 +70,8 @@ pub fn remove(draft: &mut Draft, id: NodeId, members: &[Member]) -> Result<bool>
     super::remove(draft, &id.to_string(), false, members, now)
 }
 
-/// A node that has never reported its volumes may have some.
+/// Whether a node has no local volumes, volume claims or runnable tasks, apart from network
+/// attachments. A node that has never reported its volumes is assumed to have some.
 fn holds_nothing(state: &State, node: NodeId) -> bool {
     let inventory = state.inventories().get(node);
     let mut tasks = state.tasks().on_node(node);

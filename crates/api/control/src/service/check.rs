@@ -30,8 +30,8 @@ pub struct Checker {
     entropy: SeededEntropy,
     changes: usize,
     bytes: usize,
-    /// A network, secret or config was rejected. Services are skipped, since they would only report
-    /// it as missing.
+    /// Whether a network, secret or config was rejected. Later services are then skipped, because
+    /// they might fail only for lack of that object.
     has_rejected_dependency: bool,
     principal: Principal,
     answer: pb::CheckChangesResponse,

@@ -23,7 +23,7 @@ pub struct Progress {
     id: ServiceId,
     /// The task counts, and the state that they are from. `None` if a full recount is needed.
     counted: Option<(Tally, Arc<State>)>,
-    /// Slots that have changed since.
+    /// The slots that have changed since the last count.
     changed: BTreeSet<SlotKey>,
     has_changes: bool,
 }
@@ -51,7 +51,8 @@ impl Progress {
             // Whether a task is up to date depends on its node.
             Change::Node(diff) => {
                 self.counted = None;
-                // A task that is kept on a node that is down does not change.
+                // When a node goes down or returns, the progress can change without any change to
+                // the records of its tasks.
                 let is_down = |node: &Arc<Node>| node.status.state == NodeState::Down;
                 self.has_changes |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
             }
@@ -70,8 +71,8 @@ impl Progress {
         self.counted.is_none()
     }
 
-    /// Releases the older state if no slot has changed. All changes up to `state` must have been
-    /// observed.
+    /// Replaces the state of the last count with `state` if no slot has changed, so that the older
+    /// state's memory can be freed. All changes up to `state` must have been observed.
     pub fn release_old_state(&mut self, state: &Arc<State>) {
         if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
             *counted = state.clone();
@@ -214,7 +215,8 @@ struct Summary<'a> {
     tally: &'a Tally,
     live: u64,
     desired: u64,
-    /// As in the tally, but zero while the service has the desired number of tasks.
+    /// The slots that stay empty because their last task completed. Like `given_up`, this is zero
+    /// while a service that is not global has its desired number of live tasks.
     finished: u64,
     given_up: u64,
 }
@@ -573,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_converged_when_its_tasks_may_stay_and_not_when_they_are_to_be_replaced() {
+    fn updated_service_has_converged_only_if_no_task_needs_replacing() {
         let credentials = |s: &mut ServiceSpec| {
             s.task.container_mut().unwrap().pull_options = Some(PullOptions::default());
         };
@@ -628,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_has_failed_when_what_is_left_of_it_may_not_be_tried_again() {
+    fn job_has_failed_when_all_incomplete_slots_are_out_of_restarts() {
         let phase = |mode, slots: &[&[TaskState]]| {
             progress_of_slots(RestartCondition::OnFailure, mode, slots).phase()
         };

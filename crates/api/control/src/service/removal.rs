@@ -63,7 +63,7 @@ impl Removal {
         };
         *self.on_nodes.entry(node).or_default() += 1;
         if self.nodes.contains(&node) && task.desired_state <= TaskState::Complete {
-            self.kept.extend(place(task));
+            self.kept.extend(task_key(task));
         }
     }
 
@@ -75,12 +75,12 @@ impl Removal {
         debug_assert!(before.is_some(), "what goes was counted");
         let left = before.filter(|count| *count > 1);
         self.on_nodes.extend(left.map(|count| (node, count - 1)));
-        if let Some(place) = place(task) {
+        if let Some(place) = task_key(task) {
             self.kept.remove(&place);
         }
     }
 
-    /// Whether no task may run anywhere.
+    /// Whether all awaited tasks have ended.
     pub fn is_over(&self) -> bool {
         self.on_nodes.is_empty()
     }
@@ -136,7 +136,7 @@ fn ids<T: FromStr + Ord>(texts: &[String]) -> BTreeSet<T> {
     texts.iter().filter_map(|id| id.parse().ok()).collect()
 }
 
-fn place(task: &Task) -> Option<(ServiceId, u64, TaskId)> {
+fn task_key(task: &Task) -> Option<(ServiceId, u64, TaskId)> {
     Some((task.service_id?, task.slot, task.id))
 }
 
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_names_the_replacement_that_a_task_is_kept_for() {
+    fn drain_reports_the_pending_replacement_of_a_running_task() {
         let entropy = &mut SeededEntropy::new(1);
         let (node, service) = (NodeId::random(entropy), ServiceId::random(entropy));
         let mut task = |slot, node_id, state, err: &str| Task {

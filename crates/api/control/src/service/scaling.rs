@@ -42,8 +42,9 @@ fn is_capped(policy: &Autoscale, spec: &ServiceSpec) -> bool {
     both.is_some_and(|(limit, target)| limit <= target * 1_100_000)
 }
 
-/// Gives an autoscaled spec the number of replicas that its service has, within its bounds. Clients
-/// send a number with every spec, also when a file is only deployed again.
+/// Keeps an autoscaled service's current replica count in a new spec, clamped to the policy's
+/// bounds. Clients send a count with every spec, so deploying a file again would otherwise undo the
+/// autoscaler's work.
 pub fn keep_replicas(old: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
     let Some(policy) = spec.options.autoscale else {
         return;

@@ -41,9 +41,9 @@ pub fn place(
     validate::counts(&annotations, None)?;
     validate::counts(&spec, None)?;
     validate::standalone(&spec)?;
-    // If the old task is already gone, its resources are free as well.
+    // Release the resources of the container that this one replaces, if its task still exists.
     if let Ok(old) = find(draft.state(), &request.replaces) {
-        let old = replaced(old);
+        let old = mark_replaced(old);
         crud::run(draft, Action::Update(Object::from(old)))?;
     }
     let task = Task {
@@ -101,7 +101,7 @@ fn check_name(state: &State, name: &str) -> Result<()> {
 }
 
 /// Returns the task changed so that its ports, reservations and labels block no other task.
-fn replaced(task: &Task) -> Task {
+fn mark_replaced(task: &Task) -> Task {
     let mut spec = ServiceSpec::clone(&task.service_spec);
     (spec.endpoint, spec.task.resources.reservations) = (None, None);
     let mut annotations = task.annotations.clone().unwrap_or_default();
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_placed_while_an_older_manager_may_lead() {
+    fn placing_containers_requires_feature_level_2() {
         let refusal = add(&mut draft(1), "web", None).unwrap_err().to_string();
         assert!(refusal.contains("feature level 2"), "{refusal}");
     }

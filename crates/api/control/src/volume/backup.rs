@@ -43,7 +43,8 @@ fn invalid<T>(text: String) -> Result<T> {
     Err(ControlError::Argument(text))
 }
 
-/// Refuses backup labels that would not lead to backups.
+/// Rejects a spec whose backup labels are invalid, are on an unpinned volume, or name an unknown
+/// backup target.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
     for mount in volume_claims::named_volumes(spec) {
         let volume = &mount.source;
@@ -60,7 +61,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
                 "use a replicated service, and leave out x-pin: false",
             );
         }
-        // A dry run that checks files without a cluster has no nodes, and knows no targets.
+        // Skip the check of the target in a dry run without a cluster, whose state has no nodes.
         let knows_targets = !state.nodes().is_empty();
         if knows_targets && !state.target(&target).is_some_and(|t| t.is_confirmed) {
             let cause = format!("backup target {target:?} of volume {volume:?} does not exist");
@@ -85,7 +86,7 @@ pub fn start(
         volume: volume_name(&request.volume)?.unwrap_or_default(),
         slot: Some(request.slot).filter(|slot| *slot > 0 && !request.volume.is_empty()),
         target: Some(request.target.clone()).filter(|name| !name.is_empty()),
-        kind: wanted(request)?,
+        kind: request_kind(request)?,
     };
     let id = OperationId::random(entropy);
     let actions = volume_operations::start(state, id, request).map_err(refused)?;
@@ -120,7 +121,7 @@ fn volume_name(name: &str) -> Result<Option<String>> {
     }
 }
 
-fn wanted(request: &pb::StartOperationRequest) -> Result<RequestKind> {
+fn request_kind(request: &pb::StartOperationRequest) -> Result<RequestKind> {
     let node = |id: &str| {
         let parsed = (!id.is_empty()).then(|| crud::parse_id::<types::Node>(id));
         parsed.transpose()
@@ -179,7 +180,7 @@ pub fn report(
         return Err(ControlError::Forbidden(text.to_owned()));
     }
     let phase = request.phase().into();
-    let outcome = bounded(request.outcome.unwrap_or_default().into());
+    let outcome = truncate_outcome(request.outcome.unwrap_or_default().into());
     let actions =
         volume_operations::report(draft.state(), (operation, node), (phase, outcome), entropy);
     actions.into_iter().try_for_each(|a| crud::run(draft, a))
@@ -199,7 +200,7 @@ pub fn authorize_transfer(state: &State, id: &str, node: NodeId) -> Result<(Oper
     }
 }
 
-fn bounded(mut outcome: OperationOutcome) -> OperationOutcome {
+fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
     let cut = |text: &mut String, most: usize| *text = text.chars().take(most).collect();
     cut(&mut outcome.message, TEXT_MAX);
     cut(&mut outcome.previous, TEXT_MAX);
@@ -268,7 +269,8 @@ pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
         .collect()
 }
 
-/// The active operations of a node, each with the keys for its one repository.
+/// Returns the work orders for a node's active operations. An order contains the password of only
+/// the repository that it uses.
 pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
     let is_own = |operation: &&Arc<Operation>| operation.involves(node) && operation.is_active();
     let own = state.operations().iter().filter(is_own);

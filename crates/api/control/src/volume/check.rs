@@ -80,8 +80,9 @@ fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A single replica waits for the node that has its volume, and one of several does not. That must
-/// not change with the load.
+/// Rejects an autoscaled service whose replicas could write to separate copies of a volume, unless
+/// the mount opts in. By default, a single replica waits for the node that has its volume, whereas
+/// one of several replicas does not. That protection must not depend on the load.
 fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
     let at_most = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
@@ -188,7 +189,8 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
 
 fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
     Task {
-        // Any ID expands the names of a new service to ones that nothing has claimed.
+        // Volume name templates may use the service ID. A new service has none yet, so a
+        // placeholder is used, which gives names that nothing has claimed.
         service_id: Some(id.unwrap_or(ServiceId::MAX)),
         ..Task::new(TaskId::MIN, spec.clone())
     }

@@ -17,9 +17,9 @@ const TASKS_MAX: usize = 10;
 #[derive(Debug)]
 pub(super) struct User<'a> {
     pub(super) task: &'a Arc<Task>,
-    /// Slot of its claim, if it needs one.
+    /// The slot of the volume claim that the task uses, if it needs a claim.
     pub(super) slot: Option<u64>,
-    /// Whether it waits for the claimed node when pinning is on.
+    /// Whether the task waits for the claimed node when pinning is on.
     pub(super) waits: bool,
 }
 
@@ -43,8 +43,8 @@ impl<'a> Users<'a> {
             |s: &&Arc<Service>| volume_claims::named_volumes(&s.spec).next().is_some();
         for service in state.services().iter().filter(has_volumes) {
             let name = service.spec.annotations.name.as_str();
-            // A service without replicas has no tasks to tell what it mounts.
-            for volume in declared(state, service) {
+            // Read the volumes from the spec too, because a service may have no tasks.
+            for volume in declared_volumes(state, service) {
                 all.entry(volume).or_default().services.insert(name);
             }
             let tasks = state.tasks().of_service(service.id);
@@ -62,7 +62,7 @@ impl<'a> Users<'a> {
 }
 
 /// The volumes of the first slot of a service.
-fn declared(state: &State, service: &Service) -> Vec<String> {
+fn declared_volumes(state: &State, service: &Service) -> Vec<String> {
     let first = Task {
         service_id: Some(service.id),
         ..Task::new(TaskId::MIN, service.spec.clone())

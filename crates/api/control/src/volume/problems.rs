@@ -143,7 +143,8 @@ fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     Some(problem("left-behind", message, hint))
 }
 
-/// Reports a task that uses a different copy from the claimed one, which its replacement will use.
+/// Reports a task that runs on a node other than the one that its volume is claimed on. The task's
+/// replacement will run on the claimed node, and see different data.
 fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::VolumeProblem> {
     let task = Some(user.task).filter(|task| user.waits && task.is_runnable())?;
     let claim = state.claim(volume, user.slot?)?;

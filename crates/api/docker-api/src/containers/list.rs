@@ -177,7 +177,7 @@ impl Listing {
     }
 }
 
-/// Whether a spec names this image, with or without its digest and the tag `latest`.
+/// Whether the image reference `named` matches `wanted`, which may omit the digest or `:latest`.
 pub(crate) fn is_image(named: &str, wanted: &str) -> bool {
     let tagged = named.split('@').next().unwrap_or(named);
     named == wanted || tagged.trim_end_matches(":latest") == wanted.trim_end_matches(":latest")

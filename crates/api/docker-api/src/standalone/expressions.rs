@@ -17,7 +17,8 @@ const UNSUPPORTED: [(&str, &str); 2] = [
     ("whitelist:", "write constraint:node==/^(a|b)$/"),
 ];
 
-/// Takes the expressions out of the variables and the labels; returns the other variables.
+/// Adds the constraints and affinities from a container's environment variables and labels to
+/// `placement`. Returns the remaining environment variables.
 pub(super) fn read(
     placement: &mut PlacementRequest,
     state: &State,
@@ -30,17 +31,17 @@ pub(super) fn read(
             )));
         }
     }
-    for text in given(placement, &env, CONSTRAINTS)? {
+    for text in collect_expressions(placement, &env, CONSTRAINTS)? {
         add_constraint(placement, state, &text)?;
     }
-    for text in given(placement, &env, AFFINITIES)? {
+    for text in collect_expressions(placement, &env, AFFINITIES)? {
         add_affinity(placement, state, &text)?;
     }
     let is_ours = |v: &String| v.starts_with(CONSTRAINTS.0) || v.starts_with(AFFINITIES.0);
     Ok(env.into_iter().filter(|v| !is_ours(v)).collect())
 }
 
-fn given(
+fn collect_expressions(
     placement: &PlacementRequest,
     env: &[String],
     (prefix, label): (&str, &str),

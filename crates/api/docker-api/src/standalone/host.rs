@@ -89,7 +89,8 @@ fn port(number: &str, of_container: &str) -> Option<(u16, Protocol)> {
     Some((number, protocol.unwrap_or_default()))
 }
 
-/// `docker run` cannot reserve CPUs, so the limit is used as the reservation, as in classic Swarm.
+/// Reads the CPU and memory reservations. `docker run` cannot reserve CPUs, so the limit is used as
+/// the reservation, as in classic Swarm.
 fn read_reservations(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let given = |key| Ok::<_, ReadError>(Some(host.get::<i64>(key)?).filter(|value| *value > 0));
     let period = given("CpuPeriod")?.unwrap_or(CPU_PERIOD_DEFAULT);
@@ -134,7 +135,8 @@ fn read_mounts(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> 
 
 fn read_neighbours(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let mut named: Vec<String> = host.get("VolumesFrom")?;
-    // On any other network, a link is only a DNS alias.
+    // Linked containers must share a node only on the default bridge. On any other network, a link
+    // is just a DNS alias.
     if ["", "default", "bridge"].contains(&host.get::<String>("NetworkMode")?.as_str()) {
         named.extend(host.get::<Vec<String>>("Links")?);
     }

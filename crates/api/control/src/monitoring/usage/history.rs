@@ -15,8 +15,8 @@ const STEPS: u32 = 120;
 /// Maximum number of tasks on a node whose history is kept.
 pub const SERIES_MAX: usize = 1_000;
 
-/// Converts a monotonic time to a step number. The numbers are offset by one hour, so that a new
-/// leader can store points from before its start.
+/// Converts a monotonic time to the number of its step, an interval of [`STEP_SECS`]. The numbers
+/// are offset by one hour, so that a new leader can store points from before its start.
 fn step(now: Duration) -> u32 {
     u32::try_from(now.as_secs() / STEP_SECS + u64::from(STEPS)).unwrap_or(u32::MAX)
 }
@@ -44,7 +44,7 @@ impl Point {
 pub(super) struct Series {
     pub(super) service: Option<ServiceId>,
     points: VecDeque<Point>,
-    /// Samples in the last point.
+    /// The number of samples that are averaged in the last point.
     samples: u64,
 }
 
@@ -66,7 +66,7 @@ impl Series {
         }
     }
 
-    /// Adds the points of steps that have none.
+    /// Imports points, but only for the steps that have no point yet.
     fn fill(&mut self, now: u32, points: &[pb::UsagePoint]) {
         let recent = points.iter().filter(|point| point.age < STEPS);
         for point in recent.take(STEPS as usize) {

@@ -24,7 +24,7 @@ fn key(n: u8) -> PublicKey {
 }
 
 impl World {
-    /// Nodes 1 and up, and whether each can encrypt.
+    /// Creates a cluster with nodes numbered from 1. `nodes` says whether each can encrypt.
     fn new(feature_level: u32, nodes: &[bool]) -> Self {
         let node = |(n, can): (u8, &bool)| {
             let mut description = NodeDescription::default();
@@ -59,7 +59,7 @@ impl World {
         self.edit(|draft, _| set_encryption(draft, &pb::SetEncryptionRequest { enabled, force }))
     }
 
-    /// Returns the key that is published afterwards.
+    /// Sends a report from node `n`, and returns the key that is then published for it.
     fn report(&mut self, n: u8, own: u8, next: Option<u8>, answering: &[u8]) -> Result<PublicKey> {
         let tunnel = TunnelReport {
             key: key(own),

@@ -16,7 +16,7 @@ pub(super) struct Tally {
     pub(super) live: BTreeSet<(bool, u64, TaskId)>,
     /// The number of tasks that each reason blocks.
     pub(super) reasons: BTreeMap<String, u64>,
-    /// Tasks that should run, except for the completions of a job.
+    /// The number of tasks that should run, not counting a job's completed tasks.
     pub(super) wanted: u64,
     pub(super) running: u64,
     /// Completions of a job.
@@ -155,8 +155,8 @@ impl Slot<'_> {
         self.of_this_run().filter(|task| self.is_failure(task))
     }
 
-    /// Returns the slot's key if it may stay empty: it has no live task, and not only completions
-    /// of a job.
+    /// Returns the slot's key if it may stay empty: it has no live task, and has a task that is
+    /// neither runnable nor a successful completion of a job.
     fn ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
@@ -186,8 +186,8 @@ fn is_live(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
 }
 
-/// Returns whether the last task of a slot completed as intended. With the restart condition `any`,
-/// it has used up its restarts instead.
+/// Returns whether the last task of a slot completed as intended. That is never so with the restart
+/// condition `any`, where a slot stays empty only because it has used up its restarts.
 fn is_finished(task: &Task) -> bool {
     let restart = task.spec().restart.as_ref();
     let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);

@@ -37,8 +37,9 @@ fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Target>> {
     state.target(name).ok_or_else(missing)
 }
 
-/// Adds a target. One that is not confirmed is replaced but keeps its password, with which its
-/// check may already have created a repository.
+/// Adds a backup target, which is unconfirmed until an update confirms it. An unconfirmed target of
+/// the same name is replaced. Its password is kept unless the request has one, because an earlier
+/// check of the target may already have created a repository with that password.
 pub fn add_target(
     draft: &mut Draft,
     request: &pb::AddTargetRequest,
@@ -80,7 +81,7 @@ pub fn add_target(
         is_confirmed: false,
         is_read_only: false,
     };
-    let target = changed(target, request.settings.clone().unwrap_or_default())?;
+    let target = apply_changes(target, request.settings.clone().unwrap_or_default())?;
     if let Some(known) = known {
         crud::run(draft, Action::Remove(Key::Target(known.id)))?;
     }
@@ -114,7 +115,7 @@ fn location(text: &str) -> Result<String> {
     }
 }
 
-/// Values become environment variables of restic.
+/// Checks that a password or credential can be passed to restic in an environment variable.
 fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     let text = std::str::from_utf8(value.expose()).unwrap_or_default();
     match !text.is_empty() && text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control) {
@@ -125,7 +126,7 @@ fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     }
 }
 
-fn changed(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
+fn apply_changes(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
     if !changes.credentials.is_empty() {
         target.credentials = wire::operation::read_credentials(&changes.credentials);
     }
@@ -159,7 +160,7 @@ fn changed(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
 /// Changes the settings of a target. Its location and its password never change.
 pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
     let known = Target::clone(find(draft.state(), &request.name)?);
-    let mut target = changed(known, request.settings.clone().unwrap_or_default())?;
+    let mut target = apply_changes(known, request.settings.clone().unwrap_or_default())?;
     target.is_confirmed |= request.confirm;
     crud::run(draft, Action::Update(target.into()))
 }
@@ -196,8 +197,11 @@ pub fn repository(state: &State, request: &pb::GetRepositoryRequest) -> Result<p
     Ok(repository_of(target, &volume, request.slot.max(1)))
 }
 
-/// The password of a volume is the HMAC-SHA256 of its repository's path, keyed with the target's.
-/// A node that learns one cannot open another.
+/// Returns the address and password of a volume's repository, or of the cluster state's if `volume`
+/// is empty.
+///
+/// A volume's password is the HMAC-SHA256 of the repository's path, keyed with the target's
+/// password. So a node that learns one volume's password cannot open other repositories.
 pub(super) fn repository_of(target: &Target, volume: &str, slot: u64) -> pb::Repository {
     let (path, secret) = (backup::repository(volume, slot), target.password.expose());
     let password = match volume {
