@@ -1,8 +1,8 @@
 //! Which stack may run and replace the stored images of a repository.
 //!
 //! A deployer's push records the repository for their stack, so one without a record has only the
-//! images of admins. Such a repository is *shared* with a stack while it is named after the stack
-//! and a service of the stack runs it.
+//! images of admins. Such a repository is *shared* with a stack while it is named after the stack,
+//! has no image that is older than the stack's record, and a service of the stack runs it.
 
 use std::sync::Arc;
 
@@ -52,6 +52,14 @@ pub(super) fn named_after<'a>(state: &'a State, repository: &str) -> Option<&'a 
     stacks.max_by_key(|stack| stack.name().len())
 }
 
+/// Returns the stack that a deployment would share a repository with. Images from before the stack
+/// had deployers need `--adopt`, so neither a new deployer nor an upgrade exposes them.
+fn shareable_with<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
+    named_after(state, repository).filter(|stack| {
+        pushed_to(state, repository).all(|image| image.meta.created_at >= stack.meta.created_at)
+    })
+}
+
 /// Returns the stack whose deployers may run the images of a repository.
 pub(super) fn stack_of<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
     let runs_it = |stack: &&Arc<Stack>| {
@@ -60,7 +68,7 @@ pub(super) fn stack_of<'a>(state: &'a State, repository: &str) -> Option<&'a Arc
         let mut specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
         specs.any(|spec| image::repository(image_of(spec)) == repository)
     };
-    recorded_in(state, repository).or_else(|| named_after(state, repository).filter(runs_it))
+    recorded_in(state, repository).or_else(|| shareable_with(state, repository).filter(runs_it))
 }
 
 /// Returns whether the deployers of a stack may run the images of a repository.
@@ -77,7 +85,7 @@ pub(super) fn is_used_outside(state: &State, stack: &Stack, repository: &str) ->
 /// Returns a hint for deployers if a repository is named after their stack, but only an admin has
 /// pushed it and no service uses it. `--adopt` does not help then.
 pub(super) fn sharing_hint(state: &State, stack: &Stack, repository: &str) -> Option<String> {
-    let is_unused = named_after(state, repository)?.id == stack.id
+    let is_unused = shareable_with(state, repository)?.id == stack.id
         && stack_of(state, repository).is_none()
         && !is_used_outside(state, stack, repository);
     let stack = stack.name();
