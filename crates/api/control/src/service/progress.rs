@@ -254,10 +254,18 @@ impl<'a> Summary<'a> {
         summary
     }
 
+    /// Returns whether a run has begun, but the orchestrator has not created its first task yet.
+    fn is_run_starting(&self) -> bool {
+        let run = self.service.job_status.map(|job| job.iteration);
+        let mut tasks = self.state.tasks().of_service(self.service.id);
+        run > Some(0) && !tasks.any(|task| task.job_iteration == run)
+    }
+
     fn is_done(&self, service: &Service) -> bool {
         let tally = self.tally;
         let scheduled = orchestrator::runs_only_when_due(service);
-        if scheduled && self.live == 0 && tally.undecided == 0 && tally.failed == 0 {
+        let is_idle = self.live == 0 && tally.undecided == 0 && tally.failed == 0;
+        if scheduled && is_idle && !self.is_run_starting() {
             // Clients do not wait for the next scheduled run.
             return true;
         }
@@ -708,5 +716,15 @@ mod tests {
         };
         assert!(progress_with(Vec::new(), scheduled).converged);
         assert!(!progress_with(Vec::new(), make_job).converged);
+        let forced = |s: &mut Service| {
+            scheduled(s);
+            s.job_status.as_mut().unwrap().iteration = 2;
+        };
+        assert!(!progress_with(Vec::new(), forced).converged);
+        for (run, is_converged) in [(1, false), (2, true)] {
+            let mut done = task(TaskState::Complete, TaskState::Shutdown, "");
+            done.job_iteration = Some(run);
+            assert_eq!(progress_with(vec![done], forced).converged, is_converged);
+        }
     }
 }
