@@ -298,7 +298,10 @@ impl Authorizer<'_> {
                 }
             }
             _ if !principal.is_confined() => Ok(()),
-            _ if images::stack_of(self.before, &repository).is_some_and(|s| principal.has(s)) => {
+            _ if images::recorded_in(self.before, &repository)
+                .or_else(|| images::named_after(self.before, &repository))
+                .is_some_and(|s| principal.has(s)) =>
+            {
                 push::require_writable(self.before, principal, &repository).map(drop)
             }
             _ => not_yours("image", &image.manifest.name),
