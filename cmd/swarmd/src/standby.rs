@@ -37,7 +37,7 @@ struct Daemon {
     /// The start that waits for the unlock key.
     locked: Option<(Locked, StartOptions)>,
     /// The last node's key store, so that this process asks for the unlock key only once.
-    vault: Option<KeyStore>,
+    key_store: Option<KeyStore>,
 }
 
 struct RunningNode {
@@ -64,7 +64,7 @@ pub(crate) async fn serve(
         node: None,
         lock,
         locked: None,
-        vault: None,
+        key_store: None,
     };
     tokio::select! {
         ended = Box::pin(daemon.run(start_options)) => ended?,
@@ -132,7 +132,7 @@ impl Daemon {
     }
 
     fn unlock_key(&self) -> Option<seal::Key> {
-        self.vault.as_ref()?.unlock_key()
+        self.key_store.as_ref()?.unlock_key()
     }
 
     /// Ends the wait for the unlock key, and returns the start that waited.
@@ -276,7 +276,7 @@ impl Daemon {
 
     fn monitor(&mut self, node: Node, reporter: Reporter) {
         self.api.set_phase(Phase::Active(node.handle()));
-        self.vault = Some(node.vault().clone());
+        self.key_store = Some(node.key_store().clone());
         let (stop, stop_requested) = oneshot::channel();
         let stop_requested = async { stop_requested.await.unwrap_or_default() };
         let task = tokio::spawn(lifecycle::monitor_until(

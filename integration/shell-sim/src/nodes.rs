@@ -247,7 +247,7 @@ async fn start(
             image_dir: raft_dir.join("images"),
             // Joining managers encrypt their logs and the first one does not, so snapshots are
             // tested in both directions.
-            vault: disk_storage::KeyStore::open(&raft_dir)?,
+            key_store: disk_storage::KeyStore::open(&raft_dir)?,
             origin,
             root_pem: testbed.seed.root_cert.clone(),
             environment: crate::environment::simulated(),

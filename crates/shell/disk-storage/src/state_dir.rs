@@ -117,7 +117,7 @@ pub enum StateDirError {
 #[derive(Debug)]
 pub struct StateDir {
     root: PathBuf,
-    vault: KeyStore,
+    key_store: KeyStore,
     _lock: Flock<File>,
 }
 
@@ -137,7 +137,7 @@ impl StateDir {
         }
         disk::sync_dir(&root).map_err(|source| io_error(&root, source))?;
         Ok(Self {
-            vault: KeyStore::open(&root)?,
+            key_store: KeyStore::open(&root)?,
             root,
             _lock: lock,
         })
@@ -174,7 +174,7 @@ impl StateDir {
 
     /// Returns the store of the data encryption keys.
     pub fn key_store(&self) -> &KeyStore {
-        &self.vault
+        &self.key_store
     }
 
     /// Keys and certificates.
@@ -285,7 +285,7 @@ impl StateDir {
             create_private_dir(&self.certificates())?;
             create_private_dir(&self.snapshots())?;
         }
-        self.vault.remove().map_err(|e| write_error(root, e))?;
+        self.key_store.remove().map_err(|e| write_error(root, e))?;
         self.reset_format()?;
         Ok(kept)
     }

@@ -50,7 +50,7 @@ pub struct ManagerConfig {
     /// Directory of the blobs of stored images.
     pub image_dir: PathBuf,
     /// The encryption keys of the log.
-    pub vault: disk_storage::KeyStore,
+    pub key_store: disk_storage::KeyStore,
     /// Where the log comes from.
     pub origin: Origin,
     /// The root certificate in PEM, for nodes that join before the cluster state is loaded.
@@ -87,7 +87,7 @@ impl Default for Environment {
 pub enum StartError {
     /// The raft node cannot start.
     #[error(transparent)]
-    Replica(#[from] raft_node::StartError),
+    RaftNode(#[from] raft_node::StartError),
     /// The file with the raft ID is damaged.
     #[error(
         "cannot start the manager: {path} does not name a raft member; remove this manager \

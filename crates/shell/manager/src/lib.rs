@@ -29,7 +29,7 @@ pub mod voter_progress;
 pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
 pub use manager::{ExitReason, Manager};
-pub use raft_node::{Failure, Handle as Replica, ThreadWork, Threads};
+pub use raft_node::{Failure, Handle as RaftHandle, ThreadWork, Threads};
 pub use replicated_store::offload::blocking;
 pub use replicated_store::{
     Cursor, FeedItem, ReplicatedStore, clock, entropy, former_managers, health, peer_status,

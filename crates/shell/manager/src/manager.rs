@@ -121,7 +121,12 @@ impl Services {
         let root_pem = config.root_pem.clone().into();
         Self {
             alerts: Alerts::new(store.clone(), quorum.clone(), own),
-            ca: CaApi::new(authority, root_pem, control.clone(), config.vault.clone()),
+            ca: CaApi::new(
+                authority,
+                root_pem,
+                control.clone(),
+                config.key_store.clone(),
+            ),
             networks: NetworksApi::new(registry, store.clone(), control.clone()),
             control,
             cluster: ClusterApi::new(store.clone(), quorum.clone(), own),
@@ -209,7 +214,7 @@ async fn join_through(
     let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
     force_new_cluster::save_from_join_response(reply.metadata(), &config.raft_dir)
         .map_err(|e| e.to_string())?;
-    crate::services::unlock_key::save_from_join_response(reply.metadata(), &config.vault)
+    crate::services::unlock_key::save_from_join_response(reply.metadata(), &config.key_store)
         .map_err(|e| e.to_string())?;
     RaftId::new(reply.into_inner().raft_id)
         .ok_or_else(|| format!("{addr} answered without an identity"))
@@ -254,7 +259,7 @@ async fn start_replica(
 ) -> Result<Handle, StartError> {
     let mut settings = Config::new(id, SystemEntropy.next_u64());
     settings.threads = config.environment.threads.clone();
-    let mut storage = Storage::open(&config.raft_dir, id, config.vault.keys())?;
+    let mut storage = Storage::open(&config.raft_dir, id, config.key_store.keys())?;
     let found = matches!(config.origin, Origin::Init(_) | Origin::Resume(Some(_)));
     let first_member = Member {
         raft_id: id,

@@ -95,20 +95,20 @@ impl StartError {
     /// Returns whether the raft directory has lost data, so that a restart cannot help.
     pub fn is_data_loss(&self) -> bool {
         match self {
-            Self::Replica(error) => error.is_data_loss(),
+            Self::RaftNode(error) => error.is_data_loss(),
             other => matches!(other, Self::NoLog { .. }),
         }
     }
 
     /// Returns whether the log is encrypted with a key that is missing.
     pub fn lacks_key(&self) -> bool {
-        matches!(self, Self::Replica(error) if error.lacks_key())
+        matches!(self, Self::RaftNode(error) if error.lacks_key())
     }
 
     /// Returns the file that an operator can delete to accept a truncated log.
     pub fn end_mark(&self) -> Option<&Path> {
         match self {
-            Self::Replica(raft_node::StartError::Log(OpenLogError::CutShort { mark, .. })) => {
+            Self::RaftNode(raft_node::StartError::Log(OpenLogError::CutShort { mark, .. })) => {
                 Some(mark)
             }
             _ => None,

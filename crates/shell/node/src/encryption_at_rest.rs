@@ -28,9 +28,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 
 /// Applies the cluster's encryption settings to one state directory.
 pub(crate) struct EncryptionReconciler {
-    vault: KeyStore,
+    key_store: KeyStore,
     store: Arc<ReplicatedStore>,
-    replica: manager::Replica,
+    replica: manager::RaftHandle,
     leader: watch::Receiver<Leader>,
 }
 
@@ -39,9 +39,9 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io:
 }
 
 impl EncryptionReconciler {
-    pub(crate) fn new(vault: KeyStore, manager: &Manager) -> Self {
+    pub(crate) fn new(key_store: KeyStore, manager: &Manager) -> Self {
         Self {
-            vault,
+            key_store,
             store: manager.store().clone(),
             replica: manager.replica().clone(),
             leader: manager.leader(),
@@ -78,27 +78,27 @@ impl EncryptionReconciler {
 
     /// Applies the settings and advances any key rotation. Returns whether nothing is left to do.
     async fn reconcile(&self, leads: bool) -> io::Result<bool> {
-        let (vault, state) = (self.vault.clone(), self.store.state());
-        blocking(move || apply_settings(&vault, &state, leads)).await?;
-        let Some(key) = self.vault.resealing() else {
+        let (key_store, state) = (self.key_store.clone(), self.store.state());
+        blocking(move || apply_settings(&key_store, &state, leads)).await?;
+        let Some(key) = self.key_store.resealing() else {
             return Ok(true);
         };
         if !self.replica.reseal().await? {
             return Ok(false);
         }
-        let vault = self.vault.clone();
+        let key_store = self.key_store.clone();
         blocking(move || {
             // Delete retired logs only with autolock. Without it, anyone with the disk can read
             // everything anyway.
-            let retired = match vault.unlock_key() {
-                Some(_) => disk_storage::retired_logs(vault.root())?,
+            let retired = match key_store.unlock_key() {
+                Some(_) => disk_storage::retired_logs(key_store.root())?,
                 None => Vec::new(),
             };
             for log in retired {
                 std::fs::remove_dir_all(&log)?;
                 tracing::info!(log = %log.display(), "a log that was set aside is removed");
             }
-            vault.resealed(&key)
+            key_store.resealed(&key)
         })
         .await?;
         tracing::info!("log and snapshots are encrypted with a new key");
@@ -108,16 +108,17 @@ impl EncryptionReconciler {
 
 /// Raises the format version, adds the new key to the key store, and re-encrypts the node's private
 /// key.
-fn apply_settings(vault: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
-    disk_storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
-    let before = vault.unlock_key();
+fn apply_settings(key_store: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
+    disk_storage::raise_format(key_store.root(), state.feature_level())
+        .map_err(io::Error::other)?;
+    let before = key_store.unlock_key();
     if let Some(wanted) = state.cluster().and_then(|c| KeyProtection::of(c)) {
-        vault.reconcile(&wanted, leads)?;
+        key_store.reconcile(&wanted, leads)?;
     }
-    match vault.unlock_key() {
+    match key_store.unlock_key() {
         now if now == before => {}
         Some(_) => tracing::info!("this manager needs the new unlock key after a restart"),
         None => tracing::info!("this manager needs no unlock key any more"),
     }
-    key_files::reseal(vault).map_err(io::Error::other)
+    key_files::reseal(key_store).map_err(io::Error::other)
 }

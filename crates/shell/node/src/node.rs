@@ -86,7 +86,7 @@ pub struct Node {
     store_watch: watch::Receiver<Option<Arc<manager::ReplicatedStore>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
-    vault: disk_storage::KeyStore,
+    key_store: disk_storage::KeyStore,
     executor: Arc<dyn executor::Executor>,
     plane: Arc<dataplane::LazyPlane>,
     processes: agent::Processes,
@@ -420,7 +420,8 @@ impl Node {
         let machine = connect::machine(dir.root());
         let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
         let connect = Arc::new(connect);
-        let (database, vault, worker) = (database(&dir)?, dir.key_store().clone(), dir.worker());
+        let (database, key_store, worker) =
+            (database(&dir)?, dir.key_store().clone(), dir.worker());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
         let mut supervisor = Supervisor::new(dir, shared, creds, addrs, saved);
         Box::pin(supervisor.begin(startup.origin, startup.port)).await?;
@@ -460,7 +461,7 @@ impl Node {
             store_watch,
             credentials,
             addresses,
-            vault,
+            key_store,
             executor: config.executor.clone(),
             plane: config.plane.clone(),
             processes,
@@ -511,7 +512,7 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
             join_tokens: self.join_tokens(),
-            unlock_key: self.vault.unlock_key().filter(|_| self.is_new_cluster),
+            unlock_key: self.key_store.unlock_key().filter(|_| self.is_new_cluster),
             restored: self.restored.clone(),
         })
     }
@@ -555,7 +556,7 @@ impl Node {
                 return Some(why);
             }
             if *leader.borrow() == Leader::Unknown {
-                let is_locking = self.vault.unlock_key().is_some();
+                let is_locking = self.key_store.unlock_key().is_some();
                 return Some(no_leader(other_root.borrow().as_deref(), is_locking));
             }
         }
@@ -579,8 +580,8 @@ impl Node {
     }
 
     /// Returns the state directory's keys, with which this process can restart the node.
-    pub fn vault(&self) -> &disk_storage::KeyStore {
-        &self.vault
+    pub fn key_store(&self) -> &disk_storage::KeyStore {
+        &self.key_store
     }
 
     /// Returns a handle for other servers in this process.

@@ -108,7 +108,7 @@ pub(crate) async fn control(
     credentials: Arc<Credentials>,
     path: &Path,
     images: Images,
-    vault: disk_storage::KeyStore,
+    key_store: disk_storage::KeyStore,
     doctor: Doctor,
 ) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
@@ -117,7 +117,7 @@ pub(crate) async fn control(
         AuthorizationLayer::new(credentials, manager.view()),
     );
     let routes = manager.routes().with(ImagesServer::new(images));
-    let routes = routes.with(LockServer::new(LockApi::Running(vault)));
+    let routes = routes.with(LockServer::new(LockApi::Running(key_store)));
     let routes = routes.with(DoctorServer::new(doctor));
     Ok(ServerHandle::start(
         transport::local_server_builder(),

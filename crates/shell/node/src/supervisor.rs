@@ -493,7 +493,7 @@ impl Supervisor {
             credentials: self.credentials.clone(),
             raft_dir,
             image_dir: files::image_dir(&self.dir),
-            vault: self.dir.key_store().clone(),
+            key_store: self.dir.key_store().clone(),
             origin,
             root_pem: self.credentials.current().node().roots.pem().to_vec(),
             environment: manager::Environment::default(),
@@ -526,8 +526,8 @@ impl Supervisor {
         };
         let path = &self.config.control_socket;
         let images = Images::new(&self.config.executor);
-        let (credentials, vault) = (self.credentials.clone(), self.dir.key_store().clone());
-        let control = serve::control(manager, credentials, path, images, vault, self.doctor());
+        let (credentials, key_store) = (self.credentials.clone(), self.dir.key_store().clone());
+        let control = serve::control(manager, credentials, path, images, key_store, self.doctor());
         self.control = Some(control.await?);
         self.store_tx.send_replace(Some(manager.store().clone()));
         self.running_manager_tx.send_replace(Some(RunningManager {

@@ -13,7 +13,7 @@ pub const LOCKED: &str = "this manager is locked; give it the unlock key with `s
 /// Accepts the key for a [`Locked`](crate::Locked).
 #[derive(Clone)]
 pub struct Unlocker {
-    vault: KeyStore,
+    key_store: KeyStore,
     given: watch::Sender<Option<Key>>,
 }
 
@@ -24,9 +24,9 @@ pub(crate) enum LockApi {
 }
 
 impl Unlocker {
-    pub(crate) fn new(vault: KeyStore) -> Self {
+    pub(crate) fn new(key_store: KeyStore) -> Self {
         let given = watch::Sender::new(None);
-        Self { vault, given }
+        Self { key_store, given }
     }
 
     /// Waits until the right key was given.
@@ -52,7 +52,7 @@ impl Unlocker {
         self.given.send_if_modified(|given| {
             outcome = match given {
                 Some(right) if *right != key => Err(WrongKey),
-                _ => self.vault.unlock(&key),
+                _ => self.key_store.unlock(&key),
             };
             outcome.is_ok() && given.replace(key).is_none()
         });
@@ -84,10 +84,10 @@ impl rpc::v1::lock_server::Lock for LockApi {
         &self,
         _: Request<pb::GetKeyRequest>,
     ) -> Result<Response<pb::GetKeyResponse>, Status> {
-        let Self::Running(vault) = self else {
+        let Self::Running(key_store) = self else {
             return Err(rpc::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
         };
-        let key = vault.unlock_key().map(|key| key.expose().to_vec());
+        let key = key_store.unlock_key().map(|key| key.expose().to_vec());
         let unlock_key = key.unwrap_or_default().into();
         Ok(Response::new(pb::GetKeyResponse { unlock_key }))
     }

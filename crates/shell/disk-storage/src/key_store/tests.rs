@@ -19,12 +19,12 @@ fn protection(key: Option<&Key>, version: u64) -> KeyProtection {
 #[test]
 fn a_locked_file_opens_only_with_its_key_and_holds_no_data_key_in_clear() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
-    let vault = KeyStore::open(dir.path()).unwrap();
-    vault.adopt(&protection(None, 1)).unwrap();
+    let key_store = KeyStore::open(dir.path()).unwrap();
+    key_store.adopt(&protection(None, 1)).unwrap();
     assert!(!KeyStore::open(dir.path()).unwrap().is_locked());
-    vault.adopt(&protection(Some(&key), 2)).unwrap();
+    key_store.adopt(&protection(Some(&key), 2)).unwrap();
     let file = fs::read(dir.path().join(KEYS_FILE)).unwrap();
-    let keys = vault.keys().all();
+    let keys = key_store.keys().all();
     let is_in_clear = |key: &Key| file.windows(KEY_BYTES).any(|part| part == key.expose());
     assert!(keys.len() == 2 && !keys.iter().any(is_in_clear));
 
@@ -42,8 +42,8 @@ fn only_a_leader_applies_an_older_unlock_key() {
         Key::generate(),
         Key::generate(),
     );
-    let vault = KeyStore::open(dir.path()).unwrap();
-    vault.adopt(&protection(Some(&new), 30)).unwrap();
+    let key_store = KeyStore::open(dir.path()).unwrap();
+    key_store.adopt(&protection(Some(&new), 30)).unwrap();
     for passing in [
         (None, 10),
         (Some(&old), 20),
@@ -51,25 +51,37 @@ fn only_a_leader_applies_an_older_unlock_key() {
         (Some(&new), 40),
     ] {
         assert!(
-            !vault
+            !key_store
                 .reconcile(&protection(passing.0, passing.1), false)
                 .unwrap()
         );
     }
-    assert!(vault.reconcile(&protection(Some(&new), 25), true).unwrap());
-    assert!(vault.reconcile(&protection(None, 26), false).unwrap());
-    assert!(vault.reconcile(&protection(Some(&old), 20), true).unwrap());
-    assert_eq!(vault.unlock_key(), Some(old));
-    vault.remove().unwrap();
-    assert!(!vault.reconcile(&protection(Some(&new), 50), true).unwrap());
+    assert!(
+        key_store
+            .reconcile(&protection(Some(&new), 25), true)
+            .unwrap()
+    );
+    assert!(key_store.reconcile(&protection(None, 26), false).unwrap());
+    assert!(
+        key_store
+            .reconcile(&protection(Some(&old), 20), true)
+            .unwrap()
+    );
+    assert_eq!(key_store.unlock_key(), Some(old));
+    key_store.remove().unwrap();
+    assert!(
+        !key_store
+            .reconcile(&protection(Some(&new), 50), true)
+            .unwrap()
+    );
 }
 
 #[test]
 fn a_log_replay_does_not_reenable_autolock() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
-    let vault = KeyStore::open(dir.path()).unwrap();
-    vault.adopt(&protection(None, 10)).unwrap();
-    vault.reconcile(&protection(None, 30), false).unwrap();
+    let key_store = KeyStore::open(dir.path()).unwrap();
+    key_store.adopt(&protection(None, 10)).unwrap();
+    key_store.reconcile(&protection(None, 30), false).unwrap();
     let restarted = KeyStore::open(dir.path()).unwrap();
     let passing = protection(Some(&key), 20);
     restarted.reconcile(&passing, false).unwrap();
@@ -79,17 +91,24 @@ fn a_log_replay_does_not_reenable_autolock() {
 #[test]
 fn a_superseded_resealing_retires_no_key() {
     let dir = tempfile::tempdir().unwrap();
-    let vault = KeyStore::open(dir.path()).unwrap();
-    let rotate = || vault.adopt(&protection(Some(&Key::generate()), 1)).unwrap();
+    let key_store = KeyStore::open(dir.path()).unwrap();
+    let rotate = || {
+        key_store
+            .adopt(&protection(Some(&Key::generate()), 1))
+            .unwrap()
+    };
     rotate();
-    assert_eq!(vault.resealing(), None, "there was no data");
+    assert_eq!(key_store.resealing(), None, "there was no data");
     rotate();
-    let overtaken = vault.resealing().unwrap();
+    let overtaken = key_store.resealing().unwrap();
     rotate();
-    vault.resealed(&overtaken).unwrap();
-    assert_eq!(vault.keys().all().len(), 3);
-    vault.resealed(&vault.resealing().unwrap()).unwrap();
-    assert_eq!((vault.keys().all().len(), vault.resealing()), (1, None));
+    key_store.resealed(&overtaken).unwrap();
+    assert_eq!(key_store.keys().all().len(), 3);
+    key_store.resealed(&key_store.resealing().unwrap()).unwrap();
+    assert_eq!(
+        (key_store.keys().all().len(), key_store.resealing()),
+        (1, None)
+    );
 }
 
 /// A disk operation of a manager.
@@ -113,17 +132,17 @@ struct Disk {
 impl Disk {
     /// Simulates one process: opens the disk, verifies its data and performs `steps`.
     fn run(&mut self, steps: &[Step]) -> Result<(), Box<dyn std::error::Error>> {
-        let vault = KeyStore::open(self.dir.path())?;
+        let key_store = KeyStore::open(self.dir.path())?;
         self.unlock_key
             .iter()
-            .try_for_each(|key| vault.unlock(key))?;
+            .try_for_each(|key| key_store.unlock(key))?;
         let raft = self.dir.path().join("raft");
         let (mut log, loaded) = EngineLog::open(EngineLogConfig {
             budget: DiskBudget::NONE,
-            ..EngineLogConfig::of_member(&raft, vault.keys())
+            ..EngineLogConfig::of_member(&raft, key_store.keys())
         })?;
         let snapshots = SnapshotStore::open(&raft.join("snapshots"))?;
-        let snapshots = snapshots.with_keys(vault.keys().clone());
+        let snapshots = snapshots.with_keys(key_store.keys().clone());
         assert_eq!(loaded.entries.len() as u64, self.written);
         for index in 1..=self.written {
             let info = snapshots.newest_valid(index)?.0.ok_or("no snapshot")?;
@@ -136,14 +155,14 @@ impl Disk {
                 Step::Write => self.write(&mut log, &snapshots)?,
                 Step::Lock | Step::Unlock => {
                     self.unlock_key = (*step == Step::Lock).then(Key::generate);
-                    vault.adopt(&protection(self.unlock_key.as_ref(), 1))?;
+                    key_store.adopt(&protection(self.unlock_key.as_ref(), 1))?;
                 }
                 Step::Snapshots => assert!(snapshots.reseal()?),
                 Step::Log => log.reseal()?,
-                Step::RetireKeys => vault
+                Step::RetireKeys => key_store
                     .resealing()
                     .iter()
-                    .try_for_each(|k| vault.resealed(k))?,
+                    .try_for_each(|k| key_store.resealed(k))?,
             }
         }
         Ok(())

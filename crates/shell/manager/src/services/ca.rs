@@ -25,7 +25,7 @@ pub struct CaApi {
     store: Arc<ReplicatedStore>,
     root_pem: Arc<[u8]>,
     control: ControlApi,
-    vault: KeyStore,
+    key_store: KeyStore,
     pub(crate) authority: Arc<Authority<StoreHost>>,
 }
 
@@ -35,13 +35,13 @@ impl CaApi {
         authority: Authority<StoreHost>,
         root_pem: Arc<[u8]>,
         control: ControlApi,
-        vault: KeyStore,
+        key_store: KeyStore,
     ) -> Self {
         Self {
             store: authority.host.0.clone(),
             root_pem,
             control,
-            vault,
+            key_store,
             authority: Arc::new(authority),
         }
     }
@@ -103,7 +103,7 @@ impl rpc::api::ca_server::Ca for CaApi {
         _: Request<api::GetUnlockKeyRequest>,
     ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
         let state = self.control.read().await?;
-        Ok(crate::services::unlock_key::get(&state, &self.vault).await)
+        Ok(crate::services::unlock_key::get(&state, &self.key_store).await)
     }
 }
 

@@ -29,11 +29,11 @@ pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
 /// Applies the encryption settings of a join response to the local key store.
 pub(crate) fn save_from_join_response(
     answer: &MetadataMap,
-    vault: &KeyStore,
+    key_store: &KeyStore,
 ) -> std::io::Result<()> {
     let protection = answer.get_bin(PROTECTION_METADATA);
     let protection = protection.and_then(|value| KeyProtection::decode(&value.to_bytes().ok()?));
-    protection.map_or(Ok(()), |protection| vault.adopt(&protection))
+    protection.map_or(Ok(()), |protection| key_store.adopt(&protection))
 }
 
 /// Returns the unlock key that the client sent with a cluster update, if any.
@@ -51,11 +51,14 @@ pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status
 /// It first waits briefly until the local key store uses that key, because the operator may restart
 /// this manager right away. After the timeout the key is returned anyway, because other managers
 /// may already need it.
-pub(crate) async fn get(state: &State, vault: &KeyStore) -> Response<api::GetUnlockKeyResponse> {
+pub(crate) async fn get(
+    state: &State,
+    key_store: &KeyStore,
+) -> Response<api::GetUnlockKeyResponse> {
     let protection = state.cluster().and_then(|c| KeyProtection::of(c));
     let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));
     let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
-    while vault.unlock_key() != key && tokio::time::Instant::now() < deadline {
+    while key_store.unlock_key() != key && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let mut answer = Response::new(api::GetUnlockKeyResponse {

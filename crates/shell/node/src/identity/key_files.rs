@@ -16,17 +16,17 @@ use crate::identity::files::{self, ROOT_KEY_FILE};
 const MAGIC: &[u8] = b"swarmd sealed key\n";
 
 /// Returns the key that the files should be encrypted with, if any.
-fn sealing_key(vault: &KeyStore) -> Option<Key> {
-    vault.unlock_key().and(vault.keys().current())
+fn sealing_key(key_store: &KeyStore) -> Option<Key> {
+    key_store.unlock_key().and(key_store.keys().current())
 }
 
 /// Stores a key.
-pub(crate) fn write(vault: &KeyStore, name: &str, pem: &[u8]) -> Result<(), NodeError> {
-    let _turn = vault.write_lock();
+pub(crate) fn write(key_store: &KeyStore, name: &str, pem: &[u8]) -> Result<(), NodeError> {
+    let _turn = key_store.write_lock();
     put(
-        &vault.root().join(DIRECTORY).join(name),
+        &key_store.root().join(DIRECTORY).join(name),
         pem,
-        sealing_key(vault),
+        sealing_key(key_store),
     )
 }
 
@@ -40,12 +40,12 @@ fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
 }
 
 /// Reads a key. A damaged file is returned unchanged, and fails later when it is parsed.
-pub(crate) fn read(vault: &KeyStore, name: &str) -> Result<Vec<u8>, NodeError> {
-    let _turn = vault.write_lock();
-    let stored = files::read(&vault.root().join(DIRECTORY).join(name))?;
-    match vault.keys().all() {
+pub(crate) fn read(key_store: &KeyStore, name: &str) -> Result<Vec<u8>, NodeError> {
+    let _turn = key_store.write_lock();
+    let stored = files::read(&key_store.root().join(DIRECTORY).join(name))?;
+    match key_store.keys().all() {
         none if none.is_empty() && stored.starts_with(MAGIC) => Err(NodeError::KeysLost {
-            file: vault.root().join(KEYS_FILE).display().to_string(),
+            file: key_store.root().join(KEYS_FILE).display().to_string(),
         }),
         keys => Ok(open(&stored, keys).unwrap_or(stored)),
     }
@@ -58,39 +58,41 @@ fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
 }
 
 /// Encrypts or decrypts the key files to match the key store's autolock setting and current key.
-pub(crate) fn reseal(vault: &KeyStore) -> Result<(), NodeError> {
-    let _turn = vault.write_lock();
-    convert(vault, sealing_key(vault))
+pub(crate) fn reseal(key_store: &KeyStore) -> Result<(), NodeError> {
+    let _turn = key_store.write_lock();
+    convert(key_store, sealing_key(key_store))
 }
 
 /// Decrypts the key files and removes the key store after a demotion, since a worker starts without
 /// an unlock key. A key store that was never unlocked remains until `leave`.
-pub(crate) fn release(vault: &KeyStore) -> Result<(), NodeError> {
-    if vault.keys().current().is_none() {
+pub(crate) fn release(key_store: &KeyStore) -> Result<(), NodeError> {
+    if key_store.keys().current().is_none() {
         return Ok(());
     }
-    let turn = vault.write_lock();
-    convert(vault, None)?;
+    let turn = key_store.write_lock();
+    convert(key_store, None)?;
     drop(turn);
-    discard(vault)
+    discard(key_store)
 }
 
 /// Removes the key store, which makes all data encrypted with its keys unreadable.
-pub(crate) fn discard(vault: &KeyStore) -> Result<(), NodeError> {
-    vault.remove().map_err(|source| failed(vault, source))
+pub(crate) fn discard(key_store: &KeyStore) -> Result<(), NodeError> {
+    key_store
+        .remove()
+        .map_err(|source| failed(key_store, source))
 }
 
 /// Returns the error for a key store that cannot be written.
-pub(crate) fn failed(vault: &KeyStore, source: std::io::Error) -> NodeError {
+pub(crate) fn failed(key_store: &KeyStore, source: std::io::Error) -> NodeError {
     NodeError::File {
-        file: vault.root().join(KEYS_FILE).display().to_string(),
+        file: key_store.root().join(KEYS_FILE).display().to_string(),
         source,
     }
 }
 
-fn convert(vault: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
+fn convert(key_store: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
     for name in [KEY_FILE, ROOT_KEY_FILE] {
-        let path = vault.root().join(DIRECTORY).join(name);
+        let path = key_store.root().join(DIRECTORY).join(name);
         let stored = match files::read(&path) {
             Err(NodeError::MissingFile { .. }) => continue,
             read => read?,
@@ -101,7 +103,7 @@ fn convert(vault: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
             None => !is_sealed,
         };
         let pem = match is_sealed {
-            true => open(&stored, vault.keys().all()),
+            true => open(&stored, key_store.keys().all()),
             false => Some(stored),
         };
         if let Some(pem) = pem.filter(|_| !is_as_asked) {

@@ -47,7 +47,7 @@ impl Locked {
     /// # Errors
     /// If the directory or the socket is unavailable.
     pub async fn find(state_dir: &Path, control_socket: &Path) -> Result<Option<Self>, NodeError> {
-        if !KeyStore::open(state_dir).is_ok_and(|vault| vault.is_locked()) {
+        if !KeyStore::open(state_dir).is_ok_and(|key_store| key_store.is_locked()) {
             return Ok(None);
         }
         let dir = StateDir::open(state_dir)?;

@@ -93,8 +93,8 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if !dir.raft_log().exists() {
         return false;
     }
-    let vault = dir.key_store();
-    if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
+    let key_store = dir.key_store();
+    if key_store.is_locked() && key.is_none_or(|key| key_store.unlock(key).is_err()) {
         return true;
     }
     match ReplayedLog::read(dir) {
