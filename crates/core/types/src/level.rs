@@ -88,8 +88,11 @@ pub const WEBHOOKS: u32 = 3;
 /// An update prepares a task with a new image while the old task still runs.
 pub const STANDBY_TASKS: u32 = 3;
 
+/// Each copy of a volume has a generation, which tells a current copy from a superseded one.
+pub const COPY_GENERATIONS: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = VOLUME_CLAIMS;
+pub const NEWEST: u32 = COPY_GENERATIONS;
 
 /// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
 /// so it avoids the prefix `swarm.`, under which they reject unknown keys.
