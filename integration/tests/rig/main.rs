@@ -10,6 +10,7 @@ mod cluster_view;
 mod compose;
 mod connections;
 mod containers;
+mod data_differential;
 mod doctor;
 mod encryption;
 mod ends;
