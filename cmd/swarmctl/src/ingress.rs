@@ -256,7 +256,11 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
                 "" => "none".to_owned(),
                 issuer => format!("{issuer}, until {until:.10}"),
             },
-            "Problem": route.problem,
+            "Problem": match (route.problem.as_str(), route.last_error.as_str()) {
+                (problem, "") => problem.to_owned(),
+                ("", error) => format!("a request failed: {error}"),
+                (problem, error) => format!("{problem}; a request failed: {error}"),
+            },
         })
     };
     let columns = &[

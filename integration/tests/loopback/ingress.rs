@@ -13,10 +13,10 @@ use crate::managers::{raise_level, wait_newest_level};
 use crate::support::reserve_port;
 
 const SLOW: Duration = Duration::from_secs(60);
-const PAGE: &str = "https://web.localhost:18443/cgi-bin/client";
+pub(crate) const PAGE: &str = "https://web.localhost:18443/cgi-bin/client";
 
 /// Repeats a script until its output contains `part`.
-fn wait_printed(cluster: &Cluster, script: &str, part: &str) -> Result<()> {
+pub(crate) fn wait_printed(cluster: &Cluster, script: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{script} to print {part}"), SLOW, |cluster| {
         let output = sh(cluster, script)?;
         ensure!(output.contains(part), "{output}");
@@ -24,7 +24,7 @@ fn wait_printed(cluster: &Cluster, script: &str, part: &str) -> Result<()> {
     })
 }
 
-fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
+pub(crate) fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
         let output = ctl(cluster, line)?.ok()?;
         ensure!(output.contains(part), "{output}");
@@ -32,14 +32,14 @@ fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     })
 }
 
-fn enable(cluster: &Cluster, flags: &str) -> Result<()> {
+pub(crate) fn enable(cluster: &Cluster, flags: &str) -> Result<()> {
     ctl(cluster, format!("ingress enable {PORTS} {flags}").trim())?.ok()?;
     let ca = ctl(cluster, "ingress ca")?.ok()?;
     Ok(std::fs::write(cluster.dir().join("ca.pem"), ca)?)
 }
 
 /// Creates a service that echoes the `X-Forwarded-For` header.
-fn create_web(cluster: &Cluster, port: u16, flags: &str) -> Result<()> {
+pub(crate) fn create_web(cluster: &Cluster, port: u16, flags: &str) -> Result<()> {
     let page = "#!/bin/sh\necho; echo \"for=$HTTP_X_FORWARDED_FOR;\"\n";
     sh(cluster, "mkdir -p www/cgi-bin")?;
     std::fs::write(cluster.dir().join("www/cgi-bin/client"), page)?;
@@ -52,7 +52,7 @@ fn create_web(cluster: &Cluster, port: u16, flags: &str) -> Result<()> {
     ctl(cluster, &create)?.ok().map(drop)
 }
 
-fn curl(cluster: &Cluster, node: usize, words: &str) -> String {
+pub(crate) fn curl(cluster: &Cluster, node: usize, words: &str) -> String {
     let address = &cluster.node(node).address;
     format!("curl -sS -m20 --noproxy '*' --cacert ca.pem --connect-to ::{address}: {words}")
 }

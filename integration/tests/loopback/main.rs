@@ -24,6 +24,7 @@ mod forcing;
 mod idle;
 mod images;
 mod ingress;
+mod ingress_updates;
 mod leaving;
 mod locks;
 mod managers;

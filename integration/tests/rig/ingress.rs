@@ -1,6 +1,7 @@
 //! The ingress on real hosts: no request fails, and certificates come from a real ACME server.
 
 mod certificates;
+mod differential;
 mod scaling;
 
 use std::collections::BTreeMap;

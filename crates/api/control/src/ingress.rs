@@ -10,14 +10,17 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_state::{Action, Draft, State};
-use ingress_routes::certificate::{Validity, inspect};
+use ingress_routes::certificate::{Validity, check_key, inspect};
 use types::ingress::{Attempts, HostCertificate, Ingress, IngressSettings, Proxy};
 use types::level::INGRESS;
 use types::route::Route;
 use types::service::Protocol;
-use types::{Entropy, IngressId, Meta, NodeId, SecretBytes, Service, ServiceId, ServiceSpec};
+use types::{
+    Entropy, IngressId, Meta, NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Timestamp,
+};
 use wire::swarm::v1 as pb;
 
 use crate::crud;
@@ -31,6 +34,9 @@ const ROUTES_MAX: usize = 100;
 /// Limits of the problems that are stored for one proxy.
 const PROBLEMS_MAX: usize = 16;
 const PROBLEM_CHARS_MAX: usize = 400;
+
+/// How far the clock of a certificate's issuer may be ahead.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 const ROOTS_BYTES_MAX: usize = 64 * 1024;
 
@@ -70,6 +76,22 @@ fn secret_certificate<'a>(
         .data;
     let validity = inspect(data.expose(), host).map_err(|why| format!("secret {name:?} {why}"))?;
     Ok((data, validity))
+}
+
+/// Refuses a secret that would take a site down if it replaced the host's certificate.
+fn check_replacement(state: &State, name: &str, host: &str) -> std::result::Result<(), String> {
+    let (data, validity) = secret_certificate(state, name, host)?;
+    check_key(data.expose()).map_err(|why| format!("secret {name:?} {why}"))?;
+    let [from, until] = [validity.not_before, validity.not_after].map(Timestamp::from_secs);
+    let (defect, at) = match state.time() {
+        now if until <= now => ("expired at", until),
+        now if from.since(now) > CLOCK_SKEW_MAX => ("is not valid before", from),
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "the certificate in secret {name:?} {defect} {:.19}Z",
+        at.to_string()
+    ))
 }
 
 /// The services whose routes take their certificates from a secret.
@@ -291,7 +313,16 @@ fn check_certificate(
     let Some(name) = &route.certificate else {
         return Ok(());
     };
-    secret_certificate(state, name, &route.host)?;
+    // A service can still be scaled and rolled back with a certificate that has since expired.
+    let service = id.and_then(|id| state.services().get(id));
+    let specs = service
+        .iter()
+        .flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
+    let mut known = specs.flat_map(|spec| spec.options.routes.values());
+    match known.any(|r| r.host == route.host && r.certificate == route.certificate) {
+        true => secret_certificate(state, name, &route.host).map(drop)?,
+        false => check_replacement(state, name, &route.host)?,
+    }
     let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
     let all = others
         .map(|(_, route)| route)

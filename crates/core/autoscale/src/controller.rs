@@ -12,7 +12,7 @@ use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp}
 
 use crate::error_rate::{ErrorRates, ResponseCounts};
 use crate::scaler::{Decision, Load, Sample, Scaler};
-use crate::traffic::{NodeTraffic, Traffic, is_entry};
+use crate::traffic::{NodeTraffic, RouteResponses, Traffic, is_entry};
 
 /// How often [`Controller::plan`] is to be called.
 pub const PERIOD: Duration = Duration::from_secs(1);
@@ -190,7 +190,7 @@ impl Controller {
     }
 
     /// The responses of a route in the last minute.
-    pub fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> ResponseCounts {
+    pub fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> RouteResponses {
         self.traffic.of_route(service, route, now)
     }
 }

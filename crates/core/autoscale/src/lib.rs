@@ -14,4 +14,4 @@ mod traffic;
 pub use controller::{ChangeKind, Controller, PERIOD, ServiceChange, is_watched};
 pub use error_rate::ResponseCounts;
 pub use scaler::Decision;
-pub use traffic::{NodeTraffic, RouteTraffic};
+pub use traffic::{NodeTraffic, RouteResponses, RouteTraffic};

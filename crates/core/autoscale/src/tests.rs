@@ -94,6 +94,7 @@ impl World {
                     open_milli: open * 1_000,
                     is_active: open > 0,
                     outcomes: <_>::default(),
+                    cause: String::new(),
                 }];
                 let report = NodeTraffic {
                     routes,

@@ -14,6 +14,9 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 /// The window of the response counts that are displayed for a route.
 const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
+/// The length of the code of a cause.
+const CAUSE_BYTES_MAX: usize = 32;
+
 /// What an entry node has seen since its last report.
 #[derive(Debug, Clone, Default)]
 pub struct NodeTraffic {
@@ -36,6 +39,17 @@ pub struct RouteTraffic {
     pub is_active: bool,
     /// Its responses.
     pub outcomes: ResponseCounts,
+    /// The code of the cause of the last request that failed in the proxy; empty if none did.
+    pub cause: String,
+}
+
+/// The responses of a route in the last minute.
+#[derive(Debug, Clone, Default)]
+pub struct RouteResponses {
+    /// Their numbers.
+    pub counts: ResponseCounts,
+    /// The latest [`RouteTraffic::cause`] that was not empty.
+    pub cause: String,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +57,8 @@ pub(crate) struct Traffic {
     /// The latest report of each node: when it came, and the open requests of each service.
     nodes: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
     routes: BTreeMap<(ServiceId, String), Series>,
+    /// The latest cause of a failed request on each route, and when it was reported.
+    causes: BTreeMap<(ServiceId, String), (Timestamp, String)>,
 }
 
 /// The entry nodes that are up and have a proxy.
@@ -77,8 +93,14 @@ impl Traffic {
                 *sum = sum.saturating_add(one.open_milli);
                 let series = self.routes.entry((one.service, one.route.clone()));
                 series.or_default().add(now, one.outcomes, ROUTE_WINDOW);
+                if (1..=CAUSE_BYTES_MAX).contains(&one.cause.len()) {
+                    let key = (one.service, one.route.clone());
+                    self.causes.insert(key, (now, one.cause.clone()));
+                }
             }
         }
+        self.causes
+            .retain(|_, (at, _)| now.since(*at) <= ROUTE_WINDOW);
         self.nodes.insert(node, (now, open));
         self.nodes
             .retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
@@ -109,10 +131,16 @@ impl Traffic {
         service: ServiceId,
         route: &str,
         now: Timestamp,
-    ) -> ResponseCounts {
-        let series = self.routes.get(&(service, route.to_owned()));
-        series.map_or_else(ResponseCounts::default, |s| {
-            s.since(now.minus(ROUTE_WINDOW))
-        })
+    ) -> RouteResponses {
+        let key = (service, route.to_owned());
+        let counts = self
+            .routes
+            .get(&key)
+            .map(|s| s.since(now.minus(ROUTE_WINDOW)));
+        let cause = self.causes.get(&key).map(|(_, cause)| cause.clone());
+        RouteResponses {
+            counts: counts.unwrap_or_default(),
+            cause: cause.unwrap_or_default(),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -34,9 +35,7 @@ pub struct Validity {
 /// # Errors
 /// A sentence fragment that describes the defect.
 pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-    let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
-    PrivateKeyDer::from_pem_slice(pem).map_err(|_| "holds no unencrypted PEM private key")?;
+    let (leaf, _) = leaf_and_key(pem)?;
     let invalid = "holds an invalid certificate";
     let (_, parsed) = X509Certificate::from_der(&leaf).map_err(|_| invalid)?;
     let end_entity = webpki::EndEntityCert::try_from(&leaf).map_err(|_| invalid)?;
@@ -50,6 +49,37 @@ pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
         not_before: seconds(parsed.validity().not_before.timestamp()),
         not_after: seconds(parsed.validity().not_after.timestamp()),
     })
+}
+
+/// Checks that a proxy can sign with the key of a PEM text, and that it belongs to the certificate.
+///
+/// # Errors
+/// A sentence fragment that describes the defect.
+pub fn check_key(pem: &[u8]) -> Result<(), &'static str> {
+    let (leaf, key) = leaf_and_key(pem)?;
+    let provider = rustls::crypto::ring::default_provider();
+    match CertifiedKey::from_der(vec![leaf], key, &provider) {
+        Ok(_) => Ok(()),
+        Err(rustls::Error::InconsistentKeys(_)) => {
+            Err("holds a private key that belongs to another certificate")
+        }
+        Err(_) => Err(
+            "holds an unsupported private key; use RSA with 2048 to 4096 bits, P-256, P-384 or \
+             Ed25519",
+        ),
+    }
+}
+
+fn leaf_and_key(
+    pem: &[u8],
+) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), &'static str> {
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
+    let key = PrivateKeyDer::from_pem_slice(pem);
+    Ok((
+        leaf,
+        key.map_err(|_| "holds no unencrypted PEM private key")?,
+    ))
 }
 
 #[cfg(test)]
@@ -72,6 +102,10 @@ mod tests {
         let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         let saved = format!("\u{feff}{key}{chain}").replace('\n', "\r\n");
         assert!(inspect(saved.as_bytes(), "w.a.test").is_ok());
+        assert_eq!(check_key(saved.as_bytes()), Ok(()));
+        let other = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let mixed = check_key(format!("{chain}{other}").as_bytes());
+        assert!(mixed.unwrap_err().contains("another certificate"));
         assert!(inspect(saved.as_bytes(), "*.a.test").is_ok());
         let why = |pem: &str, host| inspect(pem.as_bytes(), host).unwrap_err();
         assert!(why(&saved, "a.test").contains("certificate for a.test"));

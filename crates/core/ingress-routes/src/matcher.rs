@@ -34,6 +34,13 @@ impl<T> Matcher<T> {
         self.0.contains_key(host)
     }
 
+    /// All routes that can serve a host: its own, and those of its wildcard.
+    pub fn of_host(&self, host: &str) -> impl Iterator<Item = &Route> {
+        let wildcard = wildcard_of(host).and_then(|wildcard| self.0.get(&wildcard));
+        let routes = self.0.get(host).into_iter().chain(wildcard).flatten();
+        routes.map(|(route, _)| route)
+    }
+
     /// The route for a host in lower case and a path.
     pub fn find(&self, host: &str, path: &str) -> Option<&(Route, T)> {
         self.find_all(host, path).first()

@@ -1,7 +1,7 @@
 //! The paths of requests.
 
 /// Where an ACME CA fetches the answer to a challenge.
-const CHALLENGES: &str = "/.well-known/acme-challenge/";
+pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 
 /// Strips a prefix of whole segments from a path.
 pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
@@ -9,21 +9,30 @@ pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
     (rest.is_empty() || rest.starts_with('/')).then_some(rest)
 }
 
-/// Whether a path has a segment `.` or `..`, however it is encoded. A task could resolve such a
-/// path to one that is outside of its route.
+/// Whether a path has a segment `.` or `..`, also with encoded dots. No browser sends such a path.
 pub fn has_dot_segment(path: &str) -> bool {
     let is_dots = |segment: &str| matches!(segment.split(';').next(), Some("." | ".."));
     if !path.contains('%') {
         return path.split(['/', '\\']).any(is_dots);
     }
     let decoded = path.to_ascii_lowercase().replace("%2e", ".");
-    let decoded = decoded.replace("%2f", "/").replace("%5c", "/");
     decoded.split(['/', '\\']).any(is_dots)
+}
+
+/// Whether a path has a dot segment for a server that decodes slashes first. Such a server could
+/// resolve it to a path that is outside of its route.
+pub fn has_hidden_dot_segment(path: &str) -> bool {
+    let decode = || {
+        path.to_ascii_lowercase()
+            .replace("%2f", "/")
+            .replace("%5c", "/")
+    };
+    path.contains('%') && has_dot_segment(&decode())
 }
 
 /// The token of an HTTP-01 challenge, if the path asks for a well-formed one.
 pub fn challenge_token(path: &str) -> Option<&str> {
-    let token = path.strip_prefix(CHALLENGES)?;
+    let token = path.strip_prefix(CHALLENGES)?.strip_prefix('/')?;
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     ((22..=128).contains(&token.len()) && token.bytes().all(is_base64)).then_some(token)
 }
@@ -34,24 +43,26 @@ mod tests {
 
     #[test]
     fn dot_segments_are_found_in_every_spelling() {
-        for path in [
-            "/..",
-            "/a/./b",
-            "/a/%2E%2e/b",
-            "/a%2f..%2Fb",
-            "/a/..;x/b",
-            "/a\\..\\b",
-        ] {
+        for path in ["/..", "/a/./b", "/a/%2E%2e/b", "/a/..;x/b", "/a\\..\\b"] {
             assert!(has_dot_segment(path), "{path}");
         }
         for path in ["/", "/.well-known/x", "/a..b/...", "/a%20b/c.d"] {
-            assert!(!has_dot_segment(path), "{path}");
+            assert!(
+                !has_dot_segment(path) && !has_hidden_dot_segment(path),
+                "{path}"
+            );
+        }
+        for path in ["/a%2f..%2Fb", "/a/%2e%2e%5Cb", "/f/.%2Fa.txt"] {
+            assert!(
+                !has_dot_segment(path) && has_hidden_dot_segment(path),
+                "{path}"
+            );
         }
     }
 
     #[test]
     fn only_a_well_formed_token_is_answered() {
-        let path = |token: &str| format!("{CHALLENGES}{token}");
+        let path = |token: &str| format!("{CHALLENGES}/{token}");
         assert!(challenge_token(&path(&"a-_9".repeat(8))).is_some());
         for token in ["short", &"<b>".repeat(10), &"a".repeat(129)] {
             assert_eq!(challenge_token(&path(token)), None);

@@ -41,6 +41,9 @@ pub struct LocalTask {
     pub pid: i32,
     /// The ports that routes lead to. No other port can be reached through the proxy.
     pub ports: BTreeSet<u16>,
+    /// Whether a drain ends its idle event streams and tunnels instead of waiting for them.
+    #[serde(default)]
+    pub ends_idle_streams: bool,
 }
 
 /// What an entry node serves to clients.
@@ -120,12 +123,19 @@ pub struct Owner {
     pub is_sticky: bool,
     /// Whether it scales to zero, so that a request may have to wait for its first task.
     pub may_sleep: bool,
+    /// Whether an update or a rollback is replacing its tasks, so that one will soon be ready.
+    pub is_updating: bool,
 }
 
 impl Route {
     /// Host and path.
     pub fn address(&self) -> String {
         format!("{}{}", self.host, self.path)
+    }
+
+    /// Whether its tasks answer ACME challenges themselves.
+    pub fn takes_challenges(&self) -> bool {
+        self.path == crate::path::CHALLENGES && matches!(self.target, Target::Tasks { .. })
     }
 
     /// Whether the service has no task, and a request would wake it.
@@ -159,6 +169,18 @@ pub struct Backend {
     pub task: String,
     /// The ID of its node.
     pub node: String,
+    /// How to reach it, if it was started for another port or protocol than the route has now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
+}
+
+/// How a task is reached.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upstream {
+    /// Its port.
+    pub port: u16,
+    /// Whether it speaks HTTP/2 instead of HTTP/1.1.
+    pub h2c: bool,
 }
 
 #[cfg(test)]

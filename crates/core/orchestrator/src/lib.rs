@@ -68,4 +68,5 @@ pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
 pub use slot::records;
 pub use spec_change::{rescale, revise};
+pub use spec_diff::replaces_tasks;
 pub use update::{UNPLACED_DEADLINE, abort};

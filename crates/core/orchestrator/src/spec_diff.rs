@@ -107,6 +107,11 @@ impl Difference {
     }
 }
 
+/// Whether an update from one spec to the other replaces every task.
+pub fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    Difference::between(old, new) == Difference::Hard
+}
+
 /// The runtime without pull credentials.
 fn without_credentials(runtime: &Runtime) -> Runtime {
     let mut copy = runtime.clone();

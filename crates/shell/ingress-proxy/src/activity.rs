@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, LINGER_TIMEOUT, STALL_TIMEOUT};
+use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, LINGER_TIMEOUT, PAUSE_TIMEOUT};
 use crate::lock;
 
 /// The recent activity of a connection.
@@ -83,8 +83,8 @@ impl Activity {
         let idle_since = is_idle.then_some(times.idle_since);
         let limits = [
             (head_since, HEADER_TIMEOUT, TimeoutKind::Slow),
-            (times.blocked_since, STALL_TIMEOUT, TimeoutKind::Slow),
-            (held_up_since, STALL_TIMEOUT, TimeoutKind::Slow),
+            (times.blocked_since, PAUSE_TIMEOUT, TimeoutKind::Slow),
+            (held_up_since, PAUSE_TIMEOUT, TimeoutKind::Slow),
             (idle_since, IDLE_TIMEOUT, TimeoutKind::Idle),
         ];
         let running = limits.into_iter();
@@ -243,15 +243,15 @@ mod tests {
         let activity = Activity::new();
         let (mut download, long_poll) = (activity.begin(), activity.begin());
         download.set_offered(true);
-        assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
+        assert_eq!(passed(&activity, 2 * PAUSE_TIMEOUT, true), None);
         drop(long_poll);
-        assert_eq!(passed(&activity, STALL_TIMEOUT / 2, true), None);
+        assert_eq!(passed(&activity, PAUSE_TIMEOUT / 2, true), None);
         assert_eq!(
-            passed(&activity, STALL_TIMEOUT, true),
+            passed(&activity, PAUSE_TIMEOUT, true),
             Some(TimeoutKind::Slow)
         );
         download.set_offered(false);
-        assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
+        assert_eq!(passed(&activity, 2 * PAUSE_TIMEOUT, true), None);
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
         activity.received();
         assert_eq!(after(IDLE_TIMEOUT * 100), None);
         assert!(activity.wrote(Poll::<()>::Pending).is_pending());
-        assert_eq!(after(STALL_TIMEOUT), Some(TimeoutKind::Slow));
+        assert_eq!(after(PAUSE_TIMEOUT), Some(TimeoutKind::Slow));
         assert!(activity.wrote(Poll::Ready(())).is_ready());
         drop(busy);
         assert_eq!(after(HEADER_TIMEOUT), None);

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use ingress_routes::retry::Failure;
+use ingress_routes::Cause;
 use tokio::net::UnixStream;
 
 use crate::unix_socket::with_socket_path;
@@ -39,7 +39,7 @@ pub fn listen(dir: &Path) -> io::Result<tokio::net::UnixListener> {
     tokio::net::UnixListener::from_std(listener)
 }
 
-pub(crate) async fn connect() -> Result<UnixStream, Failure> {
+pub(crate) async fn connect() -> Result<UnixStream, Cause> {
     let connected = UnixStream::connect(SOCKET).await;
-    connected.map_err(|_| Failure::Unsent)
+    connected.map_err(|_| Cause::TaskUnreachable)
 }

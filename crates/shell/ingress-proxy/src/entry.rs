@@ -10,16 +10,16 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use ingress_routes::retry::{Attempts, Failure};
-use ingress_routes::{Route, Target};
+use ingress_routes::{Cause, Owner, Route, Target, path};
 use tokio::time::{Instant, timeout};
 
 use crate::body::{Body, Payload, plain};
-use crate::hop::Destination;
-use crate::limits::{HEADER_BYTES_MAX, WAIT_TIMEOUT, WAKE_TIMEOUT};
+use crate::limits::{HEADER_BYTES_MAX, UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAKE_TIMEOUT};
 use crate::metrics::MeterGuard;
+use crate::relay::{StreamEnd, relay};
 use crate::request_record::RequestRecord;
 use crate::state::{Endpoint, Proxy, View};
-use crate::{headers, load_balancer, upstream};
+use crate::{headers, load_balancer, redirect};
 
 /// The delay before a retry after every task has refused a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -37,6 +37,15 @@ struct Exchange {
     head: Parts,
     payload: Payload,
     upgrade: Option<OnUpgrade>,
+}
+
+/// What the proxy does with a request.
+enum Action {
+    Respond(Response<Body>),
+    Forward {
+        /// The cluster's answer to an ACME challenge, in case the task does not know the token.
+        challenge: Option<String>,
+    },
 }
 
 fn not_found() -> Response<Body> {
@@ -77,12 +86,14 @@ async fn answer(
         Ok(host) => host,
         Err(why) => return plain(StatusCode::BAD_REQUEST, why),
     };
-    let own = proxy
+    let action = proxy
         .view()
-        .map(|view| respond_or_prepare(&view, client, &host, &mut head, record));
-    if let Some(response) = own.unwrap_or_else(|| Some(not_found())) {
-        return response;
-    }
+        .map(|view| decide(&view, client, &host, &mut head, record));
+    let challenge = match action {
+        None => return not_found(),
+        Some(Action::Respond(response)) => return response,
+        Some(Action::Forward { challenge }) => challenge,
+    };
     let kind = head.headers.get(CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     let Some(payload) = Payload::read(incoming, is_grpc).await else {
@@ -94,59 +105,66 @@ async fn answer(
         head,
         payload,
     };
-    forward(proxy, exchange, record).await
+    let response = forward(proxy, exchange, record).await;
+    match challenge.filter(|_| !response.status().is_success()) {
+        Some(answer) => {
+            record.cause = None;
+            plain(StatusCode::OK, answer)
+        }
+        None => response,
+    }
 }
 
 /// Returns the proxy's own response, or prepares the request for a task.
-fn respond_or_prepare(
+fn decide(
     view: &View,
     client: Client,
     host: &str,
     head: &mut Parts,
     record: &mut RequestRecord<'_>,
-) -> Option<Response<Body>> {
+) -> Action {
     let Some(entry) = view.entry() else {
-        return Some(not_found());
+        return Action::Respond(not_found());
     };
-    if let Some(token) = ingress_routes::path::challenge_token(head.uri.path())
-        && !entry.thumbprint.is_empty()
-        && view.routes.has_host(host)
-    {
-        let answer = format!("{token}.{}", entry.thumbprint);
-        return Some(plain(StatusCode::OK, answer));
+    let has_path_routes = || view.routes.of_host(host).any(|r| !r.path.is_empty());
+    if path::has_hidden_dot_segment(head.uri.path()) && has_path_routes() {
+        return Action::Respond(plain(StatusCode::BAD_REQUEST, headers::DOT_SEGMENT));
     }
-    let Some((route, pool)) = view.routes.find(host, head.uri.path()) else {
-        return Some(not_found());
+    let found = view.routes.find(host, head.uri.path());
+    let token = path::challenge_token(head.uri.path());
+    let token = token.filter(|_| !entry.thumbprint.is_empty() && view.routes.has_host(host));
+    let challenge = token.map(|token| format!("{token}.{}", entry.thumbprint));
+    let is_task_challenge = found.is_some_and(|(route, _)| route.takes_challenges());
+    if let Some(answer) = challenge.as_ref().filter(|_| !is_task_challenge) {
+        return Action::Respond(plain(StatusCode::OK, answer.clone()));
+    }
+    let Some((route, pool)) = found else {
+        return Action::Respond(not_found());
     };
     record.meter = Some(pool.meter.clone());
-    let is_trusted = entry.trusts(client.address);
     let claimed = head.headers.get(headers::FORWARDED_PROTO);
-    let is_secure = client.has_tls || (is_trusted && claimed.is_some_and(|p| p == "https"));
-    let to = match &route.target {
-        Target::Redirect(other) => other.as_str(),
-        Target::Tasks { .. } if !is_secure => host,
+    let is_secure =
+        client.has_tls || (entry.trusts(client.address) && claimed.is_some_and(|p| p == "https"));
+    let (to, target) = match &route.target {
+        Target::Redirect(other) => (other.as_str(), stripped_path(route, head)),
+        Target::Tasks { .. } if !is_secure && !is_task_challenge => (host, None),
         Target::Tasks { .. } => {
-            headers::forward(&mut head.headers, client.address, is_trusted);
-            return None;
+            let trusts = |address| entry.trusts(address);
+            headers::forward(&mut head.headers, client.address, is_secure, trusts);
+            return Action::Forward { challenge };
         }
     };
-    let target = stripped_path(route, head);
-    let target = target.filter(|_| matches!(route.target, Target::Redirect(_)));
+    let port = match view.routes.find(to, head.uri.path()) {
+        Some(_) => redirect::public_https_port(entry, client.has_tls, head),
+        None => 443,
+    };
     let target = target.unwrap_or_else(|| head.uri.to_string());
-    let location = match entry.https_port {
-        port if port != 443 && view.routes.find(to, head.uri.path()).is_some() => {
-            format!("https://{to}:{port}{target}")
-        }
-        _ => format!("https://{to}{target}"),
-    };
-    let mut response = plain(StatusCode::PERMANENT_REDIRECT, "");
-    headers::set(response.headers_mut(), "location", &location);
-    Some(response)
+    Action::Respond(redirect::to_https(to, port, &target))
 }
 
 /// Returns the path and query without the route's prefix, if the route strips it.
 fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
-    let rest = ingress_routes::path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
+    let rest = path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
     let path = if rest.is_empty() { "/" } else { rest };
     Some(match head.uri.query() {
         Some(query) => format!("{path}?{query}"),
@@ -154,14 +172,24 @@ fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
     })
 }
 
+/// Returns how long a request waits for a task of this service.
+fn wait_timeout(service: &Owner) -> Duration {
+    if service.is_updating {
+        UPDATE_WAIT_TIMEOUT
+    } else if service.may_sleep {
+        WAKE_TIMEOUT
+    } else {
+        WAIT_TIMEOUT
+    }
+}
+
 async fn forward(
     proxy: &Proxy,
     mut exchange: Exchange,
     record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
-    let unavailable = || plain(StatusCode::SERVICE_UNAVAILABLE, "no task is available\n");
     let (mut attempts, mut tried) = (Attempts::default(), Vec::new());
-    let (mut changes, mut deadline) = (proxy.changes(), None);
+    let (mut changes, mut waiting_since) = (proxy.changes(), None);
     loop {
         let view = changes.borrow_and_update().clone();
         let (head, routes) = (&exchange.head, view.as_ref().map(|view| &view.routes));
@@ -173,20 +201,14 @@ async fn forward(
         };
         let (route, pool) = choice.service;
         record.meter = Some(pool.meter.clone());
-        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            return unavailable();
-        }
         let open = pool.meter.open();
         let Some(endpoint) = choice.endpoint else {
-            let Ok(_permit) = pool.waiting.try_acquire() else {
-                return unavailable();
-            };
-            let wait_timeout = if route.owner.may_sleep {
-                WAKE_TIMEOUT
-            } else {
-                WAIT_TIMEOUT
-            };
-            deadline.get_or_insert_with(|| Instant::now() + wait_timeout);
+            let waited = waiting_since.get_or_insert_with(Instant::now).elapsed();
+            let permit = pool.waiting.try_acquire();
+            if permit.is_err() || waited >= wait_timeout(&route.owner) {
+                record.cause.get_or_insert(Cause::NoTask);
+                return plain(StatusCode::SERVICE_UNAVAILABLE, "no task is available\n");
+            }
             let _either_way = timeout(RETRY_PAUSE, changes.changed()).await;
             tried.clear();
             continue;
@@ -200,9 +222,10 @@ async fn forward(
                 if route.owner.is_sticky && !choice.has_cookie {
                     set_sticky_cookie(&mut response, endpoint);
                 }
+                record.cause = None;
                 return response;
             }
-            Err(failure) => failure,
+            Err(cause) => record.cause.insert(cause).failure(),
         };
         // A broken request may be the client's fault, which must not count against the task.
         match failure {
@@ -238,30 +261,33 @@ async fn attempt(
     route: &Route,
     (endpoint, open): (&Endpoint, MeterGuard),
     exchange: &mut Exchange,
-) -> Result<Response<Body>, Failure> {
-    let Target::Tasks { port, h2c, .. } = route.target else {
-        return Err(Failure::Unsent);
-    };
+) -> Result<Response<Body>, Cause> {
     let mut head = exchange.head.clone();
     if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
         head.uri = uri;
         headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
     }
     let (task, counted) = (endpoint.task.as_str(), endpoint.load.count());
-    let (response, lease) = match &endpoint.link {
+    let (response, end, held) = match &endpoint.link {
         Some(link) => {
-            let to = Destination { task, port, h2c };
-            (link.send(to, head, &exchange.payload).await?, None)
+            let to = (task, endpoint.upstream);
+            let (response, slot) = link.send(to, head, &exchange.payload).await?;
+            let end = match response.status() {
+                StatusCode::SWITCHING_PROTOCOLS => StreamEnd::LinkFailure(link.monitor()),
+                _ => StreamEnd::Never,
+            };
+            (response, end, (slot, None))
         }
         None => {
-            let admission = proxy.local_tasks.admit(task, port, h2c).await?;
+            let admission = proxy.local_tasks.admit(task, endpoint.upstream).await?;
             let (response, lease) = admission.send(head, exchange.payload.body()).await?;
-            (response, Some(lease))
+            (response, lease.stream_end(), (None, Some(lease)))
         }
     };
-    Ok(upstream::relay(
+    relay(
         response,
         exchange.upgrade.take(),
-        (counted, lease, open),
-    ))
+        end,
+        (counted, held, open),
+    )
 }

@@ -2,7 +2,7 @@
 //!
 //! Within the proxy, a request has the form of HTTP/1.1: a path, and exactly one `Host` header.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
@@ -13,7 +13,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version};
 const HOP_PREFIX: &str = "swarm-hop-";
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
+const REAL_IP: &str = "x-real-ip";
 pub(crate) const FORWARDED_PROTO: &str = "x-forwarded-proto";
+
+pub(crate) const DOT_SEGMENT: &str = "the path has a dot segment\n";
 
 fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let names = headers.keys().filter(|name| is_unwanted(name.as_str()));
@@ -33,7 +36,7 @@ fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
 }
 
 /// Removes the headers that concern only one connection.
-pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let listed: Vec<_> = tokens(headers, CONNECTION)
         .map(str::to_ascii_lowercase)
         .collect();
@@ -49,10 +52,50 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     });
 }
 
-/// Marks a request or a response as the start of a WebSocket.
-pub(crate) fn set_upgrade(headers: &mut HeaderMap) {
+/// Removes the hop-by-hop headers of a response, and leaves at most one `Content-Length`, which
+/// is true (RFC 9112, section 6.3).
+pub(crate) fn normalize_response(headers: &mut HeaderMap) {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+    // hyper has checked that repeated lengths are equal.
+    let repeated = tokens(headers, CONTENT_LENGTH).nth(1).map(str::to_owned);
+    if let Some(length) = repeated {
+        set(headers, "content-length", &length);
+    }
+    remove_hop_by_hop(headers);
+}
+
+/// Returns the protocols in `Upgrade` that may be tunneled. Those that carry HTTP are left out,
+/// because they would let a client send requests that no route has matched.
+pub(crate) fn upgrade_protocols(headers: &HeaderMap) -> Option<HeaderValue> {
+    let is_allowed = |protocol: &&str| {
+        let name = protocol
+            .split(['/', ' ', '\t', ';'])
+            .next()
+            .unwrap_or_default();
+        let name = name.to_ascii_lowercase();
+        !name.starts_with("h2") && !["", "http", "tls"].contains(&name.as_str())
+    };
+    let allowed: Vec<_> = tokens(headers, UPGRADE).filter(is_allowed).collect();
+    let value = HeaderValue::from_str(&allowed.join(", ")).ok();
+    value.filter(|value| !value.is_empty())
+}
+
+/// Marks a request or a response as the start of a tunnel.
+pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(UPGRADE, protocols);
+}
+
+/// Whether a header names an authentication scheme that logs in the connection, not the request.
+pub(crate) fn has_connection_login(headers: &HeaderMap, name: HeaderName) -> bool {
+    let mut schemes = tokens(headers, name).filter_map(|value| value.split_whitespace().next());
+    schemes.any(|scheme| {
+        ["ntlm", "negotiate"]
+            .iter()
+            .any(|s| scheme.eq_ignore_ascii_case(s))
+    })
 }
 
 fn authority(head: &Parts) -> Result<Authority, &'static str> {
@@ -95,22 +138,19 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
         return Err("the request has no path\n");
     }
     if ingress_routes::path::has_dot_segment(path) {
-        return Err("the path has a dot segment\n");
+        return Err(DOT_SEGMENT);
     }
     let headers = &mut head.headers;
     if headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH) {
         return Err("the request has conflicting lengths\n");
     }
-    // Allow only WebSocket upgrades. Others, such as h2c, would let a client send requests that no
-    // route has matched.
-    let is_websocket = head.version == Version::HTTP_11
-        && has_token(headers, CONNECTION, "upgrade")
-        && has_token(headers, UPGRADE, "websocket");
+    let is_upgrade = head.version == Version::HTTP_11 && has_token(headers, CONNECTION, "upgrade");
+    let protocols = is_upgrade.then(|| upgrade_protocols(headers)).flatten();
     let takes_trailers = has_token(headers, TE, "trailers");
     remove_hop_by_hop(headers);
     headers.remove(EXPECT);
-    if is_websocket {
-        set_upgrade(headers);
+    if let Some(protocols) = protocols {
+        set_upgrade(headers, protocols);
     }
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -142,25 +182,65 @@ fn join(headers: &mut HeaderMap, name: &'static str, separator: &[u8], last: Opt
     }
 }
 
+/// Returns the last address in `X-Forwarded-For` that is not a trusted proxy. The client can have
+/// written the entries before it.
+fn real_ip(headers: &HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -> IpAddr {
+    let lines = headers.get_all(FORWARDED_FOR).iter().rev();
+    let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let parse = |entry: &[u8]| {
+        let text = str::from_utf8(entry).ok()?.trim();
+        let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
+        text.parse::<IpAddr>().ok().or_else(with_port)
+    };
+    let mut client = peer;
+    for address in entries.map_while(parse) {
+        if !trusts(client) {
+            break;
+        }
+        client = address.to_canonical();
+    }
+    client
+}
+
 /// Adds the `X-Forwarded-*` and `X-Real-IP` headers. Keeps existing ones only from a trusted proxy.
-pub(crate) fn forward(headers: &mut HeaderMap, client: IpAddr, is_trusted: bool) {
+pub(crate) fn forward(
+    headers: &mut HeaderMap,
+    peer: IpAddr,
+    is_secure: bool,
+    trusts: impl Fn(IpAddr) -> bool,
+) {
+    let is_trusted = trusts(peer);
+    remove_where(headers, |name| {
+        let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == REAL_IP;
+        // CGI and similar interfaces treat an underscore as a dash. No proxy writes one.
+        let is_disguised = name.contains('_') && is_claim(&name.replace('_', "-"));
+        is_disguised || (!is_trusted && (name == "forwarded" || is_claim(name)))
+    });
+    // Some proxies name the client only in `X-Real-IP`.
+    if headers.contains_key(FORWARDED_FOR) || !headers.contains_key(REAL_IP) {
+        let client = real_ip(headers, peer, trusts);
+        set(headers, REAL_IP, &client.to_string());
+    }
+    join(headers, FORWARDED_FOR, b", ", Some(&peer.to_string()));
+    let (scheme, port) = if is_secure {
+        ("https", "443")
+    } else {
+        ("http", "80")
+    };
+    let scheme = HeaderValue::from_static(scheme);
+    headers.entry(FORWARDED_PROTO).or_insert(scheme);
+    let Some(host) = headers.get(HOST).cloned() else {
+        return;
+    };
+    // A port that a trusted proxy has left out is unknown.
     if !is_trusted {
-        // CGI and similar interfaces treat an underscore as a dash.
-        remove_where(headers, |name| {
-            let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == "x-real-ip";
-            name == "forwarded" || (name.starts_with('x') && is_claim(&name.replace('_', "-")))
-        });
+        let given = host.to_str().ok().and_then(|host| host.rsplit_once(':'));
+        let given = given
+            .map(|(_, port)| port)
+            .filter(|port| !port.ends_with(']'));
+        set(headers, "x-forwarded-port", given.unwrap_or(port));
     }
-    let client = client.to_string();
-    join(headers, FORWARDED_FOR, b", ", Some(&client));
-    if !headers.contains_key("x-real-ip") {
-        set(headers, "x-real-ip", &client);
-    }
-    let https = HeaderValue::from_static("https");
-    headers.entry(FORWARDED_PROTO).or_insert(https);
-    if let Some(host) = headers.get(HOST).cloned() {
-        headers.entry("x-forwarded-host").or_insert(host);
-    }
+    headers.entry("x-forwarded-host").or_insert(host);
 }
 
 /// Converts a request from the proxy's form to that of HTTP/2.

@@ -5,26 +5,30 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use http::header::UPGRADE;
 use http::request::Parts;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper::body::Incoming;
-use ingress_routes::KeyedChain;
 use ingress_routes::retry::Failure;
+use ingress_routes::{Cause, KeyedChain, Upstream};
 use rustls::pki_types::ServerName;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::body::{self, Payload};
+use crate::h2_pool::{H2Pool, Server, StreamSlot};
 use crate::limits::CONNECT_TIMEOUT;
 use crate::local::Admission;
-use crate::upstream::{self, Sender, SharedConnection};
+use crate::upstream::{self, Sender};
 use crate::{headers, lock, tls};
 
 /// The request header that names the destination, as `TASK PORT PROTOCOL`.
@@ -40,14 +44,27 @@ pub(crate) const TICKET: &str = "swarm-hop-ticket";
 /// reach the task. With any other value, the task may have received it.
 pub(crate) const FAILURE: &str = "swarm-hop-failure";
 
+/// The response header with the code of a failure's [`Cause`]. Release 0.3.0 does not send it.
+pub(crate) const CAUSE: &str = "swarm-hop-cause";
+
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A port of a task.
-#[derive(Clone, Copy)]
-pub(crate) struct Destination<'a> {
-    pub(crate) task: &'a str,
-    pub(crate) port: u16,
-    pub(crate) h2c: bool,
+/// The interval at which a node with open tunnels is checked.
+const MONITOR_PERIOD: Duration = Duration::from_secs(2);
+
+/// A node counts as lost after this many failed checks in a row.
+const MONITOR_FAILURES_MAX: u32 = 3;
+
+/// Watches the link to a node for the tunnels to it, which cannot carry pings themselves.
+pub(crate) struct LinkMonitor {
+    failed: CancellationToken,
+    _checks: AbortOnDropHandle<()>,
+}
+
+impl LinkMonitor {
+    pub(crate) async fn failed(&self) {
+        self.failed.cancelled().await;
+    }
 }
 
 /// A client for another node's proxy.
@@ -55,7 +72,8 @@ pub(crate) struct HopClient {
     address: SocketAddr,
     fingerprint: String,
     identity: KeyedChain,
-    shared: SharedConnection,
+    shared: H2Pool,
+    monitor: Mutex<Weak<LinkMonitor>>,
 }
 
 impl HopClient {
@@ -64,7 +82,8 @@ impl HopClient {
             address: peer.address,
             fingerprint: peer.fingerprint.clone(),
             identity: identity.clone(),
-            shared: SharedConnection::default(),
+            shared: H2Pool::default(),
+            monitor: Mutex::default(),
         }
     }
 
@@ -72,58 +91,114 @@ impl HopClient {
         self.address == peer.address && self.fingerprint == peer.fingerprint
     }
 
-    async fn open(&self, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Failure> {
-        let config = tls::hop_client(&self.identity, &self.fingerprint, protocol);
-        let connector = TlsConnector::from(config.map_err(|_| Failure::Unsent)?);
-        let stream = upstream::connect(self.address).await?;
-        let handshake = connector.connect(ServerName::from(self.address.ip()), stream);
-        let done = timeout(CONNECT_TIMEOUT, handshake).await;
-        let mut stream = done.ok().and_then(Result::ok).ok_or(Failure::Unsent)?;
-        // Wait for the server's greeting byte. In TLS 1.3, a client learns only from the next
-        // message whether its certificate was accepted. Without this wait, a rejection would look
-        // like a failure of a request that was already sent.
-        let mut greeting = [0];
-        let greeted = tokio::io::AsyncReadExt::read_exact(&mut stream, &mut greeting);
-        let greeted = timeout(CONNECT_TIMEOUT, greeted).await;
-        greeted.ok().and_then(Result::ok).ok_or(Failure::Unsent)?;
-        Ok(stream)
+    pub(crate) fn sweep(&self) {
+        self.shared.shrink();
     }
 
-    /// Sends a request to a task of the other node.
+    async fn open(&self, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Cause> {
+        let open = async {
+            let config = tls::hop_client(&self.identity, &self.fingerprint, protocol)?;
+            let stream = upstream::connect(self.address).await?;
+            let name = ServerName::from(self.address.ip());
+            let handshake = TlsConnector::from(config).connect(name, stream);
+            let mut stream = timeout(CONNECT_TIMEOUT, handshake).await??;
+            // Wait for the server's greeting byte. In TLS 1.3, a client learns only from the next
+            // message whether its certificate was accepted. Without this wait, a rejection would
+            // look like a failure of a request that was already sent.
+            timeout(CONNECT_TIMEOUT, stream.read_u8()).await??;
+            Ok::<_, body::BoxError>(stream)
+        };
+        open.await.map_err(|_| Cause::NodeUnreachable)
+    }
+
+    async fn shared_stream(&self) -> Result<(Sender, StreamSlot), Cause> {
+        let open = async { Box::pin(self.open(tls::H2)).await };
+        self.shared.get(open, Server::Proxy).await
+    }
+
+    /// Returns the monitor of this link, which runs while somebody holds it.
+    pub(crate) fn monitor(self: &Arc<Self>) -> Arc<LinkMonitor> {
+        let mut current = lock(&self.monitor);
+        if let Some(monitor) = current.upgrade().filter(|m| !m.failed.is_cancelled()) {
+            return monitor;
+        }
+        let failed = CancellationToken::new();
+        let checks = tokio::spawn(self.clone().check_until_lost(failed.clone()));
+        let monitor = Arc::new(LinkMonitor {
+            failed,
+            _checks: AbortOnDropHandle::new(checks),
+        });
+        *current = Arc::downgrade(&monitor);
+        monitor
+    }
+
+    /// Keeps a shared connection open. Its pings close it when the node is lost.
+    async fn check_until_lost(self: Arc<Self>, failed: CancellationToken) {
+        let mut failures = 0;
+        while failures < MONITOR_FAILURES_MAX {
+            sleep(MONITOR_PERIOD).await;
+            failures = self.shared_stream().await.map_or(failures + 1, |_| 0);
+        }
+        failed.cancel();
+    }
+
+    /// Sends a request to a task of the other node. The slot must be kept until the response has
+    /// ended.
     pub(crate) async fn send(
         &self,
-        to: Destination<'_>,
+        (task, to): (&str, Upstream),
         mut head: Parts,
         payload: &Payload,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<(Response<Incoming>, Option<StreamSlot>), Cause> {
         let protocol = if to.h2c { "h2c" } else { "http" };
-        let target = format!("{} {} {protocol}", to.task, to.port);
+        let target = format!("{task} {} {protocol}", to.port);
         headers::set(&mut head.headers, TARGET, &target);
         if head.headers.contains_key(UPGRADE) {
             let mut sender = upstream::http1(Box::pin(self.open(tls::HTTP1)).await?).await?;
-            return checked(sender.send(head, payload.body()).await?);
+            return Ok((checked(sender.send(head, payload.body()).await)?, None));
         }
-        let open = async { Box::pin(self.open(tls::H2)).await };
-        let mut sender = Sender::Http2(self.shared.get(open, true).await?);
+        let (mut sender, slot) = self.shared_stream().await?;
         if matches!(payload, Payload::Stream { .. }) {
-            let (mut ask, ()) = Request::new(()).into_parts();
-            for (name, value) in [("host", "proxy"), (TARGET, target.as_str()), (RESERVE, "1")] {
-                headers::set(&mut ask.headers, name, value);
-            }
-            let answer = sender.send(ask, body::whole("")).await.ok();
-            let ticket = answer.and_then(|mut answer| answer.headers_mut().remove(TICKET));
-            head.headers.insert(TICKET, ticket.ok_or(Failure::Unsent)?);
+            let ticket = reserve(&mut sender, &target).await?;
+            head.headers.insert(TICKET, ticket);
         }
-        checked(sender.send(head, payload.body()).await?)
+        Ok((
+            checked(sender.send(head, payload.body()).await)?,
+            Some(slot),
+        ))
     }
 }
 
-fn checked(response: Response<Incoming>) -> Result<Response<Incoming>, Failure> {
-    match response.headers().get(FAILURE) {
-        None => Ok(response),
-        Some(word) if word == "unsent" => Err(Failure::Unsent),
-        Some(_) => Err(Failure::Broken),
+/// Reserves a task, and returns the ticket. No failure of this has reached the task.
+async fn reserve(sender: &mut Sender, target: &str) -> Result<HeaderValue, Cause> {
+    let (mut ask, ()) = Request::new(()).into_parts();
+    for (name, value) in [("host", "proxy"), (TARGET, target), (RESERVE, "1")] {
+        headers::set(&mut ask.headers, name, value);
     }
+    match checked(sender.send(ask, body::whole("")).await) {
+        Ok(mut answer) => answer
+            .headers_mut()
+            .remove(TICKET)
+            .ok_or(Cause::NotAccepting),
+        Err(cause) if cause.failure() == Failure::Unsent => Err(cause),
+        Err(_) => Err(Cause::NodeUnreachable),
+    }
+}
+
+/// Turns the other proxy's report of a failure into an error.
+fn checked(sent: Result<Response<Incoming>, Cause>) -> Result<Response<Incoming>, Cause> {
+    let response = sent.map_err(|cause| match cause {
+        Cause::ConnectionClosed => Cause::NodeLost,
+        other => other,
+    })?;
+    let general = match response.headers().get(FAILURE) {
+        None => return Ok(response),
+        Some(word) if word == "unsent" => Cause::NotAccepting,
+        Some(_) => Cause::ConnectionClosed,
+    };
+    let code = response.headers().get(CAUSE);
+    let stated = code.and_then(|code| Cause::from_code(code.to_str().ok()?));
+    Err(stated.unwrap_or(general))
 }
 
 /// The reservations whose requests have not arrived yet, by ticket.

@@ -6,11 +6,12 @@ use http::header::UPGRADE;
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use ingress_routes::retry::Failure;
+use ingress_routes::{Cause, Upstream};
 
 use crate::body::{self, Body, Payload};
-use crate::hop::{Destination, FAILURE, RESERVE, TARGET, TICKET};
+use crate::hop::{CAUSE, FAILURE, RESERVE, TARGET, TICKET};
 use crate::state::Proxy;
-use crate::{headers, upstream};
+use crate::{headers, relay};
 
 /// Handles a request from the proxy with the fingerprint `caller`.
 pub(crate) async fn serve(
@@ -22,37 +23,36 @@ pub(crate) async fn serve(
     let is_allowed = proxy.view().is_some_and(|view| view.is_entry(&caller));
     let served = match is_allowed {
         true => deliver(&proxy, request).await,
-        false => Err(Failure::Unsent),
+        false => Err(Cause::NodeUnreachable),
     };
-    served.unwrap_or_else(|failure| {
+    served.unwrap_or_else(|cause| {
         let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
-        let word = match failure {
+        let word = match cause.failure() {
             Failure::Unsent => "unsent",
             Failure::Broken => "broken",
         };
         headers::set(response.headers_mut(), FAILURE, word);
+        headers::set(response.headers_mut(), CAUSE, cause.code());
         response
     })
 }
 
-fn destination(headers: &HeaderMap) -> Option<Destination<'_>> {
+fn destination(headers: &HeaderMap) -> Option<(&str, Upstream)> {
     let mut words = headers.get(TARGET)?.to_str().ok()?.split(' ');
-    Some(Destination {
-        task: words.next()?,
-        port: words.next()?.parse().ok()?,
-        h2c: words.next()? == "h2c",
-    })
+    let (task, port) = (words.next()?, words.next()?.parse().ok()?);
+    let h2c = words.next()? == "h2c";
+    Some((task, Upstream { port, h2c }))
 }
 
-async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Failure> {
+async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Cause> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (mut head, incoming) = request.into_parts();
     let admission = match proxy.reservations.redeem(&head.headers) {
         Some(admission) => admission,
         None => {
-            let to = destination(&head.headers).ok_or(Failure::Unsent)?;
-            proxy.local_tasks.admit(to.task, to.port, to.h2c).await?
+            let (task, to) = destination(&head.headers).ok_or(Cause::NotAccepting)?;
+            proxy.local_tasks.admit(task, to).await?
         }
     };
     if head.headers.contains_key(RESERVE) {
@@ -60,8 +60,8 @@ async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Respon
         headers::set(response.headers_mut(), TICKET, &ticket);
         return Ok(response);
     }
-    headers::normalize(&mut head).map_err(|_| Failure::Unsent)?;
+    headers::normalize(&mut head).map_err(|_| Cause::NotAccepting)?;
     let body = Payload::stream(incoming, true).body();
     let (response, lease) = admission.send(head, body).await?;
-    Ok(upstream::relay(response, upgrade, lease))
+    relay::relay(response, upgrade, lease.stream_end(), lease)
 }

@@ -8,8 +8,17 @@ pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may be idle. Load balancers commonly keep theirs for 60 s.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// How long a client may stall while it sends a body or reads a response.
+/// How long a client may stall while it sends a body.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a client may read nothing of its responses, as a paused download does.
+pub(crate) const PAUSE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// The idle time after which TCP keepalive probes a connection.
+pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+
+/// Number of headers in a task's HTTP/1.1 response.
+pub(crate) const RESPONSE_HEADERS_MAX: usize = 500;
 
 /// Time for which the rest of an upload is discarded before its connection is closed.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +37,10 @@ pub(crate) const REPLAY_BYTES_MAX: u64 = 64 * 1024;
 
 /// Time that a request waits for a task.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time that a request waits for a task during an update. It covers the default drain time and stop
+/// grace period and a slow start, and is below the 100 s after which common CDNs give up.
+pub(crate) const UPDATE_WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Time that a request waits for the first task of a service that scales to zero.
 pub(crate) const WAKE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,6 +5,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ingress_routes::Cause;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -41,6 +42,8 @@ pub struct RouteMetrics {
     pub open: u64,
     /// The time that the counts cover, in microseconds.
     pub span_micros: u64,
+    /// The code of the cause of the last request that failed in the proxy; empty if none did.
+    pub cause: String,
 }
 
 /// Counts of requests.
@@ -101,6 +104,7 @@ struct MeterState {
     /// When `counts.open_micros` was last updated.
     summed_at: Instant,
     taken_at: Instant,
+    cause: Option<Cause>,
 }
 
 /// Counts a request as open on its route until it is dropped.
@@ -132,6 +136,7 @@ impl Meter {
                 open: 0,
                 summed_at: Instant::now(),
                 taken_at: Instant::now(),
+                cause: None,
             }))
         };
         let reading = before.map_or_else(fresh, |before| before.reading.clone());
@@ -150,8 +155,10 @@ impl Meter {
         MeterGuard(self.reading.clone())
     }
 
-    pub(crate) fn record_response(&self, status: u16, wait: Duration) {
-        let (counts, wait) = (&mut lock(&self.reading).counts, micros(wait));
+    pub(crate) fn record_response(&self, status: u16, wait: Duration, cause: Option<Cause>) {
+        let mut reading = lock(&self.reading);
+        reading.cause = cause.filter(|c| c.is_route_problem()).or(reading.cause);
+        let (counts, wait) = (&mut reading.counts, micros(wait));
         counts.classes[usize::from(status / 100).clamp(1, 5) - 1] += 1;
         counts.wait_micros += wait;
         if let Some(at) = BUCKET_MILLIS.iter().position(|ms| wait <= ms * 1_000) {
@@ -171,6 +178,7 @@ impl Meter {
             counts,
             open: reading.open,
             span_micros: micros(now - since),
+            cause: reading.cause.take().map_or("", Cause::code).to_owned(),
         })
     }
 }

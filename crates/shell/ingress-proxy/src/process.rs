@@ -71,8 +71,7 @@ pub(crate) async fn run(control: UnixListener, pid_file: File) {
     let upkeep = async {
         loop {
             sleep(UPKEEP_PERIOD).await;
-            proxy.local_tasks.sweep();
-            proxy.reservations.sweep();
+            proxy.sweep();
             if pid_file.metadata().is_ok_and(|file| file.nlink() == 0) {
                 proxy.retired.cancel();
             }
@@ -126,7 +125,7 @@ impl Controller {
                 reachable,
                 identity,
             } => {
-                self.proxy.local_tasks.set(&reachable);
+                self.proxy.local_tasks.set(&reachable, &table.tasks);
                 let configured = self.proxy.configure(*table, identity);
                 reply.problems = configured.map_err(io::Error::other)?;
             }

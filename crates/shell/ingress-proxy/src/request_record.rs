@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{HOST, USER_AGENT};
 use http::{HeaderValue, Request};
+use ingress_routes::Cause;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -26,6 +27,8 @@ pub(crate) struct RequestRecord<'a> {
     pub(crate) meter: Option<Arc<Meter>>,
     /// The last task that was tried.
     pub(crate) task: String,
+    /// Why the request has no response from a task.
+    pub(crate) cause: Option<Cause>,
 }
 
 /// The request's fields in the access log. The query is omitted, since it often holds tokens.
@@ -51,6 +54,8 @@ struct Line<'a> {
     route: &'a str,
     service: &'a str,
     task: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
 }
 
 impl RequestFields {
@@ -91,6 +96,7 @@ impl<'a> RequestRecord<'a> {
             status: STATUS_ABANDONED,
             meter: None,
             task: String::new(),
+            cause: None,
         }
     }
 }
@@ -99,7 +105,7 @@ impl Drop for RequestRecord<'_> {
     fn drop(&mut self) {
         let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
         let wait = self.since.elapsed();
-        meter.record_response(self.status, wait);
+        meter.record_response(self.status, wait, self.cause);
         let Some(fields) = &self.fields else { return };
         let line = Line {
             fields,
@@ -108,6 +114,7 @@ impl Drop for RequestRecord<'_> {
             route: &meter.route,
             service: &meter.owner.name,
             task: &self.task,
+            error: self.cause.map(Cause::code),
         };
         if let Ok(line) = serde_json::to_string(&line) {
             self.proxy.log.push(&line);

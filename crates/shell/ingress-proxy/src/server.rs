@@ -26,8 +26,8 @@ use crate::body::{self, Body};
 use crate::control::Port;
 use crate::entry::{self, Client};
 use crate::limits::{
-    CONNECTIONS_MAX, HEADER_BYTES_MAX, HEADER_TIMEOUT, SHARED_STREAMS_MAX, SHARED_WINDOW,
-    STALL_TIMEOUT, STREAM_WINDOW, STREAMS_MAX,
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, HEADER_TIMEOUT, KEEPALIVE_TIME, SHARED_STREAMS_MAX,
+    SHARED_WINDOW, STREAM_WINDOW, STREAMS_MAX,
 };
 use crate::state::Proxy;
 use crate::upstream::Io;
@@ -36,8 +36,11 @@ use crate::{headers, hop_server, tls};
 /// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The window of a client's HTTP/2 connection.
-const CLIENT_WINDOW: u32 = 4 * STREAM_WINDOW;
+/// The window of a client's HTTP/2 stream. It limits an upload to 10 MB/s at a round trip of 100 ms.
+const UPLOAD_WINDOW: u32 = 1 << 20;
+
+/// The window of a client's HTTP/2 connection. One stalled upload does not use it up.
+const CLIENT_WINDOW: u32 = 2 * UPLOAD_WINDOW;
 
 /// The remote end of a connection.
 #[derive(Clone)]
@@ -115,7 +118,7 @@ async fn connection(
     io.stream.set_nodelay(true)?;
     // Enable TCP keepalive, the only way to detect that the client of an idle WebSocket has
     // vanished.
-    SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(STALL_TIMEOUT))?;
+    SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
     let has_tls = port != Port::Http;
     let mut handler = Handler {
         proxy,
@@ -157,7 +160,7 @@ async fn handshake(
     let begun = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
     let config = proxy.view().and_then(|view| match port {
         Port::Hop => Some(view.hop.clone()),
-        _ => view.certificate(begun.client_hello().server_name(), local),
+        _ => proxy.certificate(&view, begun.client_hello().server_name(), local),
     });
     let stream = begun.into_stream(config.ok_or(io::ErrorKind::NotFound)?);
     stream.await.map(Box::new)
@@ -183,19 +186,19 @@ async fn serve_http1(io: impl Io, handler: Handler) {
 async fn serve_http2(io: impl Io, handler: Handler) {
     let (activity, proxy) = (handler.activity.clone(), handler.proxy.clone());
     let mut builder = http2::Builder::new(TokioExecutor::new());
-    builder
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW);
+    builder.timer(TokioTimer::new());
     match handler.caller {
         Caller::Client(_) => builder
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
+            .initial_stream_window_size(UPLOAD_WINDOW)
             .initial_connection_window_size(CLIENT_WINDOW),
         // Many clients share a connection between proxies. Lift the limits on stream resets, so
         // that clients that cancel their requests cannot make hyper close it.
         Caller::Proxy(_) => builder
             .max_concurrent_streams(SHARED_STREAMS_MAX)
             .max_header_list_size(2 * HEADER_BYTES_MAX)
+            .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(SHARED_WINDOW)
             .max_pending_accept_reset_streams(usize::MAX)
             .max_local_error_reset_streams(None),

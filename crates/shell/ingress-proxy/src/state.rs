@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use ingress_routes::{Entry, KeyedChain, Matcher, Table, Target};
+use ingress_routes::{Entry, KeyedChain, Matcher, Table, Target, Upstream};
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 use tokio::sync::{Semaphore, watch};
@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::access_log::AccessLog;
 use crate::body::BoxError;
+use crate::certificates::Certificates;
 use crate::hop::{HopClient, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
@@ -29,6 +30,8 @@ const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
     sessions: Arc<ServerSessionMemoryCache>,
+    /// A self-signed certificate for routed hosts that have none yet.
+    placeholder: OnceLock<Option<Arc<ServerConfig>>>,
     pub(crate) local_tasks: LocalTasks,
     pub(crate) reservations: Reservations,
     /// Cancelled when the proxy must finish its requests and exit.
@@ -47,7 +50,7 @@ pub(crate) struct View {
     pub(crate) hop: Arc<ServerConfig>,
     links: HashMap<String, Arc<HopClient>>,
     loads: HashMap<String, Arc<Load>>,
-    certificates: HashMap<String, Arc<ServerConfig>>,
+    certificates: Certificates,
 }
 
 /// The tasks of a route.
@@ -61,6 +64,7 @@ pub(crate) struct Pool {
 /// A task, as an entry proxy sees it.
 pub(crate) struct Endpoint {
     pub(crate) task: String,
+    pub(crate) upstream: Upstream,
     /// `None` for a task of this node.
     pub(crate) link: Option<Arc<HopClient>>,
     pub(crate) load: Arc<Load>,
@@ -116,6 +120,7 @@ impl Proxy {
         Arc::new(Self {
             view: watch::Sender::new(None),
             sessions: tls::sessions(),
+            placeholder: OnceLock::new(),
             local_tasks: LocalTasks::default(),
             reservations: Reservations::default(),
             retired: CancellationToken::new(),
@@ -172,7 +177,9 @@ impl Proxy {
             let pool = pool(route, &table.node, &links, &mut loads, old);
             (route.clone(), pool)
         }));
-        let (certificates, problems) = self.certificates(&table, old);
+        let load =
+            |entry| Certificates::load(entry, old.map(|old| &old.certificates), &self.sessions);
+        let (certificates, problems) = table.entry.as_ref().map(load).unwrap_or_default();
         let callers = table.peers.values().filter(|peer| peer.is_entry);
         let callers = callers.map(|peer| peer.fingerprint.clone()).collect();
         self.view.send_replace(Some(Arc::new(View {
@@ -187,22 +194,31 @@ impl Proxy {
         Ok(problems)
     }
 
-    fn certificates(
+    /// Returns the certificate for an SNI name. A routed host always gets one, because a CDN that
+    /// redirects to HTTPS brings the CA's first challenge to that port.
+    pub(crate) fn certificate(
         &self,
-        table: &Table,
-        old: Option<&View>,
-    ) -> (HashMap<String, Arc<ServerConfig>>, Vec<String>) {
-        let (mut loaded, mut problems) = (HashMap::new(), Vec::new());
-        for (host, pem) in table.entry.iter().flat_map(|entry| &entry.certificates) {
-            let before = old.and_then(|old| old.certificates.get(host)).cloned();
-            let old_pem = old.and_then(|old| old.entry()?.certificates.get(host));
-            let same = before.filter(|_| old_pem == Some(pem));
-            match same.map_or_else(|| tls::public(pem, self.sessions.clone()), Ok) {
-                Ok(config) => drop(loaded.insert(host.clone(), config)),
-                Err(why) => problems.push(format!("cannot use the certificate of {host}: {why}")),
-            }
+        view: &View,
+        name: Option<&str>,
+        local: IpAddr,
+    ) -> Option<Arc<ServerConfig>> {
+        let Some(name) = name.map(|name| name.trim_end_matches('.')) else {
+            return view.certificates.for_address(local);
+        };
+        let generate = || tls::public(&tls::generate_identity().ok()?, self.sessions.clone()).ok();
+        view.certificates.for_name(name).or_else(|| {
+            view.routes.of_host(name).next()?;
+            self.placeholder.get_or_init(generate).clone()
+        })
+    }
+
+    /// Closes surplus connections, and drops expired reservations.
+    pub(crate) fn sweep(&self) {
+        self.local_tasks.sweep();
+        self.reservations.sweep();
+        for link in self.view().iter().flat_map(|view| view.links.values()) {
+            link.sweep();
         }
-        (loaded, problems)
     }
 }
 
@@ -213,9 +229,13 @@ fn pool(
     loads: &mut HashMap<String, Arc<Load>>,
     old: Option<&View>,
 ) -> Pool {
-    let backends = match &route.target {
-        Target::Tasks { backends, .. } => backends.as_slice(),
-        Target::Redirect(_) => &[],
+    let (default, backends) = match route.target {
+        Target::Tasks {
+            port,
+            h2c,
+            ref backends,
+        } => (Upstream { port, h2c }, backends.as_slice()),
+        Target::Redirect(_) => (Upstream::default(), &[][..]),
     };
     let endpoints = backends.iter().filter_map(|backend| {
         let link = match backend.node == own {
@@ -231,6 +251,7 @@ fn pool(
         let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
         Some(Endpoint {
             task,
+            upstream: backend.upstream.unwrap_or(default),
             link,
             load,
             cookie: cookie.unwrap_or_default(),
@@ -259,23 +280,5 @@ impl View {
     pub(crate) fn is_entry(&self, fingerprint: &str) -> bool {
         let mut peers = self.table.peers.values();
         peers.any(|peer| peer.is_entry && peer.fingerprint == fingerprint)
-    }
-
-    /// Returns the certificate for an SNI name. A client that connects to an IP address sends no
-    /// name, and gets the certificate for the local address. If there is none, as behind NAT, it
-    /// gets the first certificate that is for an IP address.
-    pub(crate) fn certificate(
-        &self,
-        name: Option<&str>,
-        local: IpAddr,
-    ) -> Option<Arc<ServerConfig>> {
-        let get = |host: &str| self.certificates.get(host).cloned();
-        let Some(name) = name else {
-            let mut hosts = self.entry()?.certificates.keys();
-            let mut any_address = || get(hosts.find(|host| host.parse::<IpAddr>().is_ok())?);
-            return get(&local.to_string()).or_else(&mut any_address);
-        };
-        let name = name.trim_end_matches('.');
-        get(name).or_else(|| get(&ingress_routes::wildcard_of(name)?))
     }
 }

@@ -1,10 +1,13 @@
 //! Two proxies on loopback, each on a thread, in front of a task that describes its requests.
 
+mod certificates;
 mod early_responses;
 mod failures;
 mod limits;
 mod load_balancing;
 mod normalization;
+mod streams;
+mod transparency;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,14 +36,14 @@ const HTTP: u16 = 18_080;
 const HTTPS: u16 = 18_443;
 
 async fn describe(mut request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
-    if request.headers().contains_key("upgrade") {
+    if let Some(protocols) = request.headers().get("upgrade").cloned() {
         let upgrade = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
             let (mut from, mut to) = tokio::io::split(TokioIo::new(upgrade.await.unwrap()));
             tokio::io::copy(&mut from, &mut to).await
         });
         let mut response = body::plain(StatusCode::SWITCHING_PROTOCOLS, "");
-        headers::set_upgrade(response.headers_mut());
+        headers::set_upgrade(response.headers_mut(), protocols);
         return Ok(response);
     }
     if request.uri().path() == "/large" {
@@ -169,6 +172,7 @@ impl Pair {
                 backends: Vec::from(["a", "b"].map(|task| Backend {
                     task: task.to_owned(),
                     node: "worker".to_owned(),
+                    upstream: None,
                 })),
             },
         };
@@ -235,6 +239,14 @@ async fn finish(mut stream: impl crate::upstream::Io, body: &[u8]) -> String {
     String::from_utf8(answer).unwrap()
 }
 
+async fn read_head(stream: &mut impl crate::upstream::Io) -> String {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap());
+    }
+    String::from_utf8(head).unwrap()
+}
+
 #[track_caller]
 fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in: {text}");
@@ -245,7 +257,7 @@ async fn clients_cannot_forge_forwarding_headers() {
     let pair = Pair::new().await;
     let claims = "X-Forwarded-For: forged\r\nX_Forwarded_Host: forged\r\nForwarded: forged\r\n\
         Swarm-Hop-Reserve: forged\r\nConnection: secret, upgrade\r\nSecret: forged\r\n\
-        Upgrade: forged\r\nCookie: a=1\r\nCookie: b=2\r\n";
+        Upgrade: h2c-forged\r\nCookie: a=1\r\nCookie: b=2\r\n";
     let seen = pair.ask("GET /x?y", claims).await;
     assert_contains(&seen, "/x?y HTTP/1.1 size=0");
     assert_contains(&seen, r#""x-forwarded-for": "127."#);
@@ -357,14 +369,8 @@ async fn a_request_waits_until_the_other_node_accepts_this_proxy() {
 #[tokio::test]
 async fn a_websocket_and_the_ports_survive_the_replacement_of_both_proxies() {
     let mut pair = Pair::new().await;
-    let mut socket = pair.connect(tls::HTTP1).await;
-    let head = "GET / HTTP/1.1\r\nHost: proxy\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
-    socket.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(socket.read_u8().await.unwrap());
-    }
-    assert_contains(&String::from_utf8(answer).unwrap(), " 101 ");
+    let (mut socket, head) = pair.upgrade("websocket").await;
+    assert_contains(&head, " 101 ");
     for node in [&mut pair.entry, &mut pair.worker] {
         node.supervisor = supervisor(&node.dir, node.addresses);
         node.supervisor.build = "next-".to_owned();

@@ -1,28 +1,25 @@
 //! Connections to tasks and to other proxies, and what their failures mean for a request.
 
 use std::error::Error;
+use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
 
+use http::header::TRANSFER_ENCODING;
 use http::request::Parts;
-use http::{Request, Response, StatusCode, Version};
-use hyper::body::Incoming;
+use http::{HeaderValue, Request, Response};
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::{TrySendError, http1, http2};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use ingress_routes::retry::Failure;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use hyper_util::rt::TokioIo;
+use ingress_routes::Cause;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::body::{self, Body};
+use crate::body::Body;
 use crate::headers;
-use crate::limits::{CONNECT_TIMEOUT, HEADER_BYTES_MAX, SHARED_WINDOW, STREAM_WINDOW};
+use crate::limits::{CONNECT_TIMEOUT, KEEPALIVE_TIME, RESPONSE_HEADERS_MAX};
 use crate::task_stream::TaskStream;
-
-/// The idle time before another proxy is pinged. The ping times out after twice this time.
-const PING_PERIOD: Duration = Duration::from_secs(4);
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
@@ -34,57 +31,23 @@ pub(crate) enum Sender {
     Http2(http2::SendRequest<Body>),
 }
 
-pub(crate) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-    let stream = connected.ok().and_then(Result::ok).ok_or(Failure::Unsent)?;
-    stream.set_nodelay(true).map_err(|_| Failure::Unsent)?;
+pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
     Ok(stream)
 }
 
-pub(crate) async fn http1(io: impl Io) -> Result<Sender, Failure> {
-    let opened = http1::handshake(TokioIo::new(TaskStream::new(io))).await;
-    let (sender, connection) = opened.map_err(|_| Failure::Unsent)?;
+/// Starts an HTTP/1.1 client that accepts the irregular responses which browsers accept.
+pub(crate) async fn http1(io: impl Io) -> Result<Sender, Cause> {
+    let handshake = http1::Builder::new()
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .max_headers(RESPONSE_HEADERS_MAX)
+        .handshake(TokioIo::new(TaskStream::new(io)));
+    let (sender, connection) = handshake.await.map_err(|_| Cause::TaskUnreachable)?;
     tokio::spawn(connection.with_upgrades());
     Ok(Sender::Http1(sender))
-}
-
-/// One HTTP/2 connection for all requests to a destination.
-#[derive(Default)]
-pub(crate) struct SharedConnection(Mutex<Option<http2::SendRequest<Body>>>);
-
-impl SharedConnection {
-    /// Returns the connection, and opens it if necessary. Do not enable `pings` for tasks, because
-    /// gRPC servers reject frequent pings.
-    pub(crate) async fn get<T: Io>(
-        &self,
-        open: impl Future<Output = Result<T, Failure>>,
-        pings: bool,
-    ) -> Result<http2::SendRequest<Body>, Failure> {
-        let get = async {
-            let mut slot = self.0.lock().await;
-            if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
-                return Ok(sender.clone());
-            }
-            let io = TokioIo::new(open.await?);
-            let mut builder = http2::Builder::new(TokioExecutor::new());
-            builder
-                .timer(TokioTimer::new())
-                .initial_stream_window_size(STREAM_WINDOW)
-                .initial_connection_window_size(SHARED_WINDOW)
-                .max_header_list_size(2 * HEADER_BYTES_MAX)
-                .keep_alive_interval(pings.then_some(PING_PERIOD))
-                .keep_alive_timeout(2 * PING_PERIOD)
-                .max_local_error_reset_streams(None)
-                .keep_alive_while_idle(true);
-            let opened = Box::pin(builder.handshake(io)).await;
-            let (sender, connection) = opened.map_err(|_| Failure::Unsent)?;
-            tokio::spawn(connection);
-            Ok(slot.insert(sender).clone())
-        };
-        timeout(CONNECT_TIMEOUT, get)
-            .await
-            .unwrap_or(Err(Failure::Unsent))
-    }
 }
 
 impl Sender {
@@ -92,9 +55,14 @@ impl Sender {
         &mut self,
         mut head: Parts,
         body: Body,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, Cause> {
         let sent = match self {
             Self::Http1(sender) => {
+                // hyper would drop the body of a GET request whose length is unknown.
+                if body.size_hint().exact().is_none() {
+                    let chunked = HeaderValue::from_static("chunked");
+                    head.headers.insert(TRANSFER_ENCODING, chunked);
+                }
                 sender
                     .try_send_request(Request::from_parts(head, body))
                     .await
@@ -110,9 +78,9 @@ impl Sender {
     }
 }
 
-fn classify(mut error: TrySendError<Request<Body>>) -> Failure {
+fn classify(mut error: TrySendError<Request<Body>>) -> Cause {
     if error.take_message().is_some() {
-        return Failure::Unsent;
+        return Cause::NotAccepting;
     }
     let error = error.into_error();
     let cause = error
@@ -124,35 +92,13 @@ fn classify(mut error: TrySendError<Request<Body>>) -> Failure {
         let is_shutdown = cause.is_go_away() && cause.reason() == Some(h2::Reason::NO_ERROR);
         cause.is_remote() && (is_shutdown || cause.reason() == Some(h2::Reason::REFUSED_STREAM))
     });
-    match is_unprocessed {
-        true => Failure::Unsent,
-        false => Failure::Broken,
+    if is_unprocessed {
+        Cause::NotAccepting
+    } else if error.is_parse() {
+        Cause::InvalidResponse
+    } else if error.is_user() {
+        Cause::RequestBody
+    } else {
+        Cause::ConnectionClosed
     }
-}
-
-/// Turns a response into the one for the caller, and keeps `guard` until it has ended. A tunnel
-/// begins only if the caller asked for one and the response agrees.
-pub(crate) fn relay(
-    mut response: Response<Incoming>,
-    caller: Option<OnUpgrade>,
-    guard: impl Send + 'static,
-) -> Response<Body> {
-    headers::remove_hop_by_hop(response.headers_mut());
-    *response.version_mut() = Version::HTTP_11;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return response.map(|incoming| body::with_guard(incoming, guard));
-    }
-    let Some(caller) = caller else {
-        return body::plain(StatusCode::BAD_GATEWAY, "the task switched protocols\n");
-    };
-    let callee = hyper::upgrade::on(&mut response);
-    tokio::spawn(async move {
-        let _held = guard;
-        if let Ok((caller, callee)) = tokio::try_join!(caller, callee) {
-            let (mut caller, mut callee) = (TokioIo::new(caller), TokioIo::new(callee));
-            let _either_may_end_it = copy_bidirectional(&mut caller, &mut callee).await;
-        }
-    });
-    headers::set_upgrade(response.headers_mut());
-    response.map(|_| body::whole(""))
 }

@@ -10,7 +10,7 @@ use types::route::Route;
 use types::{NodeId, NodeRole, NodeState};
 use wire::swarm::v1 as pb;
 
-use super::{Result, all_routes, invalid, secret_certificate};
+use super::{Result, all_routes, check_replacement, invalid};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -92,7 +92,7 @@ fn validate_console(state: &State, mut console: Console) -> Result<Console> {
         ));
     }
     if let Some(name) = &console.certificate {
-        secret_certificate(state, name, host).or_else(invalid)?;
+        check_replacement(state, name, host).or_else(invalid)?;
     }
     Ok(console)
 }

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use autoscale::ResponseCounts;
+use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
+use ingress_routes::Cause;
+use ingress_routes::certificate::check_key;
 use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
 use types::{Node, NodeState, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
 use super::certificates::{row, source};
 use super::table::{is_entry, serving};
-use super::{all_routes, console, hosts, secret_certificate};
+use super::{CLOCK_SKEW_MAX, all_routes, console, hosts, secret_certificate};
 
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -66,18 +68,23 @@ struct CertificateStatus {
 }
 
 fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> CertificateStatus {
+    let unusable = |problem| CertificateStatus {
+        problem,
+        ..CertificateStatus::default()
+    };
     let validity = match secret_certificate(state, name, host) {
-        Ok((_, validity)) => validity,
-        Err(problem) => {
-            return CertificateStatus {
-                problem,
-                ..CertificateStatus::default()
-            };
-        }
+        Ok((data, validity)) => match check_key(data.expose()) {
+            Ok(()) => validity,
+            Err(why) => return unusable(format!("secret {name:?} {why}")),
+        },
+        Err(problem) => return unusable(problem),
     };
     let not_after = Timestamp::from_secs(validity.not_after);
     let problem = match not_after.since(now) {
         Duration::ZERO => "the certificate has expired",
+        _ if Timestamp::from_secs(validity.not_before).since(now) > CLOCK_SKEW_MAX => {
+            "the certificate is not valid yet"
+        }
         left if left < EXPIRY_NOTICE => "the certificate expires soon",
         _ => "",
     };
@@ -148,7 +155,7 @@ pub(super) fn problem(
 pub fn routes(
     state: &State,
     now: Timestamp,
-    traffic: impl Fn(ServiceId, &str) -> ResponseCounts,
+    traffic: impl Fn(ServiceId, &str) -> RouteResponses,
 ) -> Vec<pb::RouteStatus> {
     let hosts = hosts(state);
     let served = |host: &str| match hosts.get(host).copied().flatten() {
@@ -177,7 +184,8 @@ pub fn routes(
         }
     };
     let all = all_routes(state).map(|(service, route)| {
-        let ResponseCounts { responses, errors } = traffic(service.id, &route.address());
+        let recent = traffic(service.id, &route.address());
+        let ResponseCounts { responses, errors } = recent.counts;
         pb::RouteStatus {
             route: route.address(),
             service: service.spec.annotations.name.clone(),
@@ -189,6 +197,9 @@ pub fn routes(
             weight: route.weight.map(u32::from),
             responses,
             errors,
+            last_error: Cause::from_code(&recent.cause)
+                .map_or("", Cause::describe)
+                .to_owned(),
             ..of_host(&route.host)
         }
     });

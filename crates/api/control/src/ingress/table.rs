@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use cluster_state::{Change, State};
-use ingress_routes::{Backend, Entry, KeyedChain, Owner, Peer, Table, Target};
+use ingress_routes::{Backend, Entry, KeyedChain, Owner, Peer, Table, Target, Upstream};
 use types::ingress::Ingress;
 use types::route::Route;
-use types::{Node, NodeId, SecretBytes, ServiceId, Task, TaskState};
+use types::service::{UpdateOrder, UpdateState};
+use types::{Node, NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
 
 use super::{all_routes, console, hosts, network};
 
@@ -66,17 +67,55 @@ fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
     peers.collect()
 }
 
-fn target(state: &State, service: ServiceId, route: &Route) -> Target {
+fn upstream(route: &Route) -> Upstream {
+    let (port, h2c) = (route.port, route.h2c);
+    Upstream { port, h2c }
+}
+
+/// Returns how a task is reached, if the route does not say so. A task that an update is about to
+/// replace keeps the port and protocol that it had. Any other task follows a changed route.
+fn former_upstream(service: &Service, route: &Route, task: &Task) -> Option<Upstream> {
+    let in_spec = |spec: &ServiceSpec| {
+        let mut routes = spec.options.routes.values();
+        let same = routes.find(|r| r.host == route.host && r.path == route.path);
+        let former = same.filter(|same| same.redirect.is_none()).map(upstream);
+        former.filter(|former| *former != upstream(route))
+    };
+    let (own, previous) = (&*task.service_spec, service.previous_spec.as_deref());
+    // Comparing whole specs is slow, and rarely needed.
+    in_spec(own).or_else(|| in_spec(previous?))?;
+    let is_current_for = |spec: &&ServiceSpec| !orchestrator::replaces_tasks(own, spec);
+    let mut newest_first = std::iter::once(&*service.spec).chain(previous);
+    in_spec(newest_first.find(is_current_for).unwrap_or(own))
+}
+
+fn is_updating(service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    matches!(
+        state,
+        Some(UpdateState::Updating | UpdateState::RollbackStarted)
+    )
+}
+
+/// Whether an idle stream would only delay the start of a task's successor.
+fn ends_idle_streams(spec: &ServiceSpec) -> bool {
+    let order = spec.update.as_ref().map(|update| update.order);
+    let mut routes = spec.options.routes.values();
+    order.unwrap_or_default() == UpdateOrder::StopFirst && routes.all(|r| r.drain.is_none())
+}
+
+fn target(state: &State, service: &Service, route: &Route) -> Target {
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
+        upstream: former_upstream(service, route, task),
     };
     match &route.redirect {
         Some(host) => Target::Redirect(host.clone()),
         None => Target::Tasks {
             port: route.port,
             h2c: route.h2c,
-            backends: serving(state, service).map(backend).collect(),
+            backends: serving(state, service.id).map(backend).collect(),
         },
     }
 }
@@ -102,6 +141,7 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
     let backend = |node: NodeId| Backend {
         task: ingress_routes::console::task(&node.to_string()),
         node: node.to_string(),
+        upstream: None,
     };
     Some(ingress_routes::Route {
         host: console::published(state)?.host.clone(),
@@ -125,13 +165,14 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
         host: route.host.clone(),
         path: route.path.clone(),
         strip: route.strip,
-        target: target(state, service.id, route),
+        target: target(state, service, route),
         owner: Owner {
             id: service.id.to_string(),
             name: service.spec.annotations.name.clone(),
             weight: route.weight,
             is_sticky: route.sticky,
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
+            is_updating: is_updating(service),
         },
     });
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
@@ -164,7 +205,11 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
     for (service, route) in all_routes(state).filter(|(_, route)| route.redirect.is_none()) {
         for (task, _) in serving(state, service.id).filter(|(_, node)| *node == id) {
             let local = table.tasks.entry(task.id.to_string()).or_default();
+            let former = former_upstream(service, route, task);
+            // Proxies of release 0.3.0 ask for the route's port in any case.
             local.ports.insert(route.port);
+            local.ports.extend(former.map(|former| former.port));
+            local.ends_idle_streams = ends_idle_streams(&service.spec);
             if let Some(container) = &task.status.container {
                 (local.container, local.pid) = (container.container_id.clone(), container.pid);
             }

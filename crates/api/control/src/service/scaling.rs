@@ -94,6 +94,7 @@ pub fn report(report: pb::TrafficReport) -> NodeTraffic {
             route: row.route,
             open_milli: row.open_milli,
             is_active: row.active,
+            cause: row.cause,
             outcomes: outcomes(row.responses, row.errors),
         })
     });

@@ -3221,6 +3221,9 @@ pub struct RouteStatus {
     pub responses: u64,
     #[prost(uint64, tag = "122")]
     pub errors: u64,
+    /// Why the proxy last answered 502 or 503 within that minute; empty if it did not.
+    #[prost(string, tag = "123")]
+    pub last_error: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}
@@ -4078,6 +4081,9 @@ pub struct RouteTraffic {
     pub responses: u64,
     #[prost(uint64, tag = "6")]
     pub errors: u64,
+    /// The code of the cause of the last request that failed in the proxy; empty if none did.
+    #[prost(string, tag = "7")]
+    pub cause: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskTraffic {

@@ -78,7 +78,11 @@ async fn requests_skip_unreachable_nodes() {
         pair.edit(|entry| {
             if let Target::Tasks { backends, .. } = &mut entry.routes[0].target {
                 let (task, node) = (name.to_owned(), name.to_owned());
-                backends.push(Backend { task, node });
+                backends.push(Backend {
+                    task,
+                    node,
+                    upstream: None,
+                });
             }
         });
     }

@@ -9,7 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Pair, assert_contains, finish};
-use crate::limits::{STALL_TIMEOUT, STREAMS_MAX, WAIT_TIMEOUT, WAITING_MAX, WAKE_TIMEOUT};
+use crate::limits::{
+    PAUSE_TIMEOUT, STREAMS_MAX, UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAITING_MAX, WAKE_TIMEOUT,
+};
 use crate::upstream::Io;
 use crate::{drain_task, tls};
 
@@ -173,8 +175,10 @@ async fn a_change_among_1_000_routes_leaves_connections_open() {
 
 #[tokio::test]
 #[ignore = "soak: waits for a service that never wakes"]
-async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps() {
+async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps_or_is_updated() {
     let mut pair = Pair::new().await;
+    pair.add_empty("/updating", false);
+    pair.edit(|entry| entry.routes[2].owner.is_updating = true);
     pair.add_empty("/down", false);
     pair.add_empty("/asleep", true);
     let waited = async |line| {
@@ -183,12 +187,16 @@ async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps() {
         assert_contains(&answer.unwrap(), " 503 ");
         began.elapsed()
     };
-    let both = tokio::join!(
+    let all = tokio::join!(
         Box::pin(waited("GET /down")),
-        Box::pin(waited("GET /asleep"))
+        Box::pin(waited("GET /asleep")),
+        Box::pin(waited("GET /updating"))
     );
-    assert!((WAIT_TIMEOUT..WAKE_TIMEOUT).contains(&both.0), "{both:?}");
-    assert!(both.1 >= WAKE_TIMEOUT, "{both:?}");
+    assert!((WAIT_TIMEOUT..WAKE_TIMEOUT).contains(&all.0), "{all:?}");
+    assert!(
+        all.1 >= WAKE_TIMEOUT && all.2 >= UPDATE_WAIT_TIMEOUT,
+        "{all:?}"
+    );
 }
 
 #[tokio::test]
@@ -201,14 +209,14 @@ async fn clients_that_read_nothing_release_their_tasks() {
     let sender = pair.h2().await;
     let _over_http2 = get(&sender, "/large").await.await.unwrap();
     assert_contains(&pair.ask("GET /", "").await, " 200 ");
-    sleep(STALL_TIMEOUT / 2).await;
+    sleep(PAUSE_TIMEOUT / 2).await;
     assert_eq!(open().iter().sum::<usize>(), 2);
     let released = async {
         while open() != [0, 0] {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    timeout(STALL_TIMEOUT + TEST_TIMEOUT, released)
+    timeout(PAUSE_TIMEOUT + TEST_TIMEOUT, released)
         .await
         .unwrap();
 }

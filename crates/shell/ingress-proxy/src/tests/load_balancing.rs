@@ -24,7 +24,7 @@ impl Pair {
                         name: name.to_owned(),
                         weight: Some(weight),
                         is_sticky,
-                        may_sleep: false,
+                        ..Owner::default()
                     },
                     ..model.clone()
                 };
@@ -32,6 +32,7 @@ impl Pair {
                     *backends = vec![Backend {
                         task: name.to_owned(),
                         node: "worker".to_owned(),
+                        upstream: None,
                     }];
                 }
                 route

@@ -50,14 +50,15 @@ proptest! {
     fn strips_forged_and_hop_by_hop_headers(
         (_, mut head) in accepted(),
     ) {
-        headers::forward(&mut head.headers, IpAddr::from(CLIENT), false);
+        headers::forward(&mut head.headers, IpAddr::from(CLIENT), true, |_| false);
         for (name, value) in &head.headers {
             let expected = match name.as_str() {
                 "host" | "x-forwarded-host" => "a.test",
                 "x-forwarded-for" | "x-real-ip" => "198.18.0.7",
                 "x-forwarded-proto" => "https",
                 "connection" => "upgrade",
-                "upgrade" => "websocket",
+                "x-forwarded-port" => "443",
+                "upgrade" if !value.to_str().unwrap().split(", ").any(|p| p == "h2c") => continue,
                 "te" => "trailers",
                 "cookie" | "content-length" | "own-a" | "own-b" => continue,
                 other => return Err(TestCaseError::fail(other.to_owned())),

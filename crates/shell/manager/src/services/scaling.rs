@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use autoscale::{Controller, ResponseCounts, ServiceChange};
+use autoscale::{Controller, RouteResponses, ServiceChange};
 use cluster_state::State;
 use replicated_store::ReplicatedStore;
 use replicated_store::clock::{self, MonotonicClock};
@@ -46,7 +46,7 @@ impl Scaling {
     }
 
     /// The responses of a route in the last minute.
-    pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> ResponseCounts {
+    pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> RouteResponses {
         let inner = self.inner();
         inner.controller.of_route(service, route, inner.clock.now())
     }

@@ -62,11 +62,18 @@ struct Inner {
 /// Statistics that have not been reported to the leader yet.
 #[derive(Default)]
 struct Unsent {
-    /// The counts of each route, and the sum of its mean open requests in thousandths.
-    routes: BTreeMap<Key, (RequestCounts, u64)>,
+    routes: BTreeMap<Key, UnsentRoute>,
     /// The number of samples.
     samples: u64,
     tasks: BTreeMap<String, (u64, u64)>,
+}
+
+#[derive(Default)]
+struct UnsentRoute {
+    counts: RequestCounts,
+    /// The sum of the mean open requests of all samples, in thousandths.
+    open_milli: u64,
+    cause: String,
 }
 
 impl Inner {
@@ -104,9 +111,12 @@ impl Inner {
                 total.counts.add(&one.counts);
                 total.open = total.open.saturating_add(one.open);
                 let mean = one.counts.open_micros.saturating_mul(1_000) / one.span_micros.max(1);
-                let (counts, means) = unsent.routes.entry(key).or_default();
-                counts.add(&one.counts);
-                *means = means.saturating_add(mean);
+                let route = unsent.routes.entry(key).or_default();
+                route.counts.add(&one.counts);
+                route.open_milli = route.open_milli.saturating_add(mean);
+                if !one.cause.is_empty() {
+                    route.cause = one.cause;
+                }
             }
             for (task, responses, errors) in figures.tasks {
                 let sum = unsent.tasks.entry(task).or_default();
@@ -121,17 +131,19 @@ impl Inner {
     fn has_requests(&self, route: &ingress_routes::Route) -> bool {
         let key = (route.address(), route.owner.id.clone());
         let unsent = self.unsent.as_ref().and_then(|all| all.routes.get(&key));
-        unsent.is_some_and(|(counts, _)| counts.begun > 0)
+        unsent.is_some_and(|route| route.counts.begun > 0)
     }
 }
 
 impl From<Unsent> for pb::TrafficReport {
     fn from(unsent: Unsent) -> Self {
-        let route = |((route, service_id), (counts, means)): (Key, (RequestCounts, u64))| {
+        let route = |((route, service_id), sums): (Key, UnsentRoute)| {
+            let counts = sums.counts;
             pb::RouteTraffic {
                 route,
                 service_id,
-                open_milli: means / unsent.samples.max(1),
+                cause: sums.cause,
+                open_milli: sums.open_milli / unsent.samples.max(1),
                 active: counts.begun > 0 || counts.open_micros > 0,
                 responses: counts.responses(),
                 errors: counts.errors(),
