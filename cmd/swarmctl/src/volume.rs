@@ -1,6 +1,7 @@
 //! `volume …` and `backup …`: named volumes, their backups, and moves between nodes.
 
 pub(crate) mod backup;
+mod host_paths;
 pub(crate) mod moves;
 mod operation;
 pub(crate) mod rm;
@@ -28,8 +29,8 @@ pub(crate) enum Command {
     },
     /// Display detailed information on volumes
     Inspect {
-        /// Volume names
-        #[arg(required = true, value_name = "VOLUME")]
+        /// Volume names, or absolute host paths
+        #[arg(required = true, value_name = "VOLUME", value_parser = host_paths::volume_argument)]
         volumes: Vec<String>,
         #[command(flatten)]
         args: InspectArgs,
@@ -57,8 +58,8 @@ pub(crate) struct PinArgs {
     /// Allow a node that does not have the volume; tasks start with an empty one
     #[arg(long)]
     allow_empty: bool,
-    /// Volume name
-    #[arg(value_name = "VOLUME")]
+    /// Volume name, or an absolute host path
+    #[arg(value_name = "VOLUME", value_parser = host_paths::volume_argument)]
     volume: String,
     /// Hostname or ID of the node
     #[arg(value_name = "NODE")]

@@ -6,6 +6,7 @@ use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ListLocalVolumesRequest, StartOperationRequest};
 
+use super::host_paths;
 use super::operation::perform;
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -20,8 +21,8 @@ pub(crate) struct MoveArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
-    /// Volume name
-    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    /// Volume name, or an absolute host path
+    #[arg(value_name = "VOLUME", value_parser = host_paths::volume_argument)]
     volume: String,
     /// Hostname or ID of the destination (default: a node that can run the volume's tasks)
     #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
@@ -62,7 +63,9 @@ async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Resul
     let kept = done.outcome.unwrap_or_default().previous_volume;
     if !kept.is_empty() {
         out::note(&format!("what node {to} had before is kept in {kept}"));
+        Box::pin(host_paths::note_paths(client, to, &kept)).await;
     }
+    Box::pin(host_paths::warn_of_move(client, &done.moved_volumes, from)).await;
     Ok(())
 }
 

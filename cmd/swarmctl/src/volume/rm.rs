@@ -4,20 +4,16 @@
 use std::time::Duration;
 
 use clap::Args;
+use manager_client::node_engine;
 use tokio::time::{Instant, sleep};
-use tokio_stream::StreamExt;
 use tonic::{Response, Status};
-use wire::swarm::v1::exec_input::Input;
-use wire::swarm::v1::exec_output::Output;
-use wire::swarm::v1::{EngineRequest, ExecInput, ReleaseVolumeRequest, VolumeLocation};
+use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
 
+use super::host_paths;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
-
-/// The minor version of the Engine API to request. 1.41 is the oldest supported version.
-const API_MINOR: u32 = 41;
 
 /// How long to retry deleting a volume that is in use. The containers of a removed service still
 /// exist for a short time after they have stopped.
@@ -40,8 +36,8 @@ pub(crate) struct RmArgs {
     /// Remove a volume that a service mounts, and forget one whose node is unavailable
     #[arg(short, long)]
     force: bool,
-    /// Volume names
-    #[arg(required = true, value_name = "VOLUME")]
+    /// Volume names, or absolute host paths, whose data is never deleted
+    #[arg(required = true, value_name = "VOLUME", value_parser = host_paths::volume_argument)]
     volumes: Vec<String>,
 }
 
@@ -86,6 +82,10 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         release(at, true).await?;
     }
     for at in &locations {
+        let path = match at.node_is_up {
+            true => host_paths::path_on(client, &at.node_id, name).await,
+            false => None,
+        };
         match delete_when_unused(client, &attempt, name, at).await {
             Ok(Ok(())) => {}
             Ok(Err(Refusal { why, .. })) => {
@@ -101,6 +101,10 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
             Err(error) => return Err(error),
         }
         release(at, false).await?;
+        if let Some(path) = path {
+            let node = &at.hostname;
+            out::note(&format!("the data stays in {path} on node {node}"));
+        }
     }
     Ok(())
 }
@@ -159,38 +163,13 @@ async fn delete(
     if !at.node_is_up {
         return Err(Status::unavailable("its node is unavailable"));
     }
-    let request = Input::Request(EngineRequest {
-        method: "DELETE".to_owned(),
-        operation: format!("volumes/{name}"),
-        node_id: at.node_id.clone(),
-        api_minor: API_MINOR,
-        ..EngineRequest::default()
-    });
-    let inputs = [request, Input::End(true)].map(|input| ExecInput { input: Some(input) });
-    // Keep the input stream open, because closing it would cancel the request.
-    let inputs = tokio_stream::iter(inputs).chain(tokio_stream::pending());
-    let mut outputs = client.exec().run(inputs).await?.into_inner();
-    let (mut body, mut is_in_use) = (Vec::new(), false);
-    while let Some(output) = outputs.message().await?.and_then(|message| message.output) {
-        match output {
-            Output::Answer(answer) if matches!(answer.status, 204 | 404) => {
-                return Ok(Response::new(Ok(())));
-            }
-            Output::Answer(answer) => is_in_use = answer.status == IN_USE,
-            Output::Stdout(data) => body.extend_from_slice(&data),
-            Output::Failure(why) => return Err(Status::unavailable(why)),
-            Output::ExitCode(_) => {
-                let why = message_of(&body);
-                return Ok(Response::new(Err(Refusal { is_in_use, why })));
-            }
-            _ => {}
-        }
-    }
-    Err(Status::unavailable("the connection to its node was lost"))
-}
-
-fn message_of(body: &[u8]) -> String {
-    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    let message = json["message"].as_str().unwrap_or("the engine refused");
-    out::escape::line(message).to_string()
+    let request = node_engine::request(&at.node_id, "DELETE", format!("volumes/{name}"));
+    let answer = node_engine::send(client, request, None).await?.into_inner();
+    Ok(Response::new(match answer.status {
+        204 | 404 => Ok(()),
+        status => Err(Refusal {
+            is_in_use: status == IN_USE,
+            why: answer.message(),
+        }),
+    }))
 }

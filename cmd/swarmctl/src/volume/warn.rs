@@ -19,7 +19,7 @@ const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --vol
 
 /// Lists the volumes. Returns an empty list if the request times out or fails, as it does on an
 /// older leader.
-async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
+pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
     let request = ListLocalVolumesRequest {
         problems_only,
         ..<_>::default()
@@ -71,4 +71,6 @@ pub(crate) async fn of_drain(client: &Client, node_ids: &[String]) {
     if is_unprotected {
         out::note(TURN_ON);
     }
+    let binds = Box::pin(super::host_paths::warn_of_drain(client, node_ids));
+    let _only_a_warning = tokio::time::timeout(LIST_TIMEOUT, binds).await;
 }

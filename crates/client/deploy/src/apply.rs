@@ -22,6 +22,7 @@ impl Plan {
     /// # Errors
     /// If the cluster refuses a change, or a service does not converge.
     pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<()> {
+        Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
         let orphans: Vec<_> = self
             .orphans()
             .filter(|_| self.options.prune)

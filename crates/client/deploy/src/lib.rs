@@ -8,6 +8,7 @@ mod check;
 mod conflicts;
 mod diff;
 mod files;
+mod host_paths;
 mod order;
 mod plan;
 mod preserve;

@@ -24,7 +24,7 @@ use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
 use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
-use crate::{check, conflicts, remove};
+use crate::{check, conflicts, host_paths, remove};
 
 /// A valid id for an object that does not exist.
 pub(crate) const PLACEHOLDER_ID: &str = "0000000000000000000000001";
@@ -71,6 +71,8 @@ pub struct Plan {
     pub(crate) file_ids: FileIds,
     /// The resolved image of each service.
     images: Vec<Pinned>,
+    /// The copies of host paths that nodes have, and that the cluster does not know yet.
+    pub(crate) host_paths: Vec<host_paths::Record>,
 }
 
 impl Plan {
@@ -82,6 +84,7 @@ impl Plan {
             services: BTreeMap::new(),
             networks: BTreeMap::new(),
             file_ids: FileIds::new(),
+            host_paths: Vec::new(),
             images: stack
                 .services
                 .iter()
@@ -206,7 +209,9 @@ impl Plan {
     async fn check(&mut self, client: &Client) -> Result<()> {
         conflicts::check(self)?;
         self.images = self.pin_images(client).await?;
-        check::with_cluster(client, self).await
+        check::with_cluster(client, self).await?;
+        self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
+        Ok(())
     }
 
     /// The image of each service. Each is looked up once, so that services which share a tag get

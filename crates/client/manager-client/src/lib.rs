@@ -7,6 +7,7 @@
 //! - [`service`], [`network`], [`secret_config`]: creating and removing objects.
 //! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.
 //! - [`root_ca`]: CA rotation. [`leave`]: leaving the cluster.
+//! - [`node_engine`]: requests to the engine of a node.
 
 pub mod check;
 pub mod client;
@@ -18,6 +19,7 @@ mod level;
 pub mod link;
 pub mod list;
 pub mod network;
+pub mod node_engine;
 pub mod out;
 pub mod pin;
 pub mod registry;

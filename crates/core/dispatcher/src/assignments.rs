@@ -225,6 +225,25 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
     }
 }
 
+/// Turns host paths back into bind mounts for a stock engine or an earlier release, which could
+/// neither create the path of such a volume nor mount a file.
+fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
+    let mut mounts = volume_claims::named_volumes(&task.service_spec);
+    let node = || view.nodes().get(task.node_id?);
+    if mounts.all(|mount| mount.original_bind().is_none())
+        || node().is_some_and(|node| types::host_path::is_supported(node))
+    {
+        return;
+    }
+    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
+    let container = spec.task.container_mut().into_iter();
+    for mount in container.flat_map(|c| &mut c.mounts) {
+        if let Some(bind) = mount.original_bind() {
+            *mount = bind;
+        }
+    }
+}
+
 /// Prepares a task for sending. A stopping task gets the grace period that applies now.
 fn for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
@@ -239,6 +258,7 @@ fn for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
         }
     }
     mark_required_volumes(view, task, &mut sent);
+    restore_binds(view, task, &mut sent);
     sent
 }
 

@@ -91,6 +91,9 @@ pub const STANDBY_TASKS: u32 = 3;
 /// Each copy of a volume has a generation, which tells a current copy from a superseded one.
 pub const COPY_GENERATIONS: u32 = 4;
 
+/// A host path may be claimed, backed up and moved like a volume.
+pub const HOST_PATHS: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

@@ -2,5 +2,6 @@
 
 pub mod backup;
 pub mod claim;
+pub mod host_path;
 pub mod operation;
 pub mod seed;

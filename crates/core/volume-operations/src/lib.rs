@@ -17,6 +17,7 @@
 mod controller;
 mod health;
 mod history;
+pub mod host_paths;
 mod moves;
 mod progress;
 mod request;

@@ -130,6 +130,10 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
         return Err(Refusal::new(format!("it is already on node {name}"), other));
     }
     check_node(view, to, other)?;
+    for volume in moved.volumes() {
+        crate::host_paths::check_node(view, volume, moved.from)?;
+        crate::host_paths::check_node(view, volume, to)?;
+    }
     check_until_commit(view, moved, to)?;
     let active = view.operations().iter().filter(|one| one.is_active());
     let mut incoming = active.filter(|one| one.node == to && one.work.replaces_data());

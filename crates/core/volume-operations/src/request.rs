@@ -211,6 +211,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
             hint,
         )
     })?;
+    crate::host_paths::check_node(view, volume, claim.node)?;
     check_node(view, claim.node, "bring the node back")
 }
 
@@ -250,6 +251,7 @@ fn restore(
         Some(name) => (name, 1),
         None => source.clone(),
     };
+    crate::host_paths::check_node(view, &subject.0, node)?;
     let replaced = view.claim(&subject.0, subject.1);
     check_fence(view, replaced, request.abandoned)?;
     let mut others = view.claims_of(&subject.0).filter(|c| c.slot != subject.1);

@@ -60,8 +60,15 @@ fn inventory(mut volumes: Vec<Volume>) -> ReportVolumesRequest {
     volumes.retain(|volume| volume.name.len() <= VOLUME_NAME_BYTES_MAX);
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let mut report = ReportVolumesRequest::default();
-    for volume in volumes.into_iter().take(INVENTORY_NAMES_MAX) {
+    for volume in volumes {
+        let room = INVENTORY_NAMES_MAX - report.local.len() - report.shared.len();
         match volume.storage {
+            _ if room == 0 => break,
+            // The managers keep deployers away from everything in `shared`, so that comes first.
+            VolumeStorage::HostPath { .. } | VolumeStorage::Memory => {
+                report.local.extend((room > 1).then(|| volume.name.clone()));
+                report.shared.push(volume.name);
+            }
             VolumeStorage::Local(_) => report.local.push(volume.name),
             VolumeStorage::External => report.shared.push(volume.name),
         }
@@ -90,9 +97,13 @@ mod tests {
             external("media"),
             external("block"),
             too_long,
+            Volume {
+                name: "sock".into(),
+                storage: VolumeStorage::Memory,
+            },
         ]);
-        assert_eq!(report.local, ["cache", "pg"]);
-        assert_eq!(report.shared, ["block", "media"]);
+        assert_eq!(report.local, ["cache", "pg", "sock"]);
+        assert_eq!(report.shared, ["block", "media", "sock"]);
         assert_eq!(inventory(Vec::new()), ReportVolumesRequest::default());
     }
 }

@@ -59,6 +59,9 @@ pub(crate) async fn run(
     request: EngineRequest,
 ) -> Result<RunningCommand, ExecError> {
     let engine = &proxy.engine;
+    if container.is_none() && request.operation == types::host_path::probe::OPERATION {
+        return crate::volumes::host_path::probe(engine, request.query).await;
+    }
     let (path, query) = (path(engine, container, &request).await?, &request.query);
     // The client negotiated its API version with another node's engine.
     let wanted = engine.api().min(ApiVersion(1, request.api_minor as usize));

@@ -215,6 +215,17 @@ impl Volumes for LazyDockerExecutor {
         Box::pin(async { self.get_volumes().await?.create(name).await })
     }
 
+    fn create_with_options<'a>(
+        &'a self,
+        name: &'a str,
+        options: &'a types::Labels,
+    ) -> BoxFuture<'a, Result<Volume, ExecError>> {
+        Box::pin(async {
+            let volumes = self.get_volumes().await?;
+            volumes.create_with_options(name, options).await
+        })
+    }
+
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
         Box::pin(async { self.get_volumes().await?.remove(name).await })
     }

@@ -185,6 +185,7 @@ impl Executor for DockerExecutor {
                 description.engine.plugins.push(types::seed::plugin());
             }
             description.engine.plugins.push(types::image::plugin());
+            description.engine.plugins.push(types::host_path::plugin());
             Ok(description)
         })
     }

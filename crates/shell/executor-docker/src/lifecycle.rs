@@ -43,7 +43,7 @@ use crate::limiter::CallLimiter;
 use crate::networks::Networks;
 use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Observed, TaskTable};
-use crate::volumes::{check::check_mounts, seed};
+use crate::volumes::{check::check_mounts, host_path, seed};
 use crate::{describe, exec, logs, spec};
 
 /// The number of concurrent inspections when the agent starts.
@@ -246,6 +246,7 @@ impl Lifecycle {
     ) -> Result<Created, ExecError> {
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
+        host_path::prepare(&self.engine, mounts, self.files.offset()).await?;
         seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());

@@ -2,6 +2,7 @@
 //! operations.
 
 pub(crate) mod check;
+pub(crate) mod host_path;
 pub(crate) mod operations;
 pub(crate) mod seed;
 

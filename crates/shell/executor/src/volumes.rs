@@ -1,8 +1,8 @@
 //! The volumes of a node and the containers that use them, independent of the container runtime.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use types::TaskId;
+use types::{Labels, TaskId};
 
 use crate::BoxFuture;
 use crate::error::ExecError;
@@ -23,12 +23,23 @@ pub trait Volumes: Send + Sync {
     /// [external](VolumeStorage::External).
     fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Volume, ExecError>>;
 
-    /// Deletes a volume with its data. Succeeds if it does not exist, and fails if a container
-    /// refers to it.
+    /// Like [`Self::create`], with options for the local driver. A host path is only recorded, and
+    /// not created.
+    fn create_with_options<'a>(
+        &'a self,
+        name: &'a str,
+        _options: &'a Labels,
+    ) -> BoxFuture<'a, Result<Volume, ExecError>> {
+        let why = format!("this executor cannot give options to volume {name:?}");
+        Box::pin(std::future::ready(Err(ExecError::rejected(why))))
+    }
+
+    /// Deletes a volume with its data, but never the data of a host path. Succeeds if it does not
+    /// exist, and fails if a container refers to it.
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
 
     /// Lists the containers that have a volume mounted: those that are running, paused or
-    /// restarting.
+    /// restarting. For a host path, that includes containers that bind it.
     fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>>;
 
     /// Freezes all processes of the container with this [`VolumeUser::id`]. Succeeds if the
@@ -58,8 +69,29 @@ pub enum VolumeStorage {
     /// - All local volumes are on one file system, and a directory is mounted by its path at each
     ///   start of a container, so the directories of two unused volumes can be exchanged.
     Local(PathBuf),
-    /// Storage that a plugin or driver options provide, such as an NFS share.
+    /// A directory or a file anywhere on the node. Its parent directory is not ours.
+    HostPath {
+        /// The path as it was declared. It may be missing, or lead through symbolic links.
+        path: PathBuf,
+        /// See [`Self::home`].
+        home: PathBuf,
+    },
+    /// A tmpfs, which is emptied when its last container stops.
+    Memory,
+    /// Storage that a plugin or other driver options provide, such as an NFS share.
     External,
+}
+
+impl VolumeStorage {
+    /// A directory that belongs to this volume alone and that no container sees, for the node's own
+    /// records about it.
+    pub fn home(&self) -> Option<&Path> {
+        match self {
+            Self::Local(data) => data.parent(),
+            Self::HostPath { home, .. } => Some(home),
+            Self::Memory | Self::External => None,
+        }
+    }
 }
 
 /// A container that has a volume mounted.

@@ -80,9 +80,16 @@ async fn capture(
 ) -> Result<PathBuf> {
     // The staging directory is next to the volume's files, so that they can be cloned. The engine
     // ignores it.
-    let home = source.and_then(Path::parent).unwrap_or(&job.node.dir);
+    let elsewhere = job.host_paths().staging_home(&job.operation.volume).await?;
+    let home = elsewhere.as_deref().or(source.and_then(Path::parent));
+    let home = home.unwrap_or(&job.node.dir);
     let staging = home.join(format!("swarmd-backup-{}", job.operation.id));
     match (source, method) {
+        (Some(_), Method::Live) if elsewhere.is_some() => {
+            let why =
+                "a host path cannot be backed up live\nhint: use a snapshot or a dump command";
+            return Err(why.to_owned());
+        }
         (Some(_), Method::Live) => return Ok(home.to_owned()),
         (Some(source), Method::Snapshot(limit)) => {
             let copier = Copier {

@@ -56,6 +56,7 @@ impl Job {
             return Ok(None);
         }
         let missing = || format!("volume {volume:?} does not exist\nhint: restore it");
+        self.host_paths().adopt(volume).await?;
         let found = self.node.volumes().directory(volume).await?;
         found.ok_or_else(missing).map(Some)
     }

@@ -10,6 +10,7 @@ mod backup;
 mod disk;
 mod error;
 mod execute;
+mod host_path;
 mod job;
 mod journal;
 mod moves;

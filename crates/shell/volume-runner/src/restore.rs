@@ -48,6 +48,8 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
     // Refuses a volume that is not local.
     volumes.directory(&job.operation.volume).await?;
+    let host_paths = job.host_paths();
+    host_paths.check_restore(&job.operation.volume).await?;
     let snapshot = choose(restic.snapshots(&restore.source).await?, &restore.snapshot)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
@@ -63,7 +65,9 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     let begun =
         journal.update(|record| (record.spare, record.restored) = (Some(spare.clone()), None));
     begun.await?;
-    let data = volumes.create(&spare).await?;
+    let data = host_paths
+        .create_spare(&job.operation.volume, &spare)
+        .await?;
     let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
     disk::ensure_free_space(&staging, snapshot.bytes).cannot("restore")?;
     restic.restore(&snapshot.id, &staging).await?;
@@ -81,6 +85,10 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
         .update(|record| record.restored = disk::inode(&restored))
         .await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
+    host_paths.unwrap_file(&job.operation.volume, &data).await?;
+    journal
+        .update(|record| record.restored = disk::inode(&data))
+        .await?;
     disk::sync(&data).await?;
     Ok(OperationOutcome {
         snapshots: vec![snapshot],
@@ -118,13 +126,14 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     let restored = restored.filter(|dir| journal.is_restored(dir));
     let lost = || format!("the restored data is no longer in volume {spare:?}");
     let restored = restored.ok_or_else(lost)?;
-    await_release(job).await?;
+    job.host_paths().check_restore(volume).await?;
     if volumes.directory(volume).await?.is_none() {
         journal
             .update(|record| record.created = Some(volume.clone()))
             .await?;
     }
-    let destination = volumes.create(volume).await?;
+    let destination = job.host_paths().create_destination(volume).await?;
+    await_release(job).await?;
     let recorded = journal.update(|record| record.destination = Some(destination.clone()));
     recorded.await?;
     disk::exchange_directories(&restored, &destination)?;

@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use self::manifest::Record;
 use crate::disk::ensure_free_space;
 use crate::error::CANCELED;
+use crate::host_path::FILE_ENTRY;
 
 /// How long a file must be unchanged before it is prefetched. Timestamps are coarse, so a newer
 /// file could change again and keep the same change time.
@@ -201,7 +202,12 @@ impl Copier {
         let mut manifest = manifest::Reader::open(&self.pool.join(MANIFEST))?;
         match manifest.read()? {
             Record::Enter { version, .. } => self.assemble_dir(&mut manifest, &version, copy),
-            _ => Err(ErrorKind::NotADirectory.into()),
+            // A host path may be a file.
+            Record::Link { version, .. } => {
+                fs::create_dir(copy)?;
+                fs::hard_link(self.pool.join(version), copy.join(FILE_ENTRY))
+            }
+            Record::Leave => Err(ErrorKind::NotADirectory.into()),
         }
     }
 

@@ -1,11 +1,13 @@
 //! The executor's volumes, restricted to those whose files this process can access.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use executor::{ExecError, Executor, Volume, VolumeStorage, VolumeUser, Volumes};
+use types::Labels;
 
 use crate::disk::DATA;
 use crate::error::Result;
+use crate::host_path;
 
 /// Wraps [`Volumes`] to return directories and error messages.
 #[derive(Clone, Copy)]
@@ -27,18 +29,46 @@ impl<'a> LocalVolumes<'a> {
         }
     }
 
-    /// Returns the directory of a volume, or `None` if the volume does not exist.
-    pub(crate) async fn directory(self, name: &str) -> Result<Option<PathBuf>> {
+    pub(crate) async fn list(self) -> Result<Vec<Volume>> {
+        self.get()?.list().await.map_err(message)
+    }
+
+    pub(crate) async fn storage(self, name: &str) -> Result<Option<VolumeStorage>> {
         let volume = self.get()?.inspect(name).await.map_err(message)?;
-        volume.map(accessible_directory).transpose()
+        Ok(volume.map(|volume| volume.storage))
+    }
+
+    /// Returns the directory of a volume, or `None` if the volume does not exist. A host path may
+    /// be a file instead.
+    pub(crate) async fn directory(self, name: &str) -> Result<Option<PathBuf>> {
+        match self.storage(name).await? {
+            Some(VolumeStorage::HostPath { path, home }) if home.is_dir() => {
+                host_path::existing(&path)
+            }
+            other => other.map(|s| accessible_directory(name, s)).transpose(),
+        }
     }
 
     /// Creates a volume unless it exists, and returns its directory.
     pub(crate) async fn create(self, name: &str) -> Result<PathBuf> {
-        accessible_directory(self.get()?.create(name).await.map_err(message)?)
+        let volume = self.get()?.create(name).await.map_err(message)?;
+        accessible_directory(name, volume.storage)
+    }
+
+    /// Creates a volume with driver options unless it exists. Fails if it is a host path that this
+    /// process would not find where the engine does.
+    pub(crate) async fn create_with_options(self, name: &str, options: &Labels) -> Result<()> {
+        let created = self.get()?.create_with_options(name, options).await;
+        match created.map_err(message)?.storage.home() {
+            Some(home) if !home.is_dir() => Err(inaccessible(home)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) async fn remove(self, name: &str) -> Result<()> {
+        if let Some(VolumeStorage::HostPath { path, .. }) = self.storage(name).await? {
+            host_path::remove_spare(&path).await?;
+        }
         self.get()?.remove(name).await.map_err(message)
     }
 
@@ -68,12 +98,21 @@ fn message(error: ExecError) -> String {
     error.to_string()
 }
 
-fn accessible_directory(Volume { name, storage }: Volume) -> Result<PathBuf> {
+fn inaccessible(path: &Path) -> String {
+    format!(
+        "cannot access {}\nhint: swarmd must run as root on the machine of its Docker Engine",
+        path.display()
+    )
+}
+
+fn accessible_directory(name: &str, storage: VolumeStorage) -> Result<PathBuf> {
     match storage {
         VolumeStorage::Local(path) if path.ends_with(DATA) && path.is_dir() => Ok(path),
-        VolumeStorage::Local(path) => Err(format!(
-            "cannot access {}\nhint: swarmd must run as root on the machine of its Docker Engine",
-            path.display()
+        VolumeStorage::Local(path) | VolumeStorage::HostPath { path, .. } => {
+            Err(inaccessible(&path))
+        }
+        VolumeStorage::Memory => Err(format!(
+            "volume {name:?} is a tmpfs, which keeps no data\nhint: use an ordinary volume"
         )),
         VolumeStorage::External => Err(format!(
             "volume {name:?} belongs to a plugin or has driver options\nhint: back up such a \

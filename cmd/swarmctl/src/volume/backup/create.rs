@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
@@ -28,8 +27,8 @@ pub(crate) struct BackupArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
-    /// Volume name
-    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    /// Volume name, or an absolute host path
+    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
     volume: String,
 }
 

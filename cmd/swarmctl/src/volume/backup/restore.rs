@@ -31,8 +31,8 @@ pub(crate) struct RestoreArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
-    /// Name of the volume that was backed up
-    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    /// Name of the volume that was backed up, or an absolute host path
+    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
     volume: String,
 }
 
@@ -64,6 +64,7 @@ pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
     if !outcome.previous_volume.is_empty() {
         let kept = outcome.previous_volume;
         out::note(&format!("the previous data is kept in volume {kept}"));
+        Box::pin(crate::volume::host_paths::note_paths(client, &node, &kept)).await;
     }
     out::print(&done.volume)
 }

@@ -339,7 +339,7 @@ impl Authorizer<'_> {
             return forbid(format!("only an admin may start a {}", work.name()));
         }
         if let OperationKind::Restore(restore) = &operation.work {
-            self.principal.require_volume(before, &restore.source)?;
+            self.require_plain_volume(&restore.source)?;
             let stack = owner(before, |owned| owned.volumes.contains(&restore.source));
             if let Some(stack) =
                 stack.filter(|s| is_within(s.name(), volume) && is_new_volume(before, volume))
@@ -348,7 +348,18 @@ impl Authorizer<'_> {
             }
         }
         // A backup of the cluster state has an empty volume name, which no stack owns.
-        self.principal.require_volume(before, volume)
+        self.require_plain_volume(volume)
+    }
+
+    /// Refuses a volume of another stack, and one that an admin has made a path of a node.
+    fn require_plain_volume(&self, name: &str) -> Result<()> {
+        let before = self.before;
+        self.principal.require_volume(before, name)?;
+        let mut inventories = before.inventories().iter();
+        let has_options = inventories.any(|inventory| inventory.shared.contains(name))
+            || volume_operations::host_paths::definition(before, name).is_some();
+        let what = format!("volume {name:?}, which has driver options");
+        spec::admin_only(has_options, &what).or_else(forbid)
     }
 
     fn inventory(&self, diff: &Diff<Inventory>) -> Result<()> {

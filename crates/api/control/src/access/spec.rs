@@ -388,6 +388,9 @@ fn mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict 
         readonly: _,
         consistency: _,
     } = mount;
+    if let Some(bind) = mount.original_bind() {
+        return admin_only(true, &format!("a bind mount ({:?})", bind.source));
+    }
     match kind {
         MountKind::Bind | MountKind::Npipe => {
             admin_only(true, &format!("a bind mount ({source:?})"))

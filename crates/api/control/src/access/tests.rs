@@ -2,6 +2,7 @@
 
 mod console;
 mod escalation;
+mod host_paths;
 mod nodes;
 mod refusals;
 mod registry_logins;

@@ -274,9 +274,26 @@ pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
 pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
     let is_own = |operation: &&Arc<Operation>| operation.involves(node) && operation.is_active();
     let own = state.operations().iter().filter(is_own);
+    let complete = |one: &Arc<Operation>| {
+        order(state, one, node).map(|order| pb::OperationOrder {
+            definitions: definitions(state, one),
+            ..order
+        })
+    };
     pb::OperationOrders {
-        orders: own.filter_map(|one| order(state, one, node)).collect(),
+        orders: own.filter_map(complete).collect(),
     }
+}
+
+fn definitions(state: &State, operation: &Operation) -> Vec<pb::VolumeDefinition> {
+    let moved = operation.as_move().map(|moved| moved.volumes());
+    let volumes = moved.unwrap_or_else(|| [operation.volume.as_str()].into());
+    let definition = |volume: &str| {
+        let options = volume_operations::host_paths::definition(state, volume)?.clone();
+        let volume = volume.to_owned();
+        Some(pb::VolumeDefinition { volume, options })
+    };
+    volumes.into_iter().filter_map(definition).collect()
 }
 
 /// The containers that a node will run once the active moves to it are done.

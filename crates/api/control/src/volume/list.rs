@@ -147,7 +147,9 @@ fn status(state: &State, name: &str, node: NodeId, claims: &[&Claim]) -> Status 
     let is_pinned = claims.iter().any(|claim| claim.pinned);
     let inventory = state.inventories().get(node);
     match claims {
-        _ if inventory.is_some_and(|i| i.shared.contains(name)) => Status::Shared,
+        _ if inventory.is_some_and(|i| i.shared.contains(name) && !i.local.contains(name)) => {
+            Status::Shared
+        }
         [] => Status::Unclaimed,
         _ if claims.iter().any(|c| problems::is_missing(state, c)) => Status::Missing,
         _ if !is_pinned => Status::Preferred,

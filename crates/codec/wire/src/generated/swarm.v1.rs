@@ -1367,6 +1367,20 @@ pub struct OperationOrder {
     /// Of a move: what the destination pulls before the tasks are stopped.
     #[prost(message, repeated, tag = "101")]
     pub images: ::prost::alloc::vec::Vec<OperationImage>,
+    /// The operation's volumes that services declare as host paths or as memory.
+    #[prost(message, repeated, tag = "210")]
+    pub definitions: ::prost::alloc::vec::Vec<VolumeDefinition>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeDefinition {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    /// Options of the local driver.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationImage {
@@ -4520,7 +4534,7 @@ pub struct SetVolumePolicyResponse {}
 /// At most 4,096 names in all.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportVolumesRequest {
-    /// Named volumes of the local driver without options.
+    /// Named volumes whose data is on the node. A host path or a tmpfs is in both lists.
     #[prost(string, repeated, tag = "1")]
     pub local: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Volumes of plugins or with options.

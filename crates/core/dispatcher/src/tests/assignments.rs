@@ -291,3 +291,45 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_without_host_paths_gets_the_bind_mount_that_one_stands_for() {
+    use types::container::{Mount, MountKind, VolumeOptions};
+    use types::node::NodeDescription;
+    use types::{ContainerSpec, Driver, Runtime, ServiceSpec, Task, host_path};
+
+    let converted = Mount {
+        kind: MountKind::Volume,
+        source: host_path::volume_name("/srv/db"),
+        volume: Some(VolumeOptions {
+            labels: [(host_path::LABEL.to_owned(), "bind create".to_owned())].into(),
+            driver: Some(Driver {
+                name: String::new(),
+                options: host_path::driver_options("/srv/db"),
+            }),
+            ..<_>::default()
+        }),
+        ..Mount::default()
+    };
+    let bind = converted.original_bind().unwrap();
+    for (plugins, expected) in [(vec![], &bind), (vec![host_path::plugin()], &converted)] {
+        let (mut rig, node) = (Rig::new(1, NodeState::Unknown), node_id(0));
+        let mut description = NodeDescription::default();
+        description.engine.plugins = plugins;
+        let opened = rig.open_as(node, "", description);
+        rig.pass(secs(1));
+        let stream = rig.assignments(node, &rig.session_of(opened).unwrap());
+        let mut spec = ServiceSpec::default();
+        let container = ContainerSpec {
+            mounts: vec![converted.clone()],
+            ..<_>::default()
+        };
+        spec.task.runtime = Runtime::Container(container.into());
+        let mut task = Task::new(task_id(1), spec);
+        (task.node_id, task.status.state) = (Some(node), TaskState::Assigned);
+        rig.act(Action::Create(task.into()));
+        rig.pass(secs(1));
+        let sent = &rig.agents[&stream].tasks[&task_id(1)];
+        assert_eq!(&sent.spec().container().unwrap().mounts[0], expected);
+    }
+}

@@ -273,6 +273,14 @@ pub static SETTINGS: &[Setting] = &[
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
+    // Parsed by `Mount::original_bind`.
+    Setting {
+        key: crate::host_path::LABEL,
+        carrier: Carrier::VolumeLabel,
+        level: Level::IgnoredBelow(level::HOST_PATHS, "a pinned host path"),
+        role: Access::Admin("a bind mount"),
+        codec: Codec::Verbatim,
+    },
     backup_label(backup::label::TARGET, Access::Deployer),
     backup_label(backup::label::CRON, Access::Deployer),
     backup_label(backup::label::KEEP, Access::Deployer),

@@ -53,7 +53,8 @@ pub struct Inventory {
     pub id: NodeId,
     /// Version and timestamps.
     pub meta: Meta,
-    /// Volumes of the local driver without options: their data is on this node only.
+    /// Volumes whose data is on this node. A host path or a tmpfs has options, so it is also in
+    /// [`Self::shared`].
     pub local: BTreeSet<String>,
     /// Volumes of plugins or with options, such as NFS mounts.
     pub shared: BTreeSet<String>,

@@ -140,3 +140,26 @@ fn neither_a_move_nor_a_restore_goes_to_a_node_that_the_constraints_exclude() {
     }
     assert!(world.restore(1, None).is_ok());
 }
+
+#[test]
+fn a_host_path_is_not_given_to_a_node_that_would_take_it_for_an_ordinary_volume() {
+    let mut world = World::new(&[], false);
+    let options = types::host_path::driver_options("/srv/db");
+    world.edit_service(|spec| {
+        let mount = &mut spec.task.container_mut().unwrap().mounts[0];
+        let (name, options) = (String::new(), options.clone());
+        mount.volume.as_mut().unwrap().driver = Some(types::Driver { name, options });
+    });
+    assert_eq!(host_paths::definition(&world.state, "data"), Some(&options));
+    for upgraded in [2, 3] {
+        for refused in [world.move_to(Some(3)), world.restore(3, None)] {
+            assert!(refused.unwrap_err().hint.contains("upgrade the node"));
+        }
+        let mut next = Node::clone(world.state.nodes().get(node(upgraded)).unwrap());
+        let mut description = types::node::NodeDescription::default();
+        description.engine.plugins = vec![types::host_path::plugin()];
+        next.description = Some(description.into());
+        world.write(vec![Action::Update(next.into())]);
+    }
+    world.move_to(Some(3)).unwrap();
+}

@@ -29,6 +29,8 @@ pub(super) fn add(
 ) -> Result<(), ExecError> {
     let mut mounts = Vec::new();
     for mount in &spec.mounts {
+        let bind = mount.original_bind();
+        let mount = bind.as_ref().unwrap_or(mount);
         check(mount, api)?;
         match mount.kind {
             // The structured form of these options needs a newer API; all engines accept the text
@@ -139,23 +141,23 @@ fn tmpfs_option_list(text: &str) -> String {
 
 fn bind_text(mount: &Mount) -> String {
     let mode = if mount.readonly { "ro" } else { "rw" };
-    let propagation = mount
-        .bind
-        .as_ref()
-        .map(|b| b.propagation)
-        .unwrap_or_default();
-    let propagation = propagation_name(propagation);
-    format!("{}:{}:{mode},{propagation}", mount.source, mount.target)
+    let text = format!("{}:{}:{mode}", mount.source, mount.target);
+    match mount.bind.as_ref().and_then(propagation) {
+        Some(propagation) => format!("{text},{propagation}"),
+        None => text,
+    }
 }
 
-fn propagation_name(propagation: Propagation) -> MountBindOptionsPropagationEnum {
-    match propagation {
-        Propagation::Rprivate => MountBindOptionsPropagationEnum::RPRIVATE,
-        Propagation::Private => MountBindOptionsPropagationEnum::PRIVATE,
-        Propagation::Rshared => MountBindOptionsPropagationEnum::RSHARED,
-        Propagation::Shared => MountBindOptionsPropagationEnum::SHARED,
-        Propagation::Rslave => MountBindOptionsPropagationEnum::RSLAVE,
-        Propagation::Slave => MountBindOptionsPropagationEnum::SLAVE,
+/// Leaves the default to the engine. That is `rprivate`, except for a source that contains the
+/// engine's own directory or lies inside it, where the engine rejects `rprivate` and uses `rslave`.
+fn propagation(bind: &BindOptions) -> Option<MountBindOptionsPropagationEnum> {
+    match bind.propagation {
+        Propagation::Rprivate => None,
+        Propagation::Private => Some(MountBindOptionsPropagationEnum::PRIVATE),
+        Propagation::Rshared => Some(MountBindOptionsPropagationEnum::RSHARED),
+        Propagation::Shared => Some(MountBindOptionsPropagationEnum::SHARED),
+        Propagation::Rslave => Some(MountBindOptionsPropagationEnum::RSLAVE),
+        Propagation::Slave => Some(MountBindOptionsPropagationEnum::SLAVE),
     }
 }
 
@@ -182,7 +184,7 @@ fn engine_mount(mount: &Mount) -> EngineMount {
 
 fn bind_options(bind: &BindOptions) -> MountBindOptions {
     MountBindOptions {
-        propagation: Some(propagation_name(bind.propagation)),
+        propagation: propagation(bind),
         non_recursive: Some(bind.nonrecursive),
         read_only_non_recursive: bind.readonly_nonrecursive.then_some(true),
         read_only_force_recursive: bind.readonly_force_recursive.then_some(true),

@@ -358,7 +358,7 @@ fn mounts_that_old_engines_know_only_as_text() {
             },
         ];
     });
-    assert_eq!(host.binds, Some(texts(&["/src:/bind:ro,rprivate"])));
+    assert_eq!(host.binds, Some(texts(&["/src:/bind:ro"])));
     let tmpfs = host.tmpfs.unwrap();
     assert_eq!(tmpfs["/tmpfs"], "noexec,size=4096,mode=1777");
     assert_eq!(tmpfs["/listed"], "noexec,uid=5");

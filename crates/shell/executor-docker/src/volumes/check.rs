@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use executor::ExecError;
 use types::Labels;
-use types::claim::{EXTERNAL_LABEL, MUST_EXIST_LABEL};
+use types::claim::EXTERNAL_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
 
 use super::LOCAL_DRIVER;
@@ -22,14 +22,20 @@ pub(crate) async fn check_mounts(engine: &Engine, mounts: &[Mount]) -> Result<()
     let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
     for mount in mounts.iter().filter(is_named) {
         if let Some(volume) = &mount.volume {
-            check_one(engine, &mount.source, volume).await?;
+            check_one(engine, mount, volume).await?;
         }
     }
     Ok(())
 }
 
-async fn check_one(engine: &Engine, name: &str, volume: &VolumeOptions) -> Result<(), ExecError> {
-    let (must_exist, declared) = (has(volume, MUST_EXIST_LABEL), local_options(volume));
+async fn check_one(
+    engine: &Engine,
+    mount: &Mount,
+    volume: &VolumeOptions,
+) -> Result<(), ExecError> {
+    let (name, declared) = (&mount.source, mount.local_options());
+    // The data of a host path does not depend on the engine's record of it.
+    let must_exist = mount.must_exist() && mount.host_path().is_none();
     if !must_exist && declared.is_none() {
         return Ok(());
     }
@@ -55,13 +61,6 @@ async fn check_one(engine: &Engine, name: &str, volume: &VolumeOptions) -> Resul
 
 fn has(volume: &VolumeOptions, label: &str) -> bool {
     volume.labels.get(label).is_some_and(|text| text == "true")
-}
-
-/// The options that a mount declares for the local driver, if it declares any.
-fn local_options(volume: &VolumeOptions) -> Option<&Labels> {
-    let driver = volume.driver.as_ref()?;
-    let is_local = driver.name.is_empty() || driver.name == LOCAL_DRIVER;
-    (is_local && !driver.options.is_empty()).then_some(&driver.options)
 }
 
 fn differing_keys<'a>(declared: &'a Labels, found: &'a HashMap<String, String>) -> Vec<&'a str> {

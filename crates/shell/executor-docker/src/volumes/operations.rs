@@ -16,7 +16,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use types::Labels;
+use types::host_path::{device, is_in_memory};
 
+use super::host_path::{Aliases, without_deleted};
 use super::{LOCAL_DRIVER, is_anonymous};
 use crate::engine::{API_MIN, ApiVersion, Engine};
 
@@ -51,16 +53,24 @@ struct Container {
 struct Mount {
     #[serde(rename = "Name", default)]
     name: String,
+    #[serde(rename = "Source", default)]
+    source: String,
     #[serde(rename = "RW", default)]
     is_writable: bool,
 }
 
 impl EngineVolume {
     fn into_volume(self) -> Volume {
-        let has_options = self.options.is_some_and(|options| !options.is_empty());
-        let storage = match self.driver == LOCAL_DRIVER && !has_options {
-            true => VolumeStorage::Local(self.mountpoint),
-            false => VolumeStorage::External,
+        let options = self.options.unwrap_or_default();
+        let storage = match device(&options).zip(self.mountpoint.parent()) {
+            _ if self.driver != LOCAL_DRIVER => VolumeStorage::External,
+            _ if options.is_empty() => VolumeStorage::Local(self.mountpoint.clone()),
+            Some((path, home)) => VolumeStorage::HostPath {
+                path: path.into(),
+                home: home.into(),
+            },
+            None if is_in_memory(&options) => VolumeStorage::Memory,
+            None => VolumeStorage::External,
         };
         Volume {
             name: self.name,
@@ -70,16 +80,18 @@ impl EngineVolume {
 }
 
 impl Container {
-    fn into_user(self, volume: &str) -> VolumeUser {
+    /// Returns the container as a user of a volume, if one of its mounts is that volume.
+    fn into_user(self, is_volume: impl Fn(&Mount) -> bool) -> Option<VolumeUser> {
         let mut labels = self.labels.unwrap_or_default();
-        let mut mounts = self.mounts.iter().flatten();
-        VolumeUser {
+        let mut mounts = self.mounts.unwrap_or_default();
+        mounts.retain(is_volume);
+        (!mounts.is_empty()).then(|| VolumeUser {
             id: self.id,
             task: labels.get(LABEL_TASK_ID).and_then(|id| id.parse().ok()),
             service_name: labels.remove(LABEL_SERVICE_NAME),
             is_running: self.state == "running",
-            can_write: mounts.any(|mount| mount.name == volume && mount.is_writable),
-        }
+            can_write: mounts.iter().any(|mount| mount.is_writable),
+        })
     }
 }
 
@@ -87,7 +99,7 @@ impl Volumes for Engine {
     fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>> {
         Box::pin(async move {
             let body = Call::new(Method::GET, "volumes").send(self).await?;
-            parse_list(&body.unwrap_or_default())
+            without_deleted(parse_list(&body.unwrap_or_default())?).await
         })
     }
 
@@ -100,9 +112,17 @@ impl Volumes for Engine {
     }
 
     fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Volume, ExecError>> {
+        Box::pin(async move { self.create_with_options(name, &Labels::new()).await })
+    }
+
+    fn create_with_options<'a>(
+        &'a self,
+        name: &'a str,
+        options: &'a Labels,
+    ) -> BoxFuture<'a, Result<Volume, ExecError>> {
         Box::pin(async move {
             let call = Call {
-                body: json!({"Name": name, "Driver": LOCAL_DRIVER}),
+                body: json!({"Name": name, "Driver": LOCAL_DRIVER, "DriverOpts": options}),
                 ..Call::new(Method::POST, "volumes/create")
             };
             parse_volume(&call.send(self).await?.unwrap_or_default())
@@ -116,7 +136,15 @@ impl Volumes for Engine {
 
     fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>> {
         Box::pin(async move {
-            let filters = json!({"volume": [name]}).to_string();
+            let aliases = match Volumes::inspect(self, name).await?.map(|v| v.storage) {
+                Some(VolumeStorage::HostPath { path, .. }) => Some(Aliases::of(path).await?),
+                _ => None,
+            };
+            // The engine cannot filter by the source of a bind mount.
+            let filters = match aliases {
+                Some(_) => json!({}).to_string(),
+                None => json!({"volume": [name]}).to_string(),
+            };
             let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
             let call = Call {
                 query: format!("filters={filters}"),
@@ -124,7 +152,12 @@ impl Volumes for Engine {
             };
             let body = call.send(self).await?.unwrap_or_default();
             let containers: Vec<Container> = parse("the list of containers", &body)?;
-            Ok(containers.into_iter().map(|c| c.into_user(name)).collect())
+            let is_volume = |mount: &Mount| {
+                let binds = |path: &Aliases| path.are_used_by(&mount.source, mount.is_writable);
+                mount.name == name || aliases.as_ref().is_some_and(binds)
+            };
+            let users = containers.into_iter();
+            Ok(users.filter_map(|c| c.into_user(is_volume)).collect())
         })
     }
 
@@ -241,13 +274,19 @@ mod tests {
             {"Name": "pg", "Driver": "local", "Options": null, "Mountpoint": "/pg/_data"},
             {"Name": "cache", "Driver": "local", "Options": {}, "Mountpoint": "/cache/_data"},
             {"Name": "media", "Driver": "local", "Options": {"type": "nfs"}},
+            {"Name": "sock", "Driver": "local", "Options": {"type": "tmpfs", "device": "tmpfs"}},
+            {"Name": "db", "Driver": "local", "Mountpoint": "/db/_data",
+             "Options": {"type": "none", "o": "rw,bind", "device": "/srv/db"}},
             {"Name": "block", "Driver": "rexray:latest"},
             {"Name": "0f".repeat(32), "Driver": "local"},
         ]});
+        let (path, home) = ("/srv/db".into(), "/db".into());
         let expected = [
             ("pg", VolumeStorage::Local("/pg/_data".into())),
             ("cache", VolumeStorage::Local("/cache/_data".into())),
             ("media", VolumeStorage::External),
+            ("sock", VolumeStorage::Memory),
+            ("db", VolumeStorage::HostPath { path, home }),
             ("block", VolumeStorage::External),
         ];
         let expected = expected.map(|(name, storage)| Volume {

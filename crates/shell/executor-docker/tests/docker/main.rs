@@ -621,10 +621,8 @@ async fn drivers_of_enabled_plugins_are_offered() {
         name: "run-options".into(),
     };
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
-    assert_eq!(
-        offered,
-        [loki, feature, standalone, seed, types::image::plugin()]
-    );
+    let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
+    assert_eq!(offered, [loki, feature, standalone, seed, image, host_path]);
 }
 
 /// Returns the response to a successful creation.

@@ -13,6 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Mode, OFlags};
 
+use crate::host_path::FILE_ENTRY;
+
 /// A file that changed within this time before a scan is copied again in the next pass. File
 /// timestamps are coarse, and a write sets the change time before it changes the data.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -61,7 +63,10 @@ pub(super) fn scan(root: &Path, earlier: Option<&Scan>, list: &Path) -> io::Resu
     };
     // Change times are meaningless after the clock was set back.
     let is_suspect = earlier.is_some_and(|earlier| earlier.taken > now.as_secs());
-    walk.directory(root, Path::new(""), is_suspect, 0)?;
+    match root.symlink_metadata()? {
+        meta if meta.is_file() => walk.file(Path::new(FILE_ENTRY), &meta, is_suspect)?,
+        _ => walk.directory(root, Path::new(""), is_suspect, 0)?,
+    }
     walk.list.flush()?;
     Ok(walk.found)
 }

@@ -19,5 +19,11 @@ mkdir "$jail/volume" "$jail/dev"
 touch "$jail/dev/null" "$jail/input"
 mount -o bind /dev/null "$jail/dev/null"
 mount -o bind,ro "$file" "$jail/input"
-mount -o "bind,$mode,nodev,noexec" "$volume" "$jail/volume"
+target=$jail/volume
+if [ -f "$volume" ]; then
+  # The name is FILE_ENTRY in host_path/layout.rs.
+  target=$target/.swarmd-file
+  touch "$target"
+fi
+mount -o "bind,$mode,nodev,noexec" "$volume" "$target"
 exec chroot "$jail" "$@"

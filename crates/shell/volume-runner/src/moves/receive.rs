@@ -41,7 +41,7 @@ pub(crate) async fn run(
     let work = job.node.dir.join(job.operation.id.to_string());
     let work = journal.stage(work).await?;
     let mut spares = BTreeMap::new();
-    for volume in moved.volumes() {
+    for volume in job.host_paths().copied(moved) {
         spares.insert(volume, prepare(job, journal, volume).await?);
     }
     let served = Box::pin(serve(job, &work, &spares));
@@ -50,6 +50,7 @@ pub(crate) async fn run(
     for index in 0..spares.len() {
         previous.extend(exchange(job, journal, index).await?);
     }
+    job.host_paths().record_others(moved).await?;
     Ok(OperationOutcome {
         previous: previous.join(", "),
         ..OperationOutcome::default()
@@ -84,10 +85,11 @@ async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathB
         inode: None,
     };
     check_unused(job, volume).await?;
+    job.host_paths().check_destination(volume).await?;
     journal
         .update(|record| record.incoming.push(incoming))
         .await?;
-    let dir = volumes.create(&spare).await?;
+    let dir = job.host_paths().create_spare(volume, &spare).await?;
     let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&dir));
     recorded.await.map(|()| dir)
 }
@@ -125,7 +127,8 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
                 link.confirm().await;
                 link.next().await;
             }
-            Step::Commit => break,
+            Step::Commit if begun.len() == spares.len() => break,
+            Step::Commit => return Err("the source did not send every volume".to_owned()),
             Step::Unspecified => return Err("the source asked for an unknown step".to_owned()),
         }
     }
@@ -161,16 +164,22 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
 }
 
 /// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
-async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
+async fn exchange(job: &Job, journal: &mut Journal, index: usize) -> Result<Option<String>> {
     let (volumes, incoming) = (job.node.volumes(), &journal.record.incoming[index]);
-    let (volume, spare) = (&incoming.volume, &incoming.spare);
+    let (volume, spare) = (&incoming.volume.clone(), &incoming.spare.clone());
     // A volume that was pruned and created again must not be mistaken for the complete copy.
     let received = volumes.directory(spare).await?;
     let received = received.filter(|dir| incoming.is_received(dir));
     let lost = || format!("the received data is no longer in volume {spare:?}");
     let received = received.ok_or_else(lost)?;
+    let host_paths = job.host_paths();
+    host_paths.unwrap_file(volume, &received).await?;
+    let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&received));
+    recorded.await?;
+    host_paths.check_destination(volume).await?;
+    // The users of a host path are found through its record, so that is created first.
+    let destination = host_paths.create_destination(volume).await?;
     check_unused(job, volume).await?;
-    let destination = volumes.create(volume).await?;
     if job.cancel.is_cancelled() {
         return Err(CANCELED.to_owned());
     }

@@ -100,7 +100,7 @@ fn step(step: Step) -> TransferFrame {
 impl Sender<'_> {
     async fn run(&mut self, moved: &Move) -> Result<Infallible> {
         let (job, progress, mut volumes) = (self.job, self.progress, Vec::new());
-        for name in moved.volumes() {
+        for name in job.host_paths().copied(moved) {
             let (name, dir, copied) = (name.to_owned(), self.check(name).await?, None);
             volumes.push(Volume { name, dir, copied });
         }
@@ -136,6 +136,7 @@ impl Sender<'_> {
     /// be stopped.
     async fn check(&self, name: &str) -> Result<PathBuf> {
         let volumes = self.job.node.volumes();
+        self.job.host_paths().check_source(name).await?;
         let users = volumes.users(name).await?;
         let mut writers = users.iter().filter(|user| user.can_write);
         if let Some(user) = writers.find(|user| self.is_final || user.task.is_none()) {

@@ -1,0 +1,134 @@
+//! Finds out which nodes have a project's host paths, before the first service is sent.
+//!
+//! A node does not know that a directory is a volume until it is told. So `compose up` asks the
+//! nodes, and has them record the copies that they have. The scheduler then treats those like any
+//! existing volume.
+
+mod survey;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use compose::Dialect;
+use futures_util::StreamExt;
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::{list, node_engine, out};
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+use types::host_path::probe::{self, Content};
+use types::{Node, NodeId, NodeState, ServiceSpec, host_path};
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume};
+
+pub(crate) use self::survey::Record;
+use self::survey::{Answers, Survey};
+use crate::plan::Plan;
+
+/// The maximum number of nodes that are asked at a time.
+const NODES_IN_FLIGHT_MAX: usize = 8;
+
+/// How long a node may take to say what it has at one path.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long nodes may take to report new records. They report every five seconds.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+const REPORT_POLL_PERIOD: Duration = Duration::from_millis(250);
+
+/// Asks the nodes, prints warnings, and returns the copies to [`record`]. Nothing is changed.
+pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> {
+    let specs = plan.stack.services.iter().map(|s| s.spec.clone());
+    let specs: Vec<_> = specs.flat_map(ServiceSpec::try_from).collect();
+    if plan.options.dialect != Dialect::Compose || !survey::has_paths(&specs) {
+        return Ok(Vec::new());
+    }
+    let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+    let nodes: Vec<_> = nodes.flat_map(Node::try_from).collect();
+    let volumes = match list_volumes(client).await {
+        Err(error) if error.is_unimplemented() => Vec::new(),
+        listed => listed?,
+    };
+    let survey = Survey::new(&specs, &nodes, &volumes);
+    let paths = survey.questions();
+    let asked = nodes.iter().map(|node| ask(client, node, &paths));
+    let asked = futures_util::stream::iter(asked).buffer_unordered(NODES_IN_FLIGHT_MAX);
+    let answers: Answers = asked.collect().await;
+    let (records, warnings) = survey.conclude(&answers, &is_data_here);
+    for warning in warnings {
+        out::note_with_hints(&format!("warning: {warning}"));
+    }
+    Ok(records)
+}
+
+/// Whether the machine that deploys has a file, or a directory with content, at a path.
+fn is_data_here(path: &str) -> bool {
+    let path = Path::new(path);
+    path.is_file() || path.read_dir().is_ok_and(|mut all| all.next().is_some())
+}
+
+/// Returns what a node has at each path for which it gives an answer.
+async fn ask(client: &Client, node: &Node, paths: &[&str]) -> (NodeId, BTreeMap<String, Content>) {
+    let mut answers = BTreeMap::new();
+    let can_answer = node.status.state != NodeState::Down && host_path::is_supported(node);
+    for &path in paths.iter().filter(|_| can_answer) {
+        let mut request = node_engine::request(&node.id.to_string(), "GET", probe::OPERATION);
+        path.clone_into(&mut request.query);
+        let sent = Box::pin(node_engine::send(client, request, None));
+        let Ok(response) = timeout(PROBE_TIMEOUT, sent).await else {
+            break;
+        };
+        let mut headers = response.into_iter().flat_map(|r| r.into_inner().headers);
+        let header = headers.find(|header| header.name == probe::HEADER);
+        let content = header.and_then(|header| Content::from_name(&header.value));
+        answers.extend(content.map(|content| (path.to_owned(), content)));
+    }
+    (node.id, answers)
+}
+
+async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
+    const ATTEMPT: &str = "list volumes";
+    let (mut volumes, mut all) = (client.volumes(), Vec::new());
+    let mut stream = call(ATTEMPT, volumes.list(ListLocalVolumesRequest::default())).await?;
+    let failed = |status| CliError::call(ATTEMPT, &status);
+    while let Some(volume) = stream.message().await.map_err(failed)? {
+        all.push(volume);
+    }
+    Ok(all)
+}
+
+/// Has nodes record their copies, and waits until the managers know of all of them.
+pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
+    for record in records {
+        create(client, record).await?;
+    }
+    let mut open: Vec<_> = records.iter().collect();
+    let began = tokio::time::Instant::now();
+    while let Some(first) = open.first() {
+        if began.elapsed() > REPORT_TIMEOUT {
+            return Err(CliError::Failed(format!(
+                "node {} has not reported its copy of {}, so no service was changed\nhint: deploy \
+                 again",
+                first.hostname, first.path
+            )));
+        }
+        sleep(REPORT_POLL_PERIOD).await;
+        let volumes = list_volumes(client).await?;
+        open.retain(|record| !record.is_in(&volumes));
+    }
+    Ok(())
+}
+
+async fn create(client: &Client, record: &Record) -> Result<()> {
+    let (path, node) = (&record.path, &record.hostname);
+    let attempt = format!("record {path} on node {node}");
+    let request = node_engine::request(&record.node.to_string(), "POST", "volumes/create");
+    let body =
+        json!({"Name": record.volume, "DriverOpts": record.options, "Labels": record.labels});
+    let response = call(&attempt, node_engine::send(client, request, Some(body))).await?;
+    if response.status >= 300 {
+        let why = response.message();
+        return Err(CliError::Failed(format!("cannot {attempt}: {why}")));
+    }
+    out::note(&format!("found {path} on node {node}"));
+    Ok(())
+}

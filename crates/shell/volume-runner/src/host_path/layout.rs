@@ -1,0 +1,197 @@
+//! Where a host path really is, whether it can be replaced, and where its spare goes.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use types::host_path;
+
+use crate::disk::{self, DATA};
+use crate::error::{Context, Result};
+
+/// The name under which a host path that is a file is backed up and moved.
+pub(crate) const FILE_ENTRY: &str = ".swarmd-file";
+
+/// The directory that holds the spares and temporary copies of host paths.
+const WORK_DIRECTORY: &str = ".swarmd";
+
+/// The mount points of this machine, escaped as the kernel prints them.
+pub(super) struct MountTable(pub(super) Vec<String>);
+
+impl MountTable {
+    pub(super) fn read() -> Result<Self> {
+        let table = fs::read("/proc/self/mounts").cannot("read the mount table")?;
+        let table = String::from_utf8_lossy(&table);
+        let points = table.lines().filter_map(|line| line.split(' ').nth(1));
+        Ok(Self(points.map(str::to_owned).collect()))
+    }
+
+    fn escape(path: &Path) -> String {
+        let escape = |c: char| match c {
+            ' ' | '\t' | '\n' | '\\' | '#' => format!("\\{:03o}", u32::from(c)),
+            _ => c.to_string(),
+        };
+        path.to_string_lossy().chars().map(escape).collect()
+    }
+
+    /// The mount points, with `#` escaped, which only newer kernels do.
+    fn points(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|point| point.replace('#', "\\043"))
+    }
+
+    /// Whether a real path cannot be renamed within its parent. That includes a Btrfs subvolume.
+    pub(super) fn is_mount_point(&self, path: &Path) -> bool {
+        let escaped = Self::escape(path);
+        let is_other_device = |parent| path.is_dir() && !is_same_device(path, parent);
+        self.points().any(|point| point == escaped) || path.parent().is_none_or(is_other_device)
+    }
+
+    pub(super) fn check_none_below(&self, path: &Path) -> Result<()> {
+        let prefix = Self::escape(path) + "/";
+        match self.points().find(|point| point.starts_with(&prefix)) {
+            Some(point) => Err(format!(
+                "{} contains the mount point {point}\nhint: unmount it, or copy the data yourself",
+                path.display()
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(super) fn is_same_device(one: &Path, other: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    device(one) == device(other)
+}
+
+/// Follows the symbolic links of a path whose last components need not exist.
+pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
+    let real = follow(path).cannot_at("use", path)?;
+    let is_special = real.metadata().is_ok_and(|m| !m.is_dir() && !m.is_file());
+    if is_special || (host_path::is_system(&real.to_string_lossy()) && !is_spare(&real)) {
+        return Err(format!(
+            "cannot use {}: {} is a socket, a device or a system path",
+            path.display(),
+            real.display()
+        ));
+    }
+    Ok(real)
+}
+
+fn follow(path: &Path) -> io::Result<PathBuf> {
+    let missing = match path.canonicalize() {
+        Err(error) if error.kind() == ErrorKind::NotFound => error,
+        found => return found,
+    };
+    if let Ok(target) = path.read_link() {
+        let (path, target) = (path.display(), target.display());
+        let text = format!("{path} is a symbolic link to {target}, which does not exist");
+        return Err(io::Error::other(text));
+    }
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(missing)?;
+    Ok(follow(parent)?.join(name))
+}
+
+/// The real path of a host path, or `None` if it does not exist.
+pub(crate) fn existing(path: &Path) -> Result<Option<PathBuf>> {
+    resolve(path).map(|real| real.exists().then_some(real))
+}
+
+/// Checks that a real path can be exchanged with a spare. `is_known` says that what it holds is an
+/// earlier copy, which may be set aside.
+pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool) -> Result<()> {
+    let shown = path.display();
+    if !path.exists() {
+        return Ok(());
+    }
+    if mounts.is_mount_point(path) {
+        return Err(format!(
+            "{shown} is a mount point, so it cannot be replaced\nhint: keep the data in a \
+             directory below it, or copy the data yourself"
+        ));
+    }
+    mounts.check_none_below(path)?;
+    let what = match path.is_dir() {
+        _ if is_known || disk::is_empty(path) => return Ok(()),
+        true => "a directory that is not empty",
+        false => "a file",
+    };
+    Err(format!(
+        "{shown} already exists, as {what}\nhint: move it out of the way, or select another node"
+    ))
+}
+
+/// Creates the missing directories above a path, with the mode that the engine would give them.
+pub(super) fn create_parents(path: &Path) -> Result<()> {
+    let parents = path.ancestors().skip(1);
+    let missing: Vec<_> = parents.take_while(|dir| !dir.exists()).collect();
+    for dir in missing.into_iter().rev() {
+        let created = fs::create_dir_all(dir);
+        let opened = created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755)));
+        opened.cannot_at("create", dir)?;
+    }
+    Ok(())
+}
+
+/// Creates a private directory from which an entry can be renamed to `path`.
+///
+/// It is in the nearest directory above the path in which no user and no container can replace it
+/// with a symbolic link, or else at the top of the file system. `recorded` are the node's host
+/// paths.
+pub(super) fn work_directory(
+    path: &Path,
+    mounts: &MountTable,
+    recorded: &[PathBuf],
+) -> Result<PathBuf> {
+    let is_safe = |dir: &Path| {
+        dir.ancestors().all(is_protected) && !recorded.iter().any(|other| dir.starts_with(other))
+    };
+    let mut parents = path.ancestors().skip(1);
+    let parent = parents.find(|dir| is_safe(dir) || mounts.is_mount_point(dir));
+    let work = parent.unwrap_or(path).join(WORK_DIRECTORY);
+    disk::create_private(&work)?;
+    let found = work.symlink_metadata().cannot_at("use", &work)?;
+    match found.is_dir() && is_ours(found.uid()) && found.mode() & 0o077 == 0 {
+        true => Ok(work),
+        false => Err(format!(
+            "{} is not a private directory of swarmd\nhint: move it out of the way",
+            work.display()
+        )),
+    }
+}
+
+fn is_ours(owner: u32) -> bool {
+    owner == 0 || owner == nix::unistd::geteuid().as_raw()
+}
+
+/// Whether other users cannot rename our entries of a directory.
+fn is_protected(dir: &Path) -> bool {
+    const STICKY: u32 = 0o1000;
+    let is_closed = |mode: u32| mode & 0o022 == 0 || mode & STICKY != 0;
+    (dir.metadata()).is_ok_and(|found| is_ours(found.uid()) && is_closed(found.mode()))
+}
+
+fn is_spare(path: &Path) -> bool {
+    let work = path.ancestors().nth(2);
+    path.ends_with(DATA) && work.is_some_and(|dir| dir.ends_with(WORK_DIRECTORY))
+}
+
+/// Deletes the files of a spare. Any other host path is left as it is.
+pub(crate) async fn remove_spare(path: &Path) -> Result<()> {
+    match path.parent().filter(|_| is_spare(path)) {
+        Some(own) => disk::remove(own).await,
+        None => Ok(()),
+    }
+}
+
+/// Replaces a directory with its [`FILE_ENTRY`], if that is a file and its only entry.
+pub(super) fn unwrap_file(dir: &Path) -> io::Result<()> {
+    let (inside, beside) = (dir.join(FILE_ENTRY), dir.with_file_name(FILE_ENTRY));
+    let is_file = inside.symlink_metadata().is_ok_and(|found| found.is_file());
+    if !is_file || dir.read_dir()?.nth(1).is_some() {
+        return Ok(());
+    }
+    fs::rename(inside, &beside)?;
+    fs::remove_dir(dir)?;
+    fs::rename(beside, dir)
+}
