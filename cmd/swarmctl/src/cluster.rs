@@ -7,6 +7,7 @@ mod state_backup;
 pub(crate) mod status;
 mod unlock_key_change;
 mod update;
+pub(crate) mod what_if;
 
 use clap::Subcommand;
 
@@ -25,6 +26,8 @@ pub(crate) enum Command {
     Update(Box<update::UpdateArgs>),
     /// Show the quorum and the health of the managers; works without a leader
     Status(status::StatusArgs),
+    /// Show what the loss of each node would mean for services, routes and data
+    WhatIf(what_if::WhatIfArgs),
     /// Spread tasks evenly across the nodes and wait until they are running
     Rebalance(rebalance::RebalanceArgs),
     /// Back up the cluster state, including keys and secrets, for `swarmd restore`
@@ -57,6 +60,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::UnlockKey(args) => autolock::unlock_key(client, &args).await,
         Command::RotateTrafficKeys => encryption::rotate(client).await,
         Command::Status(args) => status::run(client, &args).await,
+        Command::WhatIf(args) => what_if::run(client, &args).await,
         Command::TransferLeadership { node } => transfer(client, node.as_deref()).await,
     }
 }

@@ -1,5 +1,6 @@
 //! `image …`: images that the managers store.
 
+pub(crate) mod lost;
 pub(crate) mod push;
 
 use clap::Subcommand;

@@ -3,7 +3,7 @@
 pub(crate) mod backup;
 mod host_paths;
 pub(crate) mod moves;
-mod operation;
+pub(crate) mod operation;
 pub(crate) mod rm;
 mod show;
 pub(crate) mod warn;

@@ -29,6 +29,7 @@ mod leaving;
 mod locks;
 mod managers;
 mod moving;
+mod node_loss;
 mod other_roots;
 mod recovery;
 mod refusals;

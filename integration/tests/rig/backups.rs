@@ -168,7 +168,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     let before = back_up_under_load(&cluster, 2)?;
     cluster.cut_power(1)?;
     wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
-    let hint = "swarmctl volume restore shop_data --node NODE --abandon n2";
+    let hint = "`swarmctl node recover n2`";
     assert_has(ctl(&cluster, 0, "cluster status")?.err, hint);
     let restore = "volume restore shop_data --node n1";
     assert_has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");

@@ -27,6 +27,7 @@ mod machines;
 mod mixed_engines;
 mod moves;
 mod network;
+mod node_loss;
 mod overlay;
 mod power;
 mod provision;

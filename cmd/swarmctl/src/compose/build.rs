@@ -9,7 +9,7 @@ use manager_client::pin;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::image::push;
+use crate::image::{lost, push};
 use crate::out;
 use crate::resolve::Named;
 use crate::spec::build::container_mut;
@@ -124,7 +124,7 @@ async fn is_available(
     builds: Builds,
 ) -> Result<bool> {
     if pin::stored(client, &service.image).await?.is_some() {
-        return Ok(true);
+        return Ok(!lost::includes(client, &service.image).await);
     }
     let has_image = service.build.as_ref().is_some_and(|build| build.has_image);
     if !has_image || service.pull == Some(Pull::Never) {

@@ -59,7 +59,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
         .filter(|id| !id.is_empty())
         .collect();
     let nodes = list::nodes(client, list::by_ids(node_ids)).await?;
-    let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, node.name())).collect();
+    let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, node)).collect();
     let mut rows = Vec::new();
     for (name, service) in &deployed.services {
         let mut own = tasks
@@ -69,7 +69,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
         if args.names_only && own.peek().is_some() {
             out::print(name)?;
         }
-        let node = |task: &Task| nodes.get(&task.node_id).copied().unwrap_or_default();
+        let node = |task: &Task| nodes.get(&task.node_id).copied();
         rows.extend(own.map(|task| row(name, service, task, node(task))));
     }
     let listing = Listing {
@@ -102,8 +102,18 @@ fn state(task: &Task) -> TaskState {
         .map_or(TaskState::New, api::TaskStatus::state)
 }
 
-fn row(name: &str, service: &api::Service, task: &Task, node: &str) -> Row {
-    let state = state(task).as_str_name().to_lowercase();
+/// Whether a task's last report is stale, because its node is down or has been removed.
+fn is_lost(task: &Task, node: Option<&api::Node>) -> bool {
+    let status = node.and_then(|node| node.status.as_ref());
+    (TaskState::Assigned..=TaskState::Running).contains(&state(task))
+        && status.is_none_or(|status| status.state() == api::node_status::State::Down)
+}
+
+fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>) -> Row {
+    let state = match is_lost(task, node) {
+        true => "lost".to_owned(),
+        false => state(task).as_str_name().to_lowercase(),
+    };
     let status = match task.status.as_ref().map_or("", |status| &status.err) {
         "" => state.clone(),
         why => format!("{state}: {why}"),
@@ -124,7 +134,7 @@ fn row(name: &str, service: &api::Service, task: &Task, node: &str) -> Row {
         ("Name", &format!("{}.{slot}", service.name())),
         ("Image", image),
         ("Service", name),
-        ("Node", node),
+        ("Node", node.map_or("", Named::name)),
         ("State", &state),
         ("Status", &status),
         ("Ports", &ports.join(", ")),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use manager_client::worst_case;
 use prost::Message;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -39,6 +40,8 @@ pub(super) struct Evidence {
     pub(super) examined: BTreeMap<String, Examination>,
     /// Why a node that was asked did not answer, by node ID.
     pub(super) failed: BTreeMap<String, String>,
+    /// The worst effect of losing one node, if the leader has answered.
+    pub(super) worst_case: Option<String>,
 }
 
 pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Evidence {
@@ -71,6 +74,9 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         // Prefer the addresses of the raft members. The survey's addresses come from the agent's
         // last session, and may be out of date.
         evidence.survey.manager_addrs = status.members.iter().map(|m| m.addr.clone()).collect();
+        if status.has_quorum {
+            evidence.worst_case = worst_case::of(client, "").await.map(|worst| worst.line);
+        }
         evidence.status = Some(status);
     }
     let (mut running, permits) = (JoinSet::new(), Arc::new(Semaphore::new(CONCURRENCY_MAX)));

@@ -2,6 +2,7 @@
 
 mod ls;
 pub(crate) mod problems;
+pub(crate) mod recover;
 mod update;
 
 use clap::Subcommand;
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     Update(update::UpdateArgs),
     /// Move all tasks off nodes and wait until they have stopped
     Drain(update::DrainArgs),
+    /// Restore the volumes of a lost node from their backups, and restart their tasks elsewhere
+    Recover(recover::RecoverArgs),
     /// Remove nodes that are down
     #[command(alias = "remove")]
     Rm {
@@ -105,6 +108,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Admit { all, node_ids } => admit(client, AdmitRequest { node_ids, all }).await,
         Command::Update(args) => update::run(client, &args).await,
         Command::Drain(args) => update::drain(client, &args).await,
+        Command::Recover(args) => Box::pin(recover::run(client, &args)).await,
         Command::Rm { force, nodes } => {
             let mut errors = Vec::new();
             for name in &nodes {

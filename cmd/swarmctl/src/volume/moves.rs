@@ -52,6 +52,15 @@ pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
     out::print(&args.volume)
 }
 
+/// Moves a volume to a node, together with the volumes that must be on the same node.
+pub(super) async fn move_group(client: &Client, volume: &str, slot: u64, to: &str) -> Result<()> {
+    let request = StartOperationRequest {
+        node_id: to.to_owned(),
+        ..request(volume, slot)
+    };
+    move_and_wait(client, request).await
+}
+
 async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Result<()> {
     let attempt = format!("move volume {}", request.volume);
     let done = perform(client, &attempt, request).await?;

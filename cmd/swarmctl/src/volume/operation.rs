@@ -23,7 +23,16 @@ pub(crate) async fn perform(
     attempt: &str,
     request: StartOperationRequest,
 ) -> Result<OperationStatus> {
-    let mut status = call(attempt, client.backups().start(request)).await?;
+    let started = call(attempt, client.backups().start(request)).await?;
+    follow(client, attempt, started).await
+}
+
+/// Waits until an operation has succeeded.
+pub(crate) async fn follow(
+    client: &Client,
+    attempt: &str,
+    mut status: OperationStatus,
+) -> Result<OperationStatus> {
     let (mut last_line, mut last_contact) = (None::<String>, Instant::now());
     loop {
         if let Some(line) = step(&status).filter(|line| last_line.as_ref() != Some(line)) {

@@ -30,6 +30,9 @@ pub enum ControlError {
     /// Tasks that are ending still use the object.
     #[error("{0}")]
     StillInUse(String),
+    /// A restore would leave behind a volume that must be on the same node.
+    #[error("{0}")]
+    SplitsGroup(String),
     /// The update would change an immutable field.
     #[error("{0}")]
     Immutable(String),

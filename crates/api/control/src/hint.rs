@@ -1,6 +1,7 @@
 //! Parts of the commands that hints suggest.
 
-use types::NodeId;
+use cluster_state::State;
+use types::{NodeId, NodeRole};
 
 pub(crate) fn activate(host: &str) -> String {
     format!("`swarmctl node update --availability active {host}` lets {host} take tasks again")
@@ -13,5 +14,44 @@ pub(crate) fn node_argument(hostname: &str, id: NodeId) -> String {
     match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
         true => hostname.to_owned(),
         false => id.to_string(),
+    }
+}
+
+/// Like [`node_argument`], but also returns the ID if another node has the same name, as after a
+/// machine has joined again.
+pub(crate) fn node(state: &State, id: NodeId) -> String {
+    let name = state.node_name(id);
+    let mut others = state.nodes().iter().filter(|other| other.id != id);
+    match others.any(|other| other.hostname().eq_ignore_ascii_case(&name)) {
+        true => id.to_string(),
+        false => node_argument(&name, id),
+    }
+}
+
+/// The command that recovers the volumes of a lost node.
+pub(crate) fn recover(state: &State, lost: NodeId) -> String {
+    let host = node(state, lost);
+    format!("`swarmctl node recover {host}`")
+}
+
+/// How to recover a lost node although some of its volumes have no backup.
+pub(crate) fn start_empty(state: &State, lost: NodeId) -> String {
+    let host = node(state, lost);
+    format!("to give up the data and start empty, run `swarmctl node recover --allow-empty {host}`")
+}
+
+/// How to continue with the copy that a machine has kept while it left and joined again.
+pub(crate) fn use_rejoined(volume: &str, new: NodeId) -> String {
+    format!("continue with its data by running `swarmctl volume pin {volume} {new}`")
+}
+
+/// The commands that remove a node that is down.
+pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
+    let name = node(state, id);
+    match state.nodes().get(id).map(|node| node.role) {
+        Some(NodeRole::Manager) => {
+            format!("`swarmctl node demote {name}` and then `swarmctl node rm {name}`")
+        }
+        _ => format!("`swarmctl node rm {name}`"),
     }
 }

@@ -45,7 +45,7 @@ fn invalid<T>(text: String) -> Result<T> {
 }
 
 /// All routes of the cluster, each with its service.
-fn all_routes(state: &State) -> impl Iterator<Item = (&Arc<Service>, &Route)> {
+pub(crate) fn all_routes(state: &State) -> impl Iterator<Item = (&Arc<Service>, &Route)> {
     let services = state.services().iter();
     services.flat_map(|s| s.spec.options.routes.values().map(move |route| (s, route)))
 }

@@ -9,6 +9,7 @@
 //! - [`network`], [`ingress`]: networks, traffic encryption and HTTP routes.
 //! - [`secret`], [`config`], [`extension`]: objects that only store data.
 //! - [`volume`]: local volumes, their backups and their moves.
+//! - [`node_loss`]: what the loss of a node would mean, and the recovery of its volumes.
 //! - [`image`]: stored images and registry logins.
 //! - [`access`]: users, and what viewers and deployers may read and change.
 //! - [`monitoring`]: events, usage, problems and webhooks.
@@ -30,6 +31,7 @@ pub mod ingress;
 pub mod monitoring;
 pub mod network;
 pub mod node;
+pub mod node_loss;
 pub mod recovery;
 pub mod secret;
 pub mod service;

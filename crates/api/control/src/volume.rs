@@ -236,7 +236,10 @@ fn forget(state: &State, name: &str, nodes: &BTreeSet<NodeId>) -> Vec<Action> {
 }
 
 /// Evicts tasks without counting against their restart policies. Returns their names.
-fn evict<'a>(draft: &mut Draft, tasks: impl Iterator<Item = &'a Arc<Task>>) -> Result<Vec<String>> {
+pub(crate) fn evict<'a>(
+    draft: &mut Draft,
+    tasks: impl Iterator<Item = &'a Arc<Task>>,
+) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for task in tasks.filter(|task| task.is_runnable()) {
         let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);

@@ -7,7 +7,7 @@ use docker_cli::spec::{mode, options};
 use manager_client::client::{Client, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::wait::{self, Target, WaitArgs};
-use manager_client::{network, out, resolve, service};
+use manager_client::{network, out, resolve, service, worst_case};
 use types::options::DependencyCondition;
 use wire::api::{self, NetworkSpec};
 
@@ -70,7 +70,14 @@ impl Plan {
             open.into_values().collect(),
             &remaining(wait.detach, waited),
         )
-        .await
+        .await?;
+        if !wait.detach && !wait.quiet {
+            let worst = worst_case::of(client, &self.stack.name).await;
+            if let Some(worst) = worst.filter(|worst| worst.is_notable) {
+                out::note(&worst.line);
+            }
+        }
+        Ok(())
     }
 
     /// Adds the names of the services that were not deployed to the error of a wait.

@@ -22,6 +22,7 @@ use rpc::v1::images_client::ImagesClient;
 use rpc::v1::ingress_client::IngressClient;
 use rpc::v1::lock_client::LockClient;
 use rpc::v1::networks_client::NetworksClient;
+use rpc::v1::node_loss_client::NodeLossClient;
 use rpc::v1::overview_client::OverviewClient;
 use rpc::v1::scaling_client::ScalingClient;
 use rpc::v1::usage_client::UsageClient;
@@ -209,6 +210,11 @@ impl Client {
     /// Backup targets, and operations on volumes.
     pub fn backups(&self) -> BackupsClient<Channel> {
         BackupsClient::new(self.channel.clone())
+    }
+
+    /// The effects of losing a node, and the recovery of its volumes.
+    pub fn node_loss(&self) -> NodeLossClient<Channel> {
+        NodeLossClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Measurements of the daemon's machine.

@@ -8,6 +8,7 @@
 //! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.
 //! - [`root_ca`]: CA rotation. [`leave`]: leaving the cluster.
 //! - [`node_engine`]: requests to the engine of a node.
+//! - [`worst_case`]: the worst effect of losing one node.
 
 pub mod check;
 pub mod client;
@@ -30,3 +31,4 @@ pub mod service;
 pub mod ssh;
 mod unknown_tag;
 pub mod wait;
+pub mod worst_case;

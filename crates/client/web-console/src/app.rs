@@ -256,7 +256,12 @@ async fn page(client: &Client, snapshot: &mut Snapshot, path: &str, id: &str) ->
     let snapshot = &*snapshot;
     Ok(match path {
         "/" | "/overview" => {
-            cluster::overview(snapshot, Box::pin(problems::list(client, snapshot)).await?)
+            let problems = Box::pin(problems::list(client, snapshot)).await?;
+            cluster::overview(
+                snapshot,
+                problems,
+                problems::worst_case(client, snapshot).await,
+            )
         }
         "/nodes" => cluster::nodes(snapshot),
         "/node" => cluster::node(

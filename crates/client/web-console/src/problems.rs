@@ -2,6 +2,7 @@
 
 use manager_client::client::{Client, call};
 use manager_client::error::Result;
+use manager_client::worst_case::{self, WorstCase};
 use wire::swarm::v1 as pb;
 
 use crate::pages::Snapshot;
@@ -13,6 +14,14 @@ pub(crate) async fn list(client: &Client, snapshot: &Snapshot) -> Result<Vec<Pro
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;
     let problems = listed.problems.into_iter();
     Ok(problems.map(|problem| to_view(snapshot, problem)).collect())
+}
+
+/// Returns the worst effect of losing one node, unless no leader can predict it.
+pub(crate) async fn worst_case(client: &Client, snapshot: &Snapshot) -> Option<WorstCase> {
+    match snapshot.status.has_quorum {
+        true => worst_case::of(client, "").await,
+        false => None,
+    }
 }
 
 fn to_view(snapshot: &Snapshot, problem: pb::Problem) -> Problem {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use askama::Template;
 use http::{HeaderMap, Method};
+use manager_client::worst_case::WorstCase;
 use wire::swarm::v1 as pb;
 
 use crate::login::Login;
@@ -54,8 +55,12 @@ fn sample(name: &str) -> Snapshot {
 
 fn pages(snapshot: &Snapshot) -> [Page; 7] {
     let all = &snapshot.overview;
+    let worst_case = WorstCase {
+        line: format!("Worst case: if {} fails; run `this`", all.nodes[0].name),
+        is_notable: true,
+    };
     [
-        cluster::overview(snapshot, Vec::new()),
+        cluster::overview(snapshot, Vec::new(), Some(worst_case)),
         cluster::nodes(snapshot),
         cluster::node(snapshot, &all.nodes[0]),
         workloads::stacks(snapshot),

@@ -58,6 +58,8 @@ pub(crate) enum Part {
     Logs(String),
     Form(Form),
     Text(String),
+    /// One line, in which backticks mark commands.
+    Remark(String),
 }
 
 impl Page {

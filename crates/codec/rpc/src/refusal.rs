@@ -27,10 +27,12 @@ pub enum Refusal {
     Immutable,
     /// A stream of logs has ended with lines missing.
     IncompleteLogs,
+    /// A restore would leave behind a volume that must be on the same node.
+    SplitsGroup,
 }
 
 impl Refusal {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Removed,
         Self::NoManager,
         Self::Locked,
@@ -39,6 +41,7 @@ impl Refusal {
         Self::StillInUse,
         Self::Immutable,
         Self::IncompleteLogs,
+        Self::SplitsGroup,
     ];
 
     fn name(self) -> &'static str {
@@ -51,6 +54,7 @@ impl Refusal {
             Self::StillInUse => "still-in-use",
             Self::Immutable => "immutable",
             Self::IncompleteLogs => "incomplete-logs",
+            Self::SplitsGroup => "splits-group",
         }
     }
 

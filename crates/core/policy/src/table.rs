@@ -226,6 +226,11 @@ pub const TABLE: &[Row] = rows! {
         // The service itself admits only the two nodes of an active move.
         MEMBERS Leader: Transfer;
     }
+    "swarm.v1.NodeLoss" {
+        VIEWERS Read: WhatIf;
+        OPERATORS Read: PlanRecovery;
+        OPERATORS Leader: Abandon Recover;
+    }
     "swarm.v1.Doctor" {
         // Restricted because the caller chooses addresses that this machine connects to.
         MACHINE Local: Survey Examine;

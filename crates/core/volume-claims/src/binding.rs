@@ -101,10 +101,11 @@ pub fn binding(
     let mut binding = Binding::default();
     let mut undecided = None;
     let mut all = uses(view, task);
-    if let Some(held) = all
-        .iter()
-        .find(|one| view.operation_holding(&one.volume).is_some())
-    {
+    let is_held = |one: &&VolumeUse<'_>| {
+        view.operation_holding(&one.volume).is_some()
+            || (one.slot).is_some_and(|slot| view.is_being_recovered(&one.volume, slot))
+    };
+    if let Some(held) = all.iter().find(is_held) {
         return Err(VolumeConflict::Held(held.volume.clone()));
     }
     // The copies that a task depends on come before those that it only prefers.

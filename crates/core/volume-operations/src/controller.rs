@@ -9,6 +9,7 @@ use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Time
 
 use crate::history::{History, Latest};
 use crate::progress::fail;
+use crate::restore_group;
 use crate::schedule::{Job, Scheduled, has_settings, jobs, manager};
 
 /// How long a node may take to accept an operation.
@@ -138,6 +139,9 @@ fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan)
     if op.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
+    if let Some(why) = restore_group::failure_reason(view, op) {
+        return Some(why);
+    }
     if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, op, moved)) {
         return Some(why);
     }
@@ -185,17 +189,25 @@ pub(crate) fn users<'a>(
     })
 }
 
-/// Stops the tasks that use an operation's volume. Advances the operation to `Swapping` once each
-/// task has ended, or is on a node that was removed or that the operator has abandoned.
+/// Stops the tasks that use the volumes of an operation's batch, once all of its data is ready.
+/// Advances the batch to `Swapping` once each task has ended, or is on a node that was removed or
+/// that the operator has abandoned.
 fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
-    let abandoned = match &operation.work {
-        OperationKind::Restore(restore) => restore.abandoned,
-        _ => None,
-    };
+    let mut batch = restore_group::batch(view, operation);
+    // A leader of an earlier release may have advanced some of them alone.
+    batch.retain(|one| one.phase <= Phase::Stopping);
+    let is_first = batch.first().is_some_and(|first| first.id == operation.id);
+    if !is_first || batch.iter().any(|one| one.phase != Phase::Stopping) {
+        return;
+    }
+    let abandoned = restore_group::abandoned(operation);
     let is_abandoned = |node: NodeId| {
-        view.is_node_lost(node) && (abandoned == Some(node) || !view.nodes().contains(node))
+        restore_group::is_silent(view, node)
+            && (abandoned == Some(node) || !view.nodes().contains(node))
     };
-    let users: Vec<_> = users(view, operation).collect();
+    let mut users: Vec<_> = batch.iter().flat_map(|one| users(view, one)).collect();
+    users.sort_by_key(|task| task.id);
+    users.dedup_by_key(|task| task.id);
     let nodes = || users.iter().filter_map(|task| task.node_id);
     if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_abandoned(*node)) {
         let node = view.node_name(node);
@@ -203,8 +215,19 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         return plan.push(Step::unguarded(fail(operation, why)));
     }
     let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
-    // Updating the operation guards the step, so no task stops for an operation that just failed.
-    let mut step = Step::unguarded(Action::Update(operation.clone().into()));
+    let phase = match running.is_empty() {
+        false => Phase::Stopping,
+        true if nodes().all(is_abandoned) => Phase::Swapping,
+        true => return,
+    };
+    // Updating the operations guards the step, so no task stops for one that has just failed.
+    let updated = batch.iter().map(|one| Operation {
+        phase,
+        ..Operation::clone(one)
+    });
+    let mut step = Step::together(updated.map(|next| Action::Update(next.into())));
+    let old = abandoned.and_then(|node| view.nodes().get(node));
+    step.guards.extend(old.map(|node| Guard::node(node)));
     for task in &running {
         // An eviction does not count against the restart policy.
         let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
@@ -212,15 +235,7 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         step.actions.push(Action::Evict { task: id, cause });
         step.actions.push(Action::Desire { task: id, state });
     }
-    if !running.is_empty() {
-        plan.push(step);
-    } else if nodes().all(is_abandoned) {
-        let next = Operation {
-            phase: Phase::Swapping,
-            ..operation.clone()
-        };
-        plan.push(Step::unguarded(Action::Update(next.into())));
-    }
+    plan.push(step);
 }
 
 fn start_due(

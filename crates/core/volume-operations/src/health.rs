@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::Timestamp;
-use types::operation::{OperationKind, Phase};
 
 use crate::history::{History, Latest};
 use crate::schedule::{Scheduled, Subject, jobs};
@@ -51,16 +50,6 @@ pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
     let on_demand = history.latest.into_iter();
     all.extend(on_demand.map(|(key, latest)| evaluate(key, Ok(None), latest, now)));
     all
-}
-
-/// Whether a backup of a volume is known to have succeeded.
-pub fn is_backed_up(view: &State, volume: &str) -> bool {
-    let mut all = view.operations().iter();
-    all.any(|one| {
-        one.volume == volume
-            && one.phase == Phase::Done
-            && matches!(one.work, OperationKind::Backup { .. })
-    })
 }
 
 fn evaluate(

@@ -8,6 +8,7 @@
 //! - [`report`]: progress reports from nodes, including the commit of a restore.
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups, stops the tasks of a
 //!   volume that is restored, fails what cannot finish, and deletes old records.
+//! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
 //! - [`health`]: which backups have failed or are overdue.
 //!
 //! A *target* is a location that stores backups. A *subject* is what gets backed up: one copy of a
@@ -15,21 +16,27 @@
 //! it, stops the volume's tasks, and then lets the node *swap* the new data in.
 
 mod controller;
+mod copies;
 mod health;
 mod history;
 pub mod host_paths;
 mod moves;
 mod progress;
+mod recovery;
 mod request;
+mod restore_group;
 mod schedule;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub use controller::BackupController;
-pub use health::{BackupProblem, BackupStatus, health, is_backed_up};
+pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
+pub use health::{BackupProblem, BackupStatus, health};
 pub use moves::{MoveRequest, start_move};
 pub use progress::{cancel, report};
+pub use recovery::{GROUP_VOLUMES_MAX, GroupState, Obstacle, Recovery, RecoveryGroup, Source};
 pub use request::{OperationRequest, Refusal, RequestKind, RestoreRequest, start};
+pub use restore_group::{is_silent, separated_by};
 pub use schedule::{calendar, users_of};
 pub use settings::BackupSettings;

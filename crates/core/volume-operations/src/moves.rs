@@ -84,14 +84,14 @@ fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
     tasks.map(with_claims).collect()
 }
 
-fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iterator<Item = Task> {
+pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iterator<Item = Task> {
     let all = demands(view).into_iter();
     all.filter_map(move |(task, needed)| (!needed.is_disjoint(claims)).then_some(task))
 }
 
 /// Returns the claims on `node` that must move together with `first`: claims that the same task
 /// needs or that have the same volume name, transitively.
-fn group(view: &State, first: &Subject, node: NodeId) -> BTreeSet<Subject> {
+pub(crate) fn group(view: &State, first: &Subject, node: NodeId) -> BTreeSet<Subject> {
     let (demands, mut group) = (demands(view), BTreeSet::new());
     let mut open = vec![first.clone()];
     while let Some(next) = open.pop() {

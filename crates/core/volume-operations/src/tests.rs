@@ -17,6 +17,7 @@ use types::{
 use crate::*;
 
 mod moves;
+mod recovery;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -42,6 +42,7 @@ use crate::services::images::ImageStore;
 use crate::services::logs::LogBroker;
 use crate::services::membership::MembershipApi;
 use crate::services::networks::{self, NetworksApi};
+use crate::services::node_loss::NodeLossApi;
 use crate::services::overview::OverviewApi;
 use crate::services::usage::{UsageApi, UsageTable};
 use crate::services::view::{View, track_access_changes, track_leader};
@@ -487,7 +488,9 @@ impl Manager {
         let usage = UsageApi(self.services.usage.clone(), self.store.clone());
         let overview = OverviewApi(self.store.clone(), self.services.control.masks.clone());
         let events = self.services.events.clone();
+        let node_loss = NodeLossApi::new(self.services.control.clone());
         Routes::default()
+            .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
             .with(rpc::v1::events_server::EventsServer::new(events))
             .with(rpc::v1::overview_server::OverviewServer::new(overview))
             .with(rpc::v1::usage_server::UsageServer::new(usage))

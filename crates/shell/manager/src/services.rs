@@ -14,6 +14,7 @@ pub mod images;
 pub mod logs;
 pub mod membership;
 pub mod networks;
+pub(crate) mod node_loss;
 pub(crate) mod overview;
 pub mod scaling;
 pub(crate) mod unlock_key;

@@ -78,8 +78,9 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
         "n2, which is unavailable",
     );
     let output = wait_output(cluster, "cluster status", reason)?;
-    advice("start empty, run `swarmctl volume rm --force {volume}`")
+    advice("start empty, run `swarmctl node recover --allow-empty {host}`")
         .printed_in(&output)?
+        .with(&["--yes"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")
 }

@@ -36,6 +36,7 @@ pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
     }
     root(evidence, report);
     versions(evidence, report);
+    report.notes.extend(evidence.worst_case.clone());
 }
 
 fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorReport) {
@@ -90,7 +91,7 @@ fn check_node_record(evidence: &Evidence, node: &SurveyedNode, report: &mut Doct
     let mut found = report.check(Check::Nodes, name);
     if node.is_down {
         let fix = "start the machine and its daemon, and run this command there; if the machine \
-                   is gone, remove the node";
+                   is gone, run `swarmctl node recover NODE`, and remove the node";
         // A drained node was probably switched off on purpose, so it only gets a warning.
         let severity = match node.availability.as_str() {
             "drain" => Severity::Warning,

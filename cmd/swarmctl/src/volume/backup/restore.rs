@@ -2,13 +2,16 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use wire::swarm::v1::StartOperationRequest;
+use rpc::Refusal;
 use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
 use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
-use crate::volume::operation::perform;
+use crate::node::recover::abandon;
+use crate::volume::moves::move_group;
+use crate::volume::operation::follow;
 use crate::{listing, out, resolve};
 
 /// Flags of `volume restore`. An empty value, as from an unset variable, must not mean the default.
@@ -50,10 +53,11 @@ pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
         ..args.repository.request(Kind::Restore, &args.volume)
     };
     let attempt = format!("restore volume {}", args.volume);
+    let started = start(client, &attempt, request).await?;
     if args.detach {
-        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+        return out::print(&started.id);
     }
-    let done = perform(client, &attempt, request).await?;
+    let done = follow(client, &attempt, started).await?;
     let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
@@ -67,4 +71,28 @@ pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
         Box::pin(crate::volume::host_paths::note_paths(client, &node, &kept)).await;
     }
     out::print(&done.volume)
+}
+
+/// Starts the restore. Volumes that must be on the same node move to the new node first, with their
+/// current data.
+async fn start(
+    client: &Client,
+    attempt: &str,
+    mut request: StartOperationRequest,
+) -> Result<OperationStatus> {
+    let started = match call(attempt, client.backups().start(request.clone())).await {
+        Err(error) if error.is(Refusal::SplitsGroup) => {
+            out::note("other volumes must be on the same node, so all of them move first");
+            move_group(client, &request.volume, request.slot, &request.node_id).await?;
+            request.abandoned_node_id.clear();
+            call(attempt, client.backups().start(request.clone())).await?
+        }
+        answer => answer?,
+    };
+    if !request.abandoned_node_id.is_empty() {
+        // This only shortens the wait for the new task. A deployer may not call it, and an older
+        // leader lacks it.
+        let _optional = abandon(client, &request.abandoned_node_id).await;
+    }
+    Ok(started)
 }

@@ -38,7 +38,7 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
     all
 }
 
-pub(super) fn is_entry(ingress: &Ingress, node: &Node) -> bool {
+pub(crate) fn is_entry(ingress: &Ingress, node: &Node) -> bool {
     constraint::check_all(&ingress.settings.constraints, node)
 }
 

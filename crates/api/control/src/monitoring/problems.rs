@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeRole, NodeState, Service, Timestamp};
+use types::{NodeId, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
-use crate::Member;
 use crate::service::TaskCounts;
+use crate::{Member, hint};
 
 /// A service is in a crash loop if this many of its tasks have failed within [`CRASH_WINDOW`].
 const CRASHES_MIN: usize = 3;
@@ -76,12 +76,12 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
 }
 
 /// The hint for a node that does not answer.
-fn unreachable_node_hint(name: &str, is_manager: bool) -> String {
-    let remove = match is_manager {
-        true => format!("`swarmctl node demote {name}` and then `swarmctl node rm {name}`"),
-        false => format!("`swarmctl node rm {name}`"),
-    };
-    format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {remove}")
+fn unreachable_node_hint(state: &State, node: NodeId) -> String {
+    let (name, mut steps) = (state.node_name(node), hint::remove_node(state, node));
+    if state.claims().iter().any(|c| c.node == node && c.pinned) {
+        steps = format!("{}, and then {steps}", hint::recover(state, node));
+    }
+    format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {steps}")
 }
 
 fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
@@ -93,7 +93,7 @@ fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
     }
     for member in managers.members.iter().filter(|m| !m.reachable) {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
-        let hint = unreachable_node_hint(&name, true);
+        let hint = unreachable_node_hint(state, member.node_id);
         let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
         all.push(problem(
             "manager-unreachable",
@@ -116,7 +116,7 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         let name = state.node_name(node.id);
         let mut add = |kind, text: String| all.push(problem(kind, false, ("node", &name), &text));
         if node.status.state == NodeState::Down {
-            let hint = unreachable_node_hint(&name, node.role == NodeRole::Manager);
+            let hint = unreachable_node_hint(state, node.id);
             add("node-down", format!("node {name} is down\nhint: {hint}"));
         } else if let Some(trouble) = types::network_status::problem(node) {
             add(

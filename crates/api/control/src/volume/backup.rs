@@ -30,7 +30,7 @@ const SNAPSHOT_ID_LEN: usize = 64;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
+pub(crate) fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
     ControlError::Precondition(format!("{cause}\nhint: {hint}"))
 }
 
@@ -88,10 +88,29 @@ pub fn start(
         target: Some(request.target.clone()).filter(|name| !name.is_empty()),
         kind: request_kind(request)?,
     };
+    check_group(state, &request)?;
     let id = OperationId::random(entropy);
     let actions = volume_operations::start(state, id, request).map_err(refused)?;
     draft.add(Step::together(actions))?;
     status_of(draft.state(), id)
+}
+
+/// Refuses a restore on another node that would leave a task's volumes on different nodes.
+fn check_group(state: &State, request: &OperationRequest) -> Result<()> {
+    let Some(other) = volume_operations::separated_by(state, request) else {
+        return Ok(());
+    };
+    let (volume, host) = (&request.volume, crate::hint::node(state, other.node));
+    let cause = format!(
+        "volume {volume:?} must be on the same node as volume {:?}, which is on node {host}",
+        other.volume
+    );
+    match state.claims_of(volume).any(|own| own.node == other.node) {
+        true => Err(ControlError::SplitsGroup(format!(
+            "{cause}\nhint: move the volumes to the new node first, and then restore"
+        ))),
+        false => refuse(cause, &format!("restore it with --node {host}")),
+    }
 }
 
 fn start_move(
@@ -213,7 +232,7 @@ fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
     outcome
 }
 
-fn status_of(state: &State, id: OperationId) -> Result<pb::OperationStatus> {
+pub(crate) fn status_of(state: &State, id: OperationId) -> Result<pb::OperationStatus> {
     let found = state.operations().get(id);
     let found = found.ok_or_else(|| ControlError::not_found(Kind::Operation, id))?;
     Ok(status(state, found))

@@ -113,7 +113,7 @@ fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<
     };
     if let Some(other) = claims.iter().find(|claim| claim.node != first.node) {
         let split = VolumeConflict::Split(required(first), required(other));
-        return Some((split.describe(state), problems::on_conflict(&split)));
+        return Some((split.describe(state), problems::on_conflict(state, &split)));
     }
     let node = state.nodes().get(first.node)?;
     let constraints = &spec.task.placement.as_ref()?.constraints;
@@ -178,12 +178,13 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     names.dedup();
     let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
     names.truncate(NAMED_MAX);
+    let recover = crate::hint::recover(state, node.id);
     refuse(
         &format!(
             "the node holds the data of pinned volumes: {}{more}",
             names.join(", ")
         ),
-        "pin these volumes to other nodes or remove them first, or use --force",
+        &format!("run {recover} first, or use --force"),
     )
 }
 

@@ -6,7 +6,7 @@ use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
 use super::list::{User, Users, short_name};
-use crate::hint::{activate, node_argument};
+use crate::hint::{self, activate};
 
 /// Maximum number of problems that are reported for one volume.
 const PROBLEMS_MAX: usize = 10;
@@ -21,7 +21,7 @@ fn problem(kind: &str, message: String, hint: String) -> pb::VolumeProblem {
 }
 
 fn host(state: &State, node: NodeId) -> String {
-    node_argument(&state.node_name(node), node)
+    hint::node(state, node)
 }
 
 /// The problems of one volume.
@@ -59,7 +59,7 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<(String, String)> {
             let hint = on_required(state, &required);
             Some((required.volume, hint))
         }
-        Err(conflict) => Some((conflict.volume().to_owned(), on_conflict(&conflict))),
+        Err(conflict) => Some((conflict.volume().to_owned(), on_conflict(state, &conflict))),
     }
 }
 
@@ -68,18 +68,8 @@ fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -
         format!("copy the data to another node and run `swarmctl volume pin {volume} NODE`");
     let node = nodes.first().and_then(|id| state.nodes().get(*id));
     let Some(node) = node.filter(|node| !state.is_node_lost(node.id)) else {
-        if volume_operations::is_backed_up(state, volume) {
-            let abandon = node.map(|node| format!(" --abandon {}", host(state, node.id)));
-            return format!(
-                "bring the node back; if it is off for good, restore the last backup with \
-                 swarmctl volume restore {volume} --node NODE{}",
-                abandon.unwrap_or_default()
-            );
-        }
-        return format!(
-            "bring the node back, or {elsewhere}; to give up the data and start empty, run \
-             `swarmctl volume rm --force {volume}`"
-        );
+        let lost = nodes.first();
+        return lost.map_or(elsewhere, |lost| on_lost(state, volume, *lost));
     };
     let host = host(state, node.id);
     let elsewhere = match state.inventories().contains(node.id) {
@@ -92,13 +82,46 @@ fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -
     }
 }
 
-pub(super) fn on_conflict(conflict: &VolumeConflict) -> String {
+/// The remedy for a volume whose node is down or has been removed.
+fn on_lost(state: &State, volume: &str, lost: NodeId) -> String {
+    if let Some(new) = volume_operations::rejoined_holder(state, lost, volume) {
+        let pin = hint::use_rejoined(volume, new);
+        return format!("the machine has joined again; {pin}");
+    }
+    let restore = format!(
+        "{} shows its backups and restores them",
+        hint::recover(state, lost)
+    );
+    // A restored cluster state has no record of later backups, so any target may hold one.
+    let may_have_backup = state.targets().iter().any(|target| target.is_confirmed);
+    match (state.nodes().contains(lost), may_have_backup) {
+        (true, true) => format!("bring the node back; if it is off for good, {restore}"),
+        (true, false) => format!("bring the node back; {}", hint::start_empty(state, lost)),
+        (false, true) => restore,
+        (false, false) => hint::start_empty(state, lost),
+    }
+}
+
+/// The remedy for volumes of one task that are on different nodes, if a command can join them.
+fn on_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String> {
+    let [a, b] = sides.map(|side| Some((side.volume.as_str(), *side.nodes.first()?)));
+    let sides = [a?, b?];
+    if let Some((volume, lost)) = sides.iter().find(|(_, node)| state.is_node_lost(*node)) {
+        return Some(on_lost(state, volume, *lost));
+    }
+    let [(_, to), (volume, from)] = sides;
+    let is_claimed = state.claims_of(volume).map(|c| c.node).eq([from]);
+    let can_move = is_claimed && [to, from].iter().all(|n| state.inventories().contains(*n));
+    let to = host(state, to);
+    can_move.then(|| format!("bring them together with `swarmctl volume move {volume} {to}`"))
+}
+
+pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
     let volume = conflict.volume();
     let pin = format!("`swarmctl volume pin {volume} NODE`");
     match conflict {
-        VolumeConflict::Split(..) => {
-            format!("copy the data of both volumes to one node and run {pin}")
-        }
+        VolumeConflict::Split(a, b) => on_split(state, [a, b])
+            .unwrap_or_else(|| format!("copy the data of both volumes to one node and run {pin}")),
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::NotFound(_) => format!(

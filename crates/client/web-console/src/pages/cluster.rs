@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use manager_client::out::human;
+use manager_client::worst_case::WorstCase;
 use wire::swarm::v1::{self as pb, member::Reachability};
 
 use super::{Snapshot, service_state, task_state};
@@ -15,8 +16,14 @@ const COLUMNS_MAX: usize = 60;
 /// If any node has more tasks than this, the map shows all tasks as squares without names.
 const NAMED_TILES_MAX: usize = 14;
 
-pub(crate) fn overview(snapshot: &Snapshot, problems: Vec<Problem>) -> Page {
-    let mut parts = vec![Part::Problems(problems), stats(snapshot), map(snapshot)];
+pub(crate) fn overview(
+    snapshot: &Snapshot,
+    problems: Vec<Problem>,
+    worst_case: Option<WorstCase>,
+) -> Page {
+    let mut parts = vec![Part::Problems(problems)];
+    parts.extend(worst_case.map(|worst| Part::Remark(worst.line)));
+    parts.extend([stats(snapshot), map(snapshot)]);
     if snapshot.overview.services.is_empty() {
         parts.push(super::workloads::service_table(snapshot, ""));
     }

@@ -3673,6 +3673,395 @@ pub mod mesh_changed {
         pub node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
 }
+/// One copy of a volume on a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Names of the services that need it.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The newest backup; absent if there is none.
+    #[prost(message, optional, tag = "3")]
+    pub backup: ::core::option::Option<VolumeBackup>,
+    /// Names of the nodes that are up and have an unclaimed volume of this name.
+    #[prost(string, repeated, tag = "4")]
+    pub other_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Slots of the claims that use this copy.
+    #[prost(uint64, repeated, tag = "5")]
+    pub slots: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeBackup {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    #[prost(string, tag = "3")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub time_ns: u64,
+    /// It holds the output of a command, which cannot replace the volume's files.
+    #[prost(bool, tag = "5")]
+    pub dump: bool,
+    #[prost(string, tag = "6")]
+    pub snapshot: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WhatIfRequest {
+    /// Only this node.
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    /// Only the effects on this stack.
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    /// Only the node whose loss is worst. Stored images are not examined.
+    #[prost(bool, tag = "3")]
+    pub worst_only: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WhatIfResponse {
+    /// The worst first.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeImpact>,
+    /// Nodes that were not examined, because the cluster is too large for one request.
+    #[prost(uint32, tag = "2")]
+    pub nodes_omitted: u32,
+    #[prost(bool, tag = "3")]
+    pub is_single_node: bool,
+}
+/// Each list has at most 200 entries, the worst first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeImpact {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(enumeration = "node_impact::Quorum", tag = "3")]
+    pub quorum: i32,
+    /// Clients can reach routes at its address, and would have to use that of another entry node.
+    #[prost(bool, tag = "4")]
+    pub is_entry: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub services: ::prost::alloc::vec::Vec<ServiceImpact>,
+    #[prost(message, repeated, tag = "6")]
+    pub routes: ::prost::alloc::vec::Vec<RouteFailure>,
+    #[prost(message, repeated, tag = "7")]
+    pub volumes: ::prost::alloc::vec::Vec<HeldVolume>,
+    /// Pushed images that no other manager has.
+    #[prost(string, repeated, tag = "8")]
+    pub lost_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Entries that the lists leave out.
+    #[prost(uint32, tag = "9")]
+    pub entries_omitted: u32,
+    /// One sentence, such as "if n2 fails, service db waits for it".
+    #[prost(string, tag = "10")]
+    pub summary: ::prost::alloc::string::String,
+    /// What would help most; empty if the loss is harmless.
+    #[prost(string, tag = "11")]
+    pub remedy: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `NodeImpact`.
+pub mod node_impact {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Quorum {
+        Unspecified = 0,
+        /// The node does not vote.
+        Unaffected = 1,
+        Kept = 2,
+        Lost = 3,
+    }
+    impl Quorum {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "QUORUM_UNSPECIFIED",
+                Self::Unaffected => "UNAFFECTED",
+                Self::Kept => "KEPT",
+                Self::Lost => "LOST",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "QUORUM_UNSPECIFIED" => Some(Self::Unspecified),
+                "UNAFFECTED" => Some(Self::Unaffected),
+                "KEPT" => Some(Self::Kept),
+                "LOST" => Some(Self::Lost),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceImpact {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "service_impact::Outcome", tag = "2")]
+    pub outcome: i32,
+    #[prost(uint64, tag = "3")]
+    pub running_before: u64,
+    #[prost(uint64, tag = "4")]
+    pub running_after: u64,
+    /// Names of the nodes that get new tasks.
+    #[prost(string, repeated, tag = "5")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "6")]
+    pub reason: ::prost::alloc::string::String,
+    /// A service that it depends on, directly or not, and that is left without a running task.
+    #[prost(string, tag = "7")]
+    pub failed_dependency: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ServiceImpact`.
+pub mod service_impact {
+    /// From the mildest to the worst.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Outcome {
+        Unspecified = 0,
+        /// Its own tasks keep running.
+        Stays = 1,
+        Moves = 2,
+        /// It starts on another node, and leaves the data of a volume behind.
+        MovesWithoutData = 3,
+        /// Its tasks on the node are not replaced.
+        Stops = 4,
+        /// A replacement fits on no other node.
+        NoRoom = 5,
+        /// It waits for the node, which has its volume.
+        Waits = 6,
+    }
+    impl Outcome {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "OUTCOME_UNSPECIFIED",
+                Self::Stays => "STAYS",
+                Self::Moves => "MOVES",
+                Self::MovesWithoutData => "MOVES_WITHOUT_DATA",
+                Self::Stops => "STOPS",
+                Self::NoRoom => "NO_ROOM",
+                Self::Waits => "WAITS",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+                "STAYS" => Some(Self::Stays),
+                "MOVES" => Some(Self::Moves),
+                "MOVES_WITHOUT_DATA" => Some(Self::MovesWithoutData),
+                "STOPS" => Some(Self::Stops),
+                "NO_ROOM" => Some(Self::NoRoom),
+                "WAITS" => Some(Self::Waits),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteFailure {
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(enumeration = "route_failure::Cause", tag = "3")]
+    pub cause: i32,
+    #[prost(string, tag = "4")]
+    pub failed_dependency: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `RouteFailure`.
+pub mod route_failure {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Unspecified = 0,
+        NoTask = 1,
+        Dependency = 2,
+        NoEntryNode = 3,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::NoTask => "NO_TASK",
+                Self::Dependency => "DEPENDENCY",
+                Self::NoEntryNode => "NO_ENTRY_NODE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "NO_TASK" => Some(Self::NoTask),
+                "DEPENDENCY" => Some(Self::Dependency),
+                "NO_ENTRY_NODE" => Some(Self::NoEntryNode),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryRequest {
+    /// It may have been removed.
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    /// Empty to choose a node for each group.
+    #[prost(string, tag = "2")]
+    pub destination_id: ::prost::alloc::string::String,
+    /// Volumes without a backup may start empty.
+    #[prost(bool, tag = "3")]
+    pub allow_empty: bool,
+    /// Backups that the caller has found in a target. A restored cluster state has no record of the
+    /// backups that were taken after it. At most 4,096.
+    #[prost(message, repeated, tag = "4")]
+    pub found_backups: ::prost::alloc::vec::Vec<VolumeBackup>,
+    /// For Recover: the volumes, which must form whole groups. At most 64.
+    #[prost(string, repeated, tag = "5")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryPlan {
+    #[prost(string, tag = "1")]
+    pub hostname: ::prost::alloc::string::String,
+    /// The leader is still waiting for the node, so Abandon must come first.
+    #[prost(bool, tag = "2")]
+    pub is_awaited: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<RecoveryGroup>,
+    /// Names of the targets that could hold backups.
+    #[prost(string, repeated, tag = "4")]
+    pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What to do about the node once its volumes are recovered; empty if it was removed.
+    #[prost(string, tag = "5")]
+    pub next_step: ::prost::alloc::string::String,
+}
+/// Volumes that must be on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryGroup {
+    #[prost(message, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<RecoveredVolume>,
+    /// Empty if the group has a problem.
+    #[prost(string, tag = "2")]
+    pub destination_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub destination: ::prost::alloc::string::String,
+    /// Its restores are already under way.
+    #[prost(bool, tag = "4")]
+    pub is_active: bool,
+    /// Why it cannot be recovered, followed by a hint.
+    #[prost(string, tag = "5")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub warning: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveredVolume {
+    #[prost(message, optional, tag = "1")]
+    pub volume: ::core::option::Option<HeldVolume>,
+    #[prost(enumeration = "recovered_volume::Source", tag = "2")]
+    pub source: i32,
+}
+/// Nested message and enum types in `RecoveredVolume`.
+pub mod recovered_volume {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Source {
+        Unspecified = 0,
+        Backup = 1,
+        /// The same copy has been restored for another replica.
+        Restored = 2,
+        Empty = 3,
+    }
+    impl Source {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SOURCE_UNSPECIFIED",
+                Self::Backup => "BACKUP",
+                Self::Restored => "RESTORED",
+                Self::Empty => "EMPTY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SOURCE_UNSPECIFIED" => Some(Self::Unspecified),
+                "BACKUP" => Some(Self::Backup),
+                "RESTORED" => Some(Self::Restored),
+                "EMPTY" => Some(Self::Empty),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonNodeRequest {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonNodeResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryProgress {
+    /// The restores that are under way.
+    #[prost(message, repeated, tag = "1")]
+    pub operations: ::prost::alloc::vec::Vec<OperationStatus>,
+}
 /// The names and IDs select tasks. All nodes and services are always listed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetOverviewRequest {

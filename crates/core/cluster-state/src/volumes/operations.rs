@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use types::operation::OperationKind;
 use types::{Operation, Target};
 
 use crate::state::State;
@@ -27,5 +28,14 @@ impl State {
     pub fn operation_holding(&self, volume: &str) -> Option<&Arc<Operation>> {
         let mut all = self.operations.iter();
         all.find(|operation| operation.holds_volume() && operation.concerns(volume))
+    }
+
+    /// Whether a restore is replacing this copy of a volume after the loss of its node.
+    pub fn is_being_recovered(&self, volume: &str, slot: u64) -> bool {
+        self.operations.iter().any(|one| {
+            matches!(&one.work, OperationKind::Restore(restore) if restore.abandoned.is_some())
+                && one.is_active()
+                && (one.volume.as_str(), one.slot) == (volume, slot)
+        })
     }
 }

@@ -46,7 +46,7 @@ impl World {
         self.write(vec![Action::Update(service.into())]);
     }
 
-    fn add_second_volume(&mut self) {
+    pub(super) fn add_second_volume(&mut self) {
         let source = "wal".to_owned();
         let second = Mount {
             source,

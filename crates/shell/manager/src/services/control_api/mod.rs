@@ -51,7 +51,7 @@ fn check_size<R: Message>(answer: R) -> Result<R, ControlError> {
 #[derive(Clone)]
 pub struct ControlApi {
     store: Arc<ReplicatedStore>,
-    quorum: Arc<dyn Quorum>,
+    pub(crate) quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
     /// The client certificate for testing external CAs.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,

@@ -21,6 +21,9 @@ pub fn error_status(e: ControlError) -> Status {
         ControlError::StillInUse(text) => {
             return Refusal::StillInUse.mark(Status::failed_precondition(text));
         }
+        ControlError::SplitsGroup(text) => {
+            return Refusal::SplitsGroup.mark(Status::failed_precondition(text));
+        }
         ControlError::Immutable(text) => {
             return Refusal::Immutable.mark(Status::invalid_argument(text));
         }

@@ -177,7 +177,10 @@ impl Files {
     pub(super) fn reader(&self, blob: Blob) -> Result<Reader, Status> {
         if !self.has(blob) {
             let digest = blob.digest;
-            return Err(Status::not_found(format!("blob {digest} is missing")));
+            return Err(Status::not_found(format!(
+                "blob {digest} is missing; push the image again, or deploy its compose project \
+                 again"
+            )));
         }
         Ok(Reader {
             file: File::open(self.path(blob)).map_err(disk_error)?,

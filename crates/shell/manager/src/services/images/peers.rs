@@ -150,7 +150,7 @@ impl Peers {
     }
 
     /// The blobs of each manager that answers.
-    pub(super) async fn holdings(&self) -> BTreeMap<NodeId, BTreeSet<Blob>> {
+    pub(crate) async fn holdings(&self) -> BTreeMap<NodeId, BTreeSet<Blob>> {
         let members = self.quorum.members();
         let answers = join_all(members.iter().map(|member| self.holdings_of(member))).await;
         let answers = members.iter().zip(answers);

@@ -1,0 +1,172 @@
+//! `node recover`: restores the volumes of a lost node on other nodes.
+
+mod search;
+mod show;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use types::NodeId;
+use wire::swarm::v1::{
+    AbandonNodeRequest, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest,
+};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::volume::operation;
+use crate::{out, resolve};
+
+/// Flags of `node recover`.
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Node that takes all volumes (default: a node for each group that can run its services)
+    #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    to: Option<String>,
+    /// Let volumes without a backup start empty
+    #[arg(long)]
+    allow_empty: bool,
+    /// Do not ask; this confirms that the machine is off
+    #[arg(short, long)]
+    yes: bool,
+    /// Host name or ID of the lost node; the full ID if it has been removed
+    #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    node: String,
+}
+
+/// Shows the plan, and carries it out once the user agrees. Prints nothing to standard output but
+/// the plan.
+pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
+    let mut request = RecoveryRequest {
+        node_id: lost_node(client, &args.node).await?,
+        allow_empty: args.allow_empty,
+        ..<_>::default()
+    };
+    if let Some(name) = &args.to {
+        request.destination_id = resolve::node(client, name).await?.id;
+    }
+    let attempt = format!("recover node {}", args.node);
+    let mut plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
+    request.found_backups = search::unrecorded_backups(client, &plan).await;
+    if !request.found_backups.is_empty() {
+        plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
+    }
+    show::plan(&plan, args.allow_empty)?;
+    let possible = || plan.groups.iter().filter(|group| group.problem.is_empty());
+    if possible().next().is_some() || (plan.is_awaited && plan.groups.is_empty()) {
+        if !args.yes {
+            confirm(&plan)?;
+        }
+        abandon(client, &request.node_id).await?;
+    }
+    let recovered = recover_all(client, &request, possible()).await?;
+    if !recovered.is_empty() {
+        crate::image::lost::warn(client).await;
+    }
+    match plan.groups.len() - recovered.len() {
+        0 => {
+            show::next_step(&plan);
+            Ok(())
+        }
+        left => Err(CliError::Failed(format!(
+            "cannot {attempt}: {left} of {} groups of volumes are not recovered\nhint: run this \
+             command again to continue",
+            plan.groups.len()
+        ))),
+    }
+}
+
+/// Finds a node's ID. A removed node has no record, but its claims still name it.
+async fn lost_node(client: &Client, name: &str) -> Result<String> {
+    match resolve::node(client, name).await {
+        Err(CliError::NoSuch { .. }) if name.parse::<NodeId>().is_ok() => Ok(name.to_owned()),
+        found => found.map(|node| node.id),
+    }
+}
+
+fn confirm(plan: &RecoveryPlan) -> Result<()> {
+    out::note(&format!(
+        "Whatever was written after these backups stays behind. Is node {} off for good? [y/N]",
+        plan.hostname
+    ));
+    let answer = std::io::stdin().lines().next().and_then(|line| line.ok());
+    match answer.is_some_and(|word| ["y", "yes"].contains(&&*word.trim().to_lowercase())) {
+        true => Ok(()),
+        false => Err(CliError::Failed(
+            "nothing was changed; --yes does not ask".to_owned(),
+        )),
+    }
+}
+
+/// Ends the leader's wait for a node that the user has declared to be off.
+pub(crate) async fn abandon(client: &Client, node_id: &str) -> Result<()> {
+    let request = AbandonNodeRequest {
+        node_id: node_id.to_owned(),
+    };
+    match call("mark the node as down", client.node_loss().abandon(request)).await {
+        Err(error) if error.is_not_found() => Ok(()),
+        answer => answer.map(drop),
+    }
+}
+
+/// Starts all groups, and then follows one after another. A failure of one does not affect the
+/// others. Returns those that have been recovered.
+async fn recover_all<'a>(
+    client: &Client,
+    request: &RecoveryRequest,
+    groups: impl Iterator<Item = &'a RecoveryGroup>,
+) -> Result<Vec<&'a RecoveryGroup>> {
+    let mut started = Vec::new();
+    for group in groups {
+        let request = RecoveryRequest {
+            destination_id: group.destination_id.clone(),
+            volumes: show::names(group),
+            ..request.clone()
+        };
+        let operations = advance(client, &request).await;
+        started.push((group, request, operations));
+    }
+    let mut recovered = Vec::new();
+    for (group, request, operations) in started {
+        match finish(client, &request, operations).await {
+            Ok(()) => {
+                show::recovered(group);
+                recovered.push(group);
+            }
+            Err(error @ CliError::NotConverged(_)) => return Err(error),
+            Err(error) => out::note_with_hints(&format!("error: {error}")),
+        }
+    }
+    Ok(recovered)
+}
+
+async fn advance(client: &Client, request: &RecoveryRequest) -> Result<Vec<OperationStatus>> {
+    let attempt = format!("recover {}", request.volumes.join(", "));
+    let progress = call(&attempt, client.node_loss().recover(request.clone())).await?;
+    Ok(progress.operations)
+}
+
+async fn finish(
+    client: &Client,
+    request: &RecoveryRequest,
+    started: Result<Vec<OperationStatus>>,
+) -> Result<()> {
+    let mut operations = started?;
+    while !operations.is_empty() {
+        let mut errors = Vec::new();
+        for status in operations {
+            let attempt = format!("restore volume {}", status.volume);
+            match operation::follow(client, &attempt, status).await {
+                Ok(done) => show::restored(&done),
+                Err(error @ CliError::NotConverged(_)) => return Err(error),
+                Err(error) => errors.push(error),
+            }
+        }
+        if let Some(last) = errors.pop() {
+            for error in errors {
+                out::note_with_hints(&format!("error: {error}"));
+            }
+            return Err(last);
+        }
+        operations = advance(client, request).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! Prints the plan and the results of a recovery.
+
+use wire::swarm::v1::recovered_volume::Source;
+use wire::swarm::v1::{HeldVolume, OperationStatus, RecoveryGroup, RecoveryPlan};
+
+use crate::cluster::what_if::newest_backup;
+use crate::error::Result;
+use crate::listing;
+use crate::out::{self, human, table};
+
+fn volumes(group: &RecoveryGroup) -> impl Iterator<Item = (&HeldVolume, Source)> {
+    let all = group.volumes.iter();
+    all.filter_map(|one| Some((one.volume.as_ref()?, one.source())))
+}
+
+pub(super) fn names(group: &RecoveryGroup) -> Vec<String> {
+    volumes(group).map(|(one, _)| one.name.clone()).collect()
+}
+
+pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
+    if plan.groups.is_empty() {
+        let node = &plan.hostname;
+        out::note(&format!(
+            "node {node} holds no volume that needs a recovery"
+        ));
+        return Ok(());
+    }
+    let heading = ["GROUP", "VOLUME", "SERVICES", "NEWEST BACKUP", "ACTION"];
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    for (number, group) in (1..).zip(&plan.groups) {
+        rows.extend(volumes(group).map(|(volume, source)| {
+            vec![
+                format!("{number}"),
+                volume.name.clone(),
+                volume.services.join(", "),
+                newest_backup(volume, human::now()),
+                action(group, volume, source, allow_empty),
+            ]
+        }));
+    }
+    out::print(&table::align(&rows))?;
+    for (number, group) in (1..).zip(&plan.groups) {
+        for text in [&group.problem, &group.warning] {
+            if !text.is_empty() {
+                out::note_with_hints(&format!("warning: group {number}: {text}"));
+            }
+        }
+        for (volume, _) in volumes(group).filter(|(_, source)| *source == Source::Empty) {
+            if !volume.other_copies.is_empty() {
+                let (name, nodes) = (&volume.name, volume.other_copies.join(", "));
+                out::note(&format!("another copy of volume {name} is on {nodes}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn action(group: &RecoveryGroup, volume: &HeldVolume, source: Source, allow_empty: bool) -> String {
+    let to = &group.destination;
+    match source {
+        _ if !group.problem.is_empty() => "keep waiting".to_owned(),
+        Source::Backup if group.is_active => format!("being restored on {to}"),
+        Source::Backup => format!("restore on {to}"),
+        Source::Restored => format!("use the restored copy on {to}"),
+        _ if !allow_empty => "keep waiting".to_owned(),
+        _ if volume.other_copies.contains(to) => format!("use the older copy on {to}"),
+        Source::Empty | Source::Unspecified => format!("start empty on {to}"),
+    }
+}
+
+pub(super) fn restored(done: &OperationStatus) {
+    let outcome = done.outcome.clone().unwrap_or_default();
+    for snapshot in &outcome.snapshots {
+        let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
+        let volume = &done.volume;
+        out::note(&format!(
+            "restored volume {volume} from snapshot {id:.8} of {time}"
+        ));
+    }
+    if !outcome.previous_volume.is_empty() {
+        let (node, kept) = (&done.hostname, outcome.previous_volume);
+        out::note(&format!("what node {node} had before is kept in {kept}"));
+    }
+}
+
+pub(super) fn recovered(group: &RecoveryGroup) {
+    let (names, node) = (names(group).join(", "), &group.destination);
+    out::note(&format!("recovered {names} on node {node}"));
+    for (volume, _) in volumes(group).filter(|(_, source)| *source == Source::Empty) {
+        let name = &volume.name;
+        out::note(&format!(
+            "warning: volume {name} starts without the data of the lost node"
+        ));
+        if let Some(dump) = &volume.backup {
+            let (target, slot, id) = (&dump.target, dump.slot, &dump.snapshot);
+            out::note(&format!(
+                "hint: fetch its dump with `swarmctl volume restore {name} --target {target} \
+                 --slot {slot} --snapshot {id:.8} --as NAME`, and load it"
+            ));
+        }
+    }
+}
+
+pub(super) fn next_step(plan: &RecoveryPlan) {
+    if !plan.next_step.is_empty() {
+        let step = &plan.next_step;
+        out::note(&format!("hint: to remove the node, run {step}"));
+    }
+}

@@ -1,0 +1,296 @@
+//! Recovers the volumes of a lost node. `volume_operations::Recovery` has the rules.
+//!
+//! A group is recovered in two steps. The first restores its backups. The second, which the caller
+//! requests once those have succeeded, moves the remaining claims. The cluster therefore never
+//! gives up a volume's data by itself.
+
+use cluster_state::{Action, Draft, Kind, State, Step};
+use types::claim::INVENTORY_NAMES_MAX;
+use types::level::BACKUPS;
+use types::{Claim, Entropy, Node, NodeId, NodeState, OperationId, Timestamp};
+use volume_operations::{
+    Copies, GROUP_VOLUMES_MAX, GroupState, HeldCopy, LastBackup, Obstacle, Recovery, RecoveryGroup,
+    Source, is_silent,
+};
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::recovered_volume::Source as WireSource;
+
+use super::{clause, held_volume};
+use crate::error::ControlError;
+use crate::volume::backup::{refused, status_of};
+use crate::{crud, hint, volume};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// The status message of a node that [`abandon`] has marked as down.
+const ABANDONED: &str = "an operator has declared it to be off";
+
+/// Describes what a recovery would do now.
+pub fn plan(state: &State, request: &pb::RecoveryRequest) -> Result<pb::RecoveryPlan> {
+    let (recovery, copies) = read(state, request)?;
+    let node = state.nodes().get(recovery.node);
+    if !is_silent(state, recovery.node) {
+        let host = hint::node(state, recovery.node);
+        return Err(ControlError::Precondition(format!(
+            "node {host} is not down\nhint: if you have just switched it off, try again in a \
+             moment; otherwise move its data with `swarmctl node drain --move-volumes {host}`"
+        )));
+    }
+    let groups = recovery.plan(state, copies);
+    let targets = state.targets().iter().filter(|target| target.is_confirmed);
+    Ok(pb::RecoveryPlan {
+        hostname: state.node_name(recovery.node),
+        is_awaited: !state.is_node_lost(recovery.node),
+        groups: groups.iter().map(|g| group(state, &recovery, g)).collect(),
+        targets: targets.map(|target| target.name().to_owned()).collect(),
+        next_step: node.map_or_else(String::new, |node| hint::remove_node(state, node.id)),
+    })
+}
+
+/// Marks a node as down that the leader is still waiting for, so that nothing waits for its tasks.
+/// If the node does register, the dispatcher marks it as ready again.
+pub fn abandon(draft: &mut Draft, id: &str) -> Result<()> {
+    let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
+    if node.status.state != NodeState::Unknown {
+        return Ok(());
+    }
+    (node.status.state, node.status.message) = (NodeState::Down, ABANDONED.to_owned());
+    crud::run(draft, Action::Update(node.into()))
+}
+
+/// Takes the next step for the requested volumes, and returns the restores to wait for.
+pub fn advance(
+    draft: &mut Draft,
+    request: &pb::RecoveryRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::RecoveryProgress> {
+    let state = draft.state().clone();
+    let (recovery, copies) = read(&state, request)?;
+    let (requested, others): (Vec<_>, Vec<_>) =
+        (copies.into_iter()).partition(|copy| request.volumes.contains(&copy.volume));
+    if let Some(copy) = requested.first() {
+        check_still_lost(&state, recovery.node, copy)?;
+    }
+    let mut started = Vec::new();
+    for group in recovery.plan(&state, requested) {
+        if let Some(other) = others.iter().find(|copy| group.includes(&copy.volume)) {
+            return Err(ControlError::Precondition(format!(
+                "volume {:?} must be recovered together with these volumes\nhint: run the \
+                 command again",
+                other.volume
+            )));
+        }
+        match &group.state {
+            GroupState::Active { operations, .. } => started.extend(operations),
+            GroupState::Ready { to, .. } => {
+                started.extend(start(draft, &recovery, &group, *to, entropy)?);
+            }
+            GroupState::Blocked(why) => {
+                return Err(ControlError::Precondition(problem(&state, &recovery, why)));
+            }
+        }
+    }
+    let operations = started.into_iter().map(|id| status_of(draft.state(), id));
+    Ok(pb::RecoveryProgress {
+        operations: operations.collect::<Result<_>>()?,
+    })
+}
+
+fn check_still_lost(state: &State, node: NodeId, copy: &HeldCopy) -> Result<()> {
+    if state.is_node_lost(node) {
+        return Ok(());
+    }
+    Err(ControlError::Precondition(format!(
+        "node {} is not down, and keeps volume {:?}\nhint: `swarmctl volume ls` shows whether a \
+         task still waits",
+        state.node_name(node),
+        copy.volume
+    )))
+}
+
+/// Starts the restores of a group. If it needs none, moves its claims instead.
+fn start(
+    draft: &mut Draft,
+    recovery: &Recovery,
+    group: &RecoveryGroup,
+    to: NodeId,
+    entropy: &mut dyn Entropy,
+) -> Result<Vec<OperationId>> {
+    let mut started = Vec::new();
+    for restore in recovery.restores(group, to) {
+        let id = OperationId::random(entropy);
+        let actions = volume_operations::start(draft.state(), id, restore).map_err(refused)?;
+        draft.add(Step::together(actions))?;
+        started.push(id);
+    }
+    if !started.is_empty() {
+        return Ok(started);
+    }
+    for (copy, source) in &group.volumes {
+        for slot in copy.slots.iter().copied() {
+            match source {
+                Source::Restored(restored) => follow(draft, &copy.volume, slot, *restored)?,
+                Source::Empty => start_empty(draft, &copy.volume, slot, to, entropy)?,
+                Source::Backup => {}
+            }
+        }
+    }
+    Ok(started)
+}
+
+/// Lets a replica use the copy that was restored for another one, as it did on the lost node.
+fn follow(draft: &mut Draft, name: &str, slot: u64, restored: u64) -> Result<()> {
+    let state = draft.state().clone();
+    let claims = state.claim(name, slot).zip(state.claim(name, restored));
+    let (own, restored) = claims.ok_or_else(|| ControlError::not_found(Kind::Claim, name))?;
+    let next = Claim {
+        id: own.id,
+        meta: own.meta,
+        slot,
+        pinned: own.pinned,
+        ..Claim::clone(restored)
+    };
+    crud::run(draft, Action::Update(next.into()))?;
+    let uses_it = |task: &&std::sync::Arc<types::Task>| {
+        let mut all = volume_claims::uses(&state, task).into_iter();
+        all.any(|one| one.volume == name && one.slot == Some(slot))
+    };
+    volume::evict(draft, state.tasks().on_node(own.node).filter(uses_it)).map(drop)
+}
+
+fn start_empty(
+    draft: &mut Draft,
+    name: &str,
+    slot: u64,
+    to: NodeId,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let request = pb::PinVolumeRequest {
+        name: name.to_owned(),
+        node_id: to.to_string(),
+        slot,
+        allow_empty: true,
+    };
+    volume::pin(draft, &request, entropy).map(drop)
+}
+
+/// Validates a request, and returns it with the copies that its node holds.
+fn read(state: &State, request: &pb::RecoveryRequest) -> Result<(Recovery, Vec<HeldCopy>)> {
+    crud::require_level(state, BACKUPS, "recovering a node")?;
+    if request.volumes.len() > GROUP_VOLUMES_MAX
+        || request.found_backups.len() > INVENTORY_NAMES_MAX
+    {
+        return Err(ControlError::Argument(format!(
+            "a request can name {GROUP_VOLUMES_MAX} volumes and {INVENTORY_NAMES_MAX} backups"
+        )));
+    }
+    let node = crud::parse_id::<Node>(&request.node_id)?;
+    let to = Some(&request.destination_id).filter(|id| !id.is_empty());
+    let to = to.map(|id| crud::find(state.nodes(), id)).transpose()?;
+    let recovery = Recovery {
+        node,
+        to: to.map(|node| node.id),
+        allow_empty: request.allow_empty,
+    };
+    if recovery.to == Some(node) {
+        let text = "the destination must be a different node from the lost one";
+        return Err(ControlError::Argument(text.to_owned()));
+    }
+    let mut copies = Copies::of(state);
+    for found in &request.found_backups {
+        let backup = LastBackup {
+            slot: found.slot,
+            target: found.target.clone(),
+            time: Timestamp(found.time_ns),
+            is_dump: found.dump,
+            snapshot: found.snapshot.clone(),
+        };
+        copies.add_backup(&found.volume, backup);
+    }
+    Ok((recovery, copies.on(node)))
+}
+
+fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::RecoveryGroup {
+    let volume = |(copy, source): &(HeldCopy, Source)| pb::RecoveredVolume {
+        volume: Some(held_volume(state, copy)),
+        source: match source {
+            Source::Backup => WireSource::Backup,
+            Source::Restored(_) => WireSource::Restored,
+            Source::Empty => WireSource::Empty,
+        }
+        .into(),
+    };
+    let mut shown = pb::RecoveryGroup {
+        volumes: group.volumes.iter().map(volume).collect(),
+        ..<_>::default()
+    };
+    let to = match &group.state {
+        GroupState::Ready { to, warning } => {
+            shown.warning = warning.clone().unwrap_or_default();
+            to
+        }
+        GroupState::Active { to, .. } => {
+            shown.is_active = true;
+            to
+        }
+        GroupState::Blocked(why) => {
+            shown.problem = problem(state, recovery, why);
+            return shown;
+        }
+    };
+    (shown.destination_id, shown.destination) = (to.to_string(), state.node_name(*to));
+    shown
+}
+
+/// Describes an obstacle, with a hint.
+fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
+    let (cause, hint) = match obstacle {
+        Obstacle::TooLarge => (
+            format!("more than {GROUP_VOLUMES_MAX} volumes must be on one node"),
+            "restore them one at a time on the same node".to_owned(),
+        ),
+        Obstacle::Rejoined { volume, node } => (
+            format!("the machine has joined again, and still has volume {volume:?}"),
+            format!(
+                "{}; --to recovers the volume without that copy",
+                hint::use_rejoined(volume, *node)
+            ),
+        ),
+        Obstacle::NoBackup(volumes) => (
+            clause("volume", volumes, ["has", "have"]).unwrap_or_default()
+                + " no backup of the files",
+            format!(
+                "bring the node back; {}",
+                hint::start_empty(state, recovery.node)
+            ),
+        ),
+        Obstacle::Constraint {
+            service,
+            constraint,
+            node,
+        } => {
+            let (name, quoted) = (state.node_name(*node), constraint.replace('\'', "'\\''"));
+            (
+                format!(
+                    "node {name} does not satisfy constraint {constraint:?} of service {service}"
+                ),
+                format!(
+                    "label a node, or run `swarmctl service update --detach --constraint-rm \
+                     '{quoted}' {service}`, and recover again"
+                ),
+            )
+        }
+        Obstacle::Elsewhere { volume, node } => (
+            format!(
+                "volume {volume:?}, which must be on the same node, is already on node {}",
+                state.node_name(*node)
+            ),
+            "leave out --to".to_owned(),
+        ),
+        Obstacle::NoDestination(why) => (
+            format!("no node can take the data: {why}"),
+            "select or add a node that is active".to_owned(),
+        ),
+    };
+    format!("{cause}\nhint: {hint}")
+}

@@ -1,0 +1,208 @@
+//! A cluster in memory, on which the leader's stages run, for the tests of this module.
+
+mod recover;
+mod what_if;
+
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Object, State};
+use types::claim::VolumePolicy;
+use types::container::{Mount, MountKind};
+use types::entropy::SeededEntropy;
+use types::node::NodeDescription;
+use types::{
+    Annotations, Cluster, ClusterId, ContainerSpec, Node, NodeId, NodeState, Resources, Runtime,
+    Service, ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
+};
+use volume_operations::BackupController;
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::OperationPhase;
+
+use super::what_if::dry_run::{self, Budget};
+use crate::error::ControlError;
+use crate::{crud, volume};
+
+const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
+
+const GIB: i64 = 1 << 30;
+
+fn id(number: u128) -> NodeId {
+    NodeId::from_u128(number).unwrap()
+}
+
+/// A replicated service with one task.
+fn service(name: &str, volumes: &[&str]) -> ServiceSpec {
+    let mount = |name: &&str| Mount {
+        kind: MountKind::Volume,
+        source: (*name).to_owned(),
+        target: format!("/{name}"),
+        ..Mount::default()
+    };
+    let container = ContainerSpec {
+        image: "app".to_owned(),
+        mounts: volumes.iter().map(mount).collect(),
+        ..<_>::default()
+    };
+    let mut spec = ServiceSpec {
+        annotations: Annotations::named(name),
+        mode: ServiceMode::Replicated { replicas: 1 },
+        ..ServiceSpec::default()
+    };
+    spec.task.runtime = Runtime::Container(container.into());
+    spec
+}
+
+fn reserving(mut spec: ServiceSpec, gibibytes: i64) -> ServiceSpec {
+    spec.task.resources.reservations = Some(Resources {
+        memory_bytes: gibibytes * GIB,
+        ..<_>::default()
+    });
+    spec
+}
+
+fn constrained(mut spec: ServiceSpec, constraint: &str) -> ServiceSpec {
+    let placement = spec.task.placement.get_or_insert_default();
+    placement.constraints.push(constraint.to_owned());
+    spec
+}
+
+/// Nodes `n1` to `n3` with 4 GiB each, and a backup target.
+struct World {
+    state: State,
+    entropy: SeededEntropy,
+}
+
+impl World {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
+        (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
+        let mut world = Self {
+            state: crate::testing::state_with(NOW, [cluster.into()]),
+            entropy: SeededEntropy::new(53),
+        };
+        (1..=3).for_each(|number| world.join(number, &format!("n{number}"), &[]));
+        world.create(Target {
+            id: TargetId::MIN,
+            meta: <_>::default(),
+            annotations: Annotations::named("offsite"),
+            location: "/backups".to_owned(),
+            credentials: <_>::default(),
+            password: <_>::default(),
+            cron: "@yearly".to_owned(),
+            time_zone: String::new(),
+            retention: <_>::default(),
+            has_cluster_state: false,
+            is_confirmed: true,
+            is_read_only: false,
+        });
+        world
+    }
+
+    /// Commits an edit, and lets the leader and the nodes do what follows from it.
+    fn edit<R>(
+        &mut self,
+        edit: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<R, ControlError>,
+    ) -> Result<R, ControlError> {
+        let mut draft = Draft::new(&self.state, NOW);
+        let result = edit(&mut draft, &mut self.entropy)?;
+        loop {
+            self.state = dry_run::settle(draft.finish().2, NOW, &mut Budget(100_000)).unwrap();
+            let mut controller = BackupController::new(&self.state, NOW);
+            let plan = controller.plan(&self.state, NOW, &mut self.entropy);
+            if plan.steps.is_empty() {
+                return Ok(result);
+            }
+            draft = Draft::new(&self.state, NOW);
+            for step in plan.steps {
+                draft.add(step).unwrap();
+            }
+        }
+    }
+
+    fn run(&mut self, action: Action) {
+        self.edit(|draft, _| crud::run(draft, action)).unwrap();
+    }
+
+    fn create(&mut self, object: impl Into<Object>) {
+        self.run(Action::Create(object.into()));
+    }
+
+    fn join(&mut self, number: u128, hostname: &str, volumes: &[&str]) {
+        let mut node = Node::new(id(number), <_>::default());
+        let mut description = NodeDescription {
+            hostname: hostname.to_owned(),
+            ..<_>::default()
+        };
+        description.resources.memory_bytes = 4 * GIB;
+        (node.status.state, node.description) = (NodeState::Ready, Some(Arc::new(description)));
+        self.create(node);
+        let report = pb::ReportVolumesRequest {
+            local: volumes.iter().map(|name| (*name).to_owned()).collect(),
+            ..<_>::default()
+        };
+        let reported = self.edit(|draft, _| volume::report(draft, id(number), report));
+        reported.unwrap();
+    }
+
+    fn change(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
+        let mut node = Node::clone(self.state.nodes().get(id(number)).unwrap());
+        edit(&mut node);
+        self.run(Action::Update(node.into()));
+    }
+
+    fn set(&mut self, number: u128, state: NodeState) {
+        self.change(number, |node| node.status.state = state);
+    }
+
+    fn deploy(&mut self, spec: ServiceSpec) {
+        let service = Service::new(ServiceId::random(&mut self.entropy), spec);
+        self.create(service);
+    }
+
+    /// Deploys a service while only one node takes tasks.
+    fn deploy_on(&mut self, number: u128, spec: ServiceSpec) {
+        let pause = |world: &mut Self, availability| {
+            for other in (1..=3).filter(|other| *other != number) {
+                world.change(other, |node| node.spec.availability = availability);
+            }
+        };
+        pause(self, types::Availability::Pause);
+        self.deploy(spec);
+        pause(self, types::Availability::Active);
+    }
+
+    fn report(&mut self, operation: &str, phases: &[OperationPhase]) {
+        let node = crud::find(self.state.operations(), operation).unwrap().node;
+        for phase in phases {
+            let report = pb::ReportOperationRequest {
+                id: operation.to_owned(),
+                phase: (*phase).into(),
+                ..<_>::default()
+            };
+            let reported = self.edit(|draft, rng| volume::backup::report(draft, node, report, rng));
+            reported.unwrap();
+        }
+    }
+
+    fn back_up(&mut self, volume: &str, slot: u64) {
+        let request = pb::StartOperationRequest {
+            kind: pb::start_operation_request::Kind::Backup.into(),
+            volume: volume.to_owned(),
+            slot,
+            ..<_>::default()
+        };
+        let started = self.edit(|draft, rng| volume::backup::start(draft, &request, rng));
+        let phases = [OperationPhase::Running, OperationPhase::Done];
+        self.report(&started.unwrap().id, &phases);
+    }
+
+    /// The names of the nodes that are up and run a service's tasks.
+    fn places(&self, service: &str) -> Vec<String> {
+        let service = self.state.services().by_name(service).next().unwrap();
+        let tasks = self.state.tasks().of_service(service.id);
+        let running = tasks.filter(|t| t.status.state == TaskState::Running && t.is_runnable());
+        let nodes = running.filter_map(|task| task.node_id);
+        let up = nodes.filter(|node| !self.state.is_node_lost(*node));
+        up.map(|node| self.state.node_name(node)).collect()
+    }
+}

@@ -1,0 +1,260 @@
+//! Predicts what the loss of each node would mean.
+//!
+//! The leader's own stages run on a copy of the cluster state in which the node is down, so the
+//! prediction follows every rule of the orchestrator and the scheduler. The work is bounded by a
+//! budget, and the nodes that hold data are examined first.
+
+pub(super) mod dry_run;
+mod services;
+mod summary;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::State;
+use types::image::{Blob, ImageKind};
+use types::{Node, NodeId, Timestamp};
+use volume_operations::Copies;
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::node_impact::Quorum;
+use wire::swarm::v1::route_failure::Cause;
+
+use self::dry_run::Budget;
+use self::services::Comparison;
+use super::held_volume;
+use crate::error::ControlError;
+use crate::monitoring::overview::stack;
+use crate::{Member, crud};
+
+/// The work of one request, in objects that are indexed or changed.
+const WORK_MAX: usize = 400_000;
+
+/// The work of a request for the worst case, which the console repeats.
+const WORST_CASE_WORK_MAX: usize = 100_000;
+
+/// Maximum length of each list of a node.
+const ENTRIES_MAX: usize = 200;
+
+/// What the leader knows about the managers beside the cluster state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Managers {
+    /// The raft members.
+    pub members: Vec<Member>,
+    /// The image blobs of each manager that has answered.
+    pub blobs: BTreeMap<NodeId, BTreeSet<Blob>>,
+}
+
+/// Answers `NodeLoss.WhatIf`.
+pub fn predict(
+    state: &State,
+    managers: &Managers,
+    request: &pb::WhatIfRequest,
+    now: Timestamp,
+) -> Result<pb::WhatIfResponse, ControlError> {
+    let work = match request.worst_only {
+        true => WORST_CASE_WORK_MAX,
+        false => WORK_MAX,
+    };
+    predict_within(state, managers, request, now, work)
+}
+
+pub(super) fn predict_within(
+    state: &State,
+    managers: &Managers,
+    request: &pb::WhatIfRequest,
+    now: Timestamp,
+    work: usize,
+) -> Result<pb::WhatIfResponse, ControlError> {
+    let candidates = candidates(state, &request.node_id)?;
+    let too_large = || {
+        let text = format!("the cluster has too many tasks: a prediction may take {work} steps");
+        ControlError::TooLarge(text)
+    };
+    let mut budget = Budget(work);
+    // Work that is under way is finished first, so that it is not taken for an effect of the loss.
+    let before = dry_run::settle(state.clone(), now, &mut budget).ok_or_else(too_large)?;
+    let forecast = Forecast {
+        copies: Copies::of(&before),
+        before: &before,
+        stack: &request.stack,
+        managers,
+        now,
+    };
+    let examined = candidates.iter();
+    let examined = examined.map_while(|node| forecast.loss_of(node, &mut budget));
+    let mut nodes: Vec<_> = examined.collect();
+    if nodes.is_empty() && !candidates.is_empty() {
+        return Err(too_large());
+    }
+    let nodes_omitted = u32::try_from(candidates.len() - nodes.len()).unwrap_or(u32::MAX);
+    nodes.sort_by_cached_key(|node| (Reverse(summary::severity(node)), node.hostname.clone()));
+    nodes.truncate(if request.worst_only { 1 } else { usize::MAX });
+    nodes.iter_mut().for_each(shorten);
+    Ok(pb::WhatIfResponse {
+        nodes,
+        nodes_omitted,
+        is_single_node: state.nodes().len() == 1,
+    })
+}
+
+/// The nodes to examine, those whose loss is likely to matter most first.
+fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlError> {
+    if !id.is_empty() {
+        let node = crud::find(state.nodes(), id)?;
+        return match state.is_node_lost(node.id) {
+            false => Ok(vec![node]),
+            true => Err(ControlError::Precondition(format!(
+                "node {} is already down\nhint: {} shows what can be restored",
+                state.node_name(node.id),
+                crate::hint::recover(state, node.id)
+            ))),
+        };
+    }
+    let claims = state.claims().iter().filter(|claim| claim.pinned);
+    let holders: BTreeSet<_> = claims.map(|claim| claim.node).collect();
+    let nodes = state.nodes().iter().map(|node| &**node);
+    let mut nodes: Vec<_> = nodes.filter(|node| !state.is_node_lost(node.id)).collect();
+    nodes.sort_by_cached_key(|node| {
+        let tasks = state.tasks().on_node(node.id).count();
+        Reverse((holders.contains(&node.id), tasks))
+    });
+    Ok(nodes)
+}
+
+/// What the predictions for all nodes share.
+struct Forecast<'a> {
+    before: &'a State,
+    copies: Copies<'a>,
+    managers: &'a Managers,
+    /// The only stack of interest; empty for all services.
+    stack: &'a str,
+    now: Timestamp,
+}
+
+impl Forecast<'_> {
+    /// Returns `None` if the budget is used up.
+    fn loss_of(&self, node: &Node, budget: &mut Budget) -> Option<pb::NodeImpact> {
+        let (before, quorum) = (self.before, quorum(&self.managers.members, node.id));
+        let has_leader = quorum != Quorum::Lost;
+        let down = dry_run::with_node_down(before, node.id, self.now, budget)?;
+        let after = match has_leader {
+            true => dry_run::settle(down, self.now, budget)?,
+            false => down,
+        };
+        let comparison = Comparison {
+            before,
+            after: &after,
+            lost: node.id,
+            has_leader,
+        };
+        let entries = entry_nodes(before);
+        let mut services = comparison.impacts();
+        let mut routes = failed_routes(before, &services, entries == [node.id]);
+        let mut volumes = self.copies.on(node.id);
+        if !self.stack.is_empty() {
+            services.retain(|service| self.is_in_stack(&service.name));
+            routes.retain(|route| self.is_in_stack(&route.service));
+            volumes.retain(|copy| copy.services.iter().any(|name| self.is_in_stack(name)));
+        }
+        volumes.sort_by_key(|copy| (copy.services.is_empty(), copy.backup.is_some()));
+        let mut impact = pb::NodeImpact {
+            node_id: node.id.to_string(),
+            hostname: before.node_name(node.id),
+            quorum: quorum.into(),
+            is_entry: entries.contains(&node.id),
+            services,
+            routes,
+            volumes: volumes.iter().map(|c| held_volume(before, c)).collect(),
+            lost_images: lost_images(before, &self.managers.blobs, node.id),
+            ..<_>::default()
+        };
+        impact.summary = summary::sentence(&impact);
+        impact.remedy = summary::remedy(before, &self.managers.members, node.id, &impact);
+        Some(impact)
+    }
+
+    fn is_in_stack(&self, service: &str) -> bool {
+        let mut found = self.before.services().by_name(service);
+        found.any(|service| stack(&service.spec) == self.stack)
+    }
+}
+
+fn quorum(members: &[Member], lost: NodeId) -> Quorum {
+    let voters = || members.iter().filter(|member| member.voter);
+    let left = voters().filter(|member| member.reachable && member.node_id != lost);
+    match voters().any(|member| member.node_id == lost) {
+        false => Quorum::Unaffected,
+        true if left.count() > voters().count() / 2 => Quorum::Kept,
+        true => Quorum::Lost,
+    }
+}
+
+/// The nodes that are up and accept the requests of clients.
+fn entry_nodes(state: &State) -> Vec<NodeId> {
+    let Some(ingress) = state.enabled_ingress() else {
+        return Vec::new();
+    };
+    let up = state.nodes().iter().filter(|n| !state.is_node_lost(n.id));
+    let entries = up.filter(|node| crate::ingress::table::is_entry(ingress, node));
+    entries.map(|node| node.id).collect()
+}
+
+fn failed_routes(
+    state: &State,
+    services: &[pb::ServiceImpact],
+    is_only_entry: bool,
+) -> Vec<pb::RouteFailure> {
+    let impacts: BTreeMap<_, _> = services.iter().map(|s| (s.name.as_str(), s)).collect();
+    let routes = crate::ingress::all_routes(state).filter(|_| state.enabled_ingress().is_some());
+    let failures = routes.filter_map(|(service, route)| {
+        let name = &service.spec.annotations.name;
+        // The proxy answers a redirect by itself.
+        let impact = (impacts.get(name.as_str())).filter(|_| route.redirect.is_none());
+        let (cause, dependency) = match impact {
+            _ if is_only_entry => (Cause::NoEntryNode, ""),
+            Some(impact) if services::is_down(impact) => (Cause::NoTask, ""),
+            Some(impact) if !impact.failed_dependency.is_empty() => {
+                (Cause::Dependency, impact.failed_dependency.as_str())
+            }
+            _ => return None,
+        };
+        Some(pb::RouteFailure {
+            route: route.address(),
+            service: name.clone(),
+            cause: cause.into(),
+            failed_dependency: dependency.to_owned(),
+        })
+    });
+    let mut all: Vec<_> = failures.collect();
+    all.sort_by(|a, b| (&a.route, &a.service).cmp(&(&b.route, &b.service)));
+    all
+}
+
+/// The pushed images of which only this manager has some part.
+fn lost_images(
+    state: &State,
+    blobs: &BTreeMap<NodeId, BTreeSet<Blob>>,
+    lost: NodeId,
+) -> Vec<String> {
+    let Some(own) = blobs.get(&lost) else {
+        return Vec::new();
+    };
+    let others = || blobs.iter().filter(|(node, _)| **node != lost);
+    let is_unique = |blob: &Blob| own.contains(blob) && !others().any(|(_, b)| b.contains(blob));
+    let images = state.stored_images().iter();
+    let pushed = images.filter(|image| image.kind != ImageKind::Copy);
+    let lost = pushed.filter(|image| image.manifest.blobs().iter().any(is_unique));
+    let names: BTreeSet<_> = lost.map(|image| image.manifest.name.clone()).collect();
+    names.into_iter().collect()
+}
+
+fn shorten(impact: &mut pb::NodeImpact) {
+    fn cut<T>(list: &mut Vec<T>) -> usize {
+        list.drain(list.len().min(ENTRIES_MAX)..).count()
+    }
+    let omitted = cut(&mut impact.services)
+        + cut(&mut impact.routes)
+        + cut(&mut impact.volumes)
+        + cut(&mut impact.lost_images);
+    impact.entries_omitted = u32::try_from(omitted).unwrap_or(u32::MAX);
+}

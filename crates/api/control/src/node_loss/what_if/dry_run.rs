@@ -1,0 +1,141 @@
+//! Runs the leader's stages on a private copy of the cluster state, with nodes that start and stop
+//! every task at once. No time passes, so no schedule or deadline takes effect.
+
+use std::collections::BTreeSet;
+
+use cluster_state::{Action, Change, Draft, State, Step};
+use leadership::stages::{self, Stage, StageKind};
+use types::entropy::SeededEntropy;
+use types::{Node, NodeId, NodeState, Task, TaskId, TaskState, TaskStatus, Timestamp};
+
+/// The stages whose work does not follow from the loss of a node.
+const SKIPPED: [StageKind; 3] = [
+    StageKind::BackupController,
+    StageKind::Rebalancer,
+    StageKind::Reaper,
+];
+
+/// The work that remains for a request, in objects that are indexed or changed.
+#[derive(Debug)]
+pub(crate) struct Budget(pub(crate) usize);
+
+impl Budget {
+    fn spend(&mut self, work: usize) -> Option<()> {
+        let left = self.0.checked_sub(work);
+        self.0 = left.unwrap_or(0);
+        left.map(drop)
+    }
+}
+
+/// Returns the state just after a node has gone down. It pays for indexing that state.
+pub(super) fn with_node_down(
+    state: &State,
+    node: NodeId,
+    now: Timestamp,
+    budget: &mut Budget,
+) -> Option<State> {
+    budget.spend(state.tasks().len() + state.services().len() + state.nodes().len())?;
+    let mut down = Node::clone(state.nodes().get(node)?);
+    down.status.state = NodeState::Down;
+    let mut draft = Draft::new(state, now);
+    let step = Step::unguarded(Action::Update(down.into()));
+    draft.add(step).ok()?;
+    Some(draft.finish().2)
+}
+
+/// Returns the state once nothing is left to do, or `None` if the budget is used up first.
+pub(crate) fn settle(state: State, now: Timestamp, budget: &mut Budget) -> Option<State> {
+    if state.tasks().len() > budget.0 {
+        return None;
+    }
+    let mut run = DryRun::new(state, now);
+    while run.pass(budget)? {}
+    Some(run.state)
+}
+
+struct DryRun {
+    state: State,
+    stages: Vec<Box<dyn Stage>>,
+    /// The tasks on which their nodes may have something to report.
+    changed: BTreeSet<TaskId>,
+    entropy: SeededEntropy,
+    now: Timestamp,
+}
+
+impl DryRun {
+    fn new(state: State, now: Timestamp) -> Self {
+        let now = now.max(state.time());
+        let mut stages = stages::create(&state, now);
+        stages.retain(|stage| !SKIPPED.contains(&stage.kind()));
+        let unsettled = state.tasks().iter().filter(|t| next_state(t).is_some());
+        Self {
+            changed: unsettled.map(|task| task.id).collect(),
+            // A run that continues from another one must not draw the same IDs.
+            entropy: SeededEntropy::new(state.version() ^ state.time().0),
+            stages,
+            state,
+            now,
+        }
+    }
+
+    /// Gives each stage and the nodes one turn. Returns whether another pass is needed.
+    fn pass(&mut self, budget: &mut Budget) -> Option<bool> {
+        let (version, mut has_more) = (self.state.version(), false);
+        for at in 0..self.stages.len() {
+            let plan = self.stages[at].plan(&self.state, self.now, &mut self.entropy);
+            has_more |= plan.wake_at.is_some_and(|at| at <= self.now);
+            self.apply(plan.steps, budget)?;
+        }
+        let reports = self.reports();
+        self.apply(reports, budget)?;
+        Some(has_more || self.state.version() != version)
+    }
+
+    fn reports(&mut self) -> Vec<Step> {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        let tasks = changed.filter_map(|id| self.state.tasks().get(id));
+        let reports = tasks.filter_map(|task| {
+            task.node_id.filter(|id| !self.state.is_node_lost(*id))?;
+            let status = Box::new(TaskStatus {
+                state: next_state(task)?,
+                timestamp: self.now,
+                applied_at: self.now,
+                ..task.status.clone()
+            });
+            let task = task.id;
+            Some(Step::unguarded(Action::Report { task, status }))
+        });
+        reports.collect()
+    }
+
+    fn apply(&mut self, steps: Vec<Step>, budget: &mut Budget) -> Option<()> {
+        // An empty plan costs something too, so that every run ends.
+        budget.spend(1 + steps.iter().map(|step| step.actions.len()).sum::<usize>())?;
+        let mut draft = Draft::new(&self.state, self.now);
+        for step in steps {
+            let _a_leader_drops_it_too = draft.add(step);
+        }
+        if draft.is_empty() {
+            return Some(());
+        }
+        let (_, commit, state) = draft.finish();
+        (self.now, self.state) = (state.time(), state);
+        for change in &commit.changes {
+            self.stages.iter_mut().for_each(|s| s.observe(change));
+            if let Change::Task(diff) = change {
+                self.changed.insert(diff.latest().id);
+            }
+        }
+        Some(())
+    }
+}
+
+/// What a healthy node reports next about a task.
+fn next_state(task: &Task) -> Option<TaskState> {
+    let next = match task.desired_state {
+        desired if desired >= TaskState::Shutdown => TaskState::Shutdown,
+        desired if desired >= TaskState::Running => TaskState::Running,
+        _ => TaskState::Ready,
+    };
+    (task.is_active() && task.status.state < next).then_some(next)
+}

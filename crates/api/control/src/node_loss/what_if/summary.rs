@@ -1,0 +1,128 @@
+//! Ranks the loss of a node, and describes it in one sentence with a remedy.
+
+use cluster_state::State;
+use types::NodeId;
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::node_impact::Quorum;
+use wire::swarm::v1::route_failure::Cause;
+use wire::swarm::v1::service_impact::Outcome;
+
+use super::services::is_down;
+use crate::node_loss::clause;
+use crate::{Member, hint};
+
+/// The smallest number of managers that keeps a quorum without one of them.
+const MANAGERS_MIN: usize = 3;
+
+/// Orders losses. Data that cannot be restored counts most, because an outage ends.
+pub(super) fn severity(impact: &pb::NodeImpact) -> [usize; 7] {
+    [
+        usize::from(!unprotected(impact).is_empty()),
+        impact.routes.len(),
+        impact.services.iter().filter(|one| is_down(one)).count(),
+        usize::from(impact.quorum() == Quorum::Lost),
+        impact.lost_images.len(),
+        with(impact, Outcome::Waits).len() + with(impact, Outcome::NoRoom).len(),
+        with(impact, Outcome::MovesWithoutData).len(),
+    ]
+}
+
+/// The volumes that a service needs and that have no backup.
+fn unprotected(impact: &pb::NodeImpact) -> Vec<&str> {
+    let all = impact.volumes.iter();
+    let found = all.filter(|volume| volume.backup.is_none() && !volume.services.is_empty());
+    found.map(|volume| volume.name.as_str()).collect()
+}
+
+/// The services with an outcome. One that stops counts only if it has no task elsewhere.
+fn with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
+    let all = impact.services.iter().filter(|s| s.outcome() == outcome);
+    let found = all.filter(|service| outcome != Outcome::Stops || is_down(service));
+    found.map(|service| service.name.as_str()).collect()
+}
+
+pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
+    let mut routes: Vec<_> = impact.routes.iter().map(|r| r.route.as_str()).collect();
+    routes.dedup();
+    let services = |outcome, verbs| clause("service", &with(impact, outcome), verbs);
+    let is_lost = impact.quorum() == Quorum::Lost;
+    let clauses = [
+        is_lost.then(|| "the cluster loses its quorum".to_owned()),
+        clause("route", &routes, ["fails", "fail"]),
+        services(Outcome::Waits, ["waits for it", "wait for it"]),
+        services(Outcome::NoRoom, ["has no room", "have no room"]),
+        services(Outcome::Stops, ["stops", "stop"]),
+        services(
+            Outcome::MovesWithoutData,
+            ["starts without its data", "start without their data"],
+        ),
+        clause("image", &impact.lost_images, ["is lost", "are lost"]),
+        clause(
+            "volume",
+            &unprotected(impact),
+            ["has no backup", "have no backup"],
+        ),
+    ];
+    let clauses: Vec<_> = clauses.into_iter().flatten().collect();
+    let effects = match &clauses[..] {
+        [] => "every service keeps running or moves".to_owned(),
+        [only] => only.clone(),
+        [first @ .., last] => format!("{}, and {last}", first.join(", ")),
+    };
+    format!("if {} fails, {effects}", impact.hostname)
+}
+
+/// What would help most, or nothing if the loss is harmless.
+pub(super) fn remedy(
+    state: &State,
+    members: &[Member],
+    node: NodeId,
+    impact: &pb::NodeImpact,
+) -> String {
+    let has = |outcome| !with(impact, outcome).is_empty();
+    let is_only_entry = (impact.routes.iter()).any(|route| route.cause() == Cause::NoEntryNode);
+    if let Some(volume) = unprotected(impact).first() {
+        return protect(state, volume);
+    }
+    if impact.quorum() == Quorum::Lost {
+        return keep_quorum(state, members);
+    }
+    let remedy = if is_only_entry {
+        "let a second node satisfy the constraints of the ingress"
+    } else if has(Outcome::NoRoom) {
+        "add a node, or relax the service's constraints or reservations"
+    } else if has(Outcome::Waits) {
+        let recover = hint::recover(state, node);
+        return format!("{recover} would then restore the backups");
+    } else if has(Outcome::Stops) {
+        "run the service on a second node, or give it a restart policy"
+    } else if !impact.lost_images.is_empty() {
+        "push the image again once all managers are reachable"
+    } else if has(Outcome::MovesWithoutData) {
+        "if that data matters, keep it in a pinned volume with a backup"
+    } else {
+        ""
+    };
+    remedy.to_owned()
+}
+
+fn protect(state: &State, volume: &str) -> String {
+    let mut targets = state.targets().iter();
+    match targets.any(|target| target.is_confirmed && !target.is_read_only) {
+        true => format!(
+            "set x-backup (x-pin: false for a cache), or run `swarmctl volume backup {volume}`"
+        ),
+        false => "add a backup target and set x-backup (x-pin: false for a cache)".to_owned(),
+    }
+}
+
+fn keep_quorum(state: &State, members: &[Member]) -> String {
+    let remedy = if members.iter().any(|m| m.voter && !m.reachable) {
+        "bring back or replace the managers that are unreachable"
+    } else if state.nodes().len() >= MANAGERS_MIN {
+        "run three managers, which `swarmctl node promote NODE` adds"
+    } else {
+        "run three managers"
+    };
+    remedy.to_owned()
+}

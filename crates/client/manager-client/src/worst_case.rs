@@ -1,0 +1,47 @@
+//! The worst effect of losing one node, in one line, beside the output of other commands.
+
+use std::time::Duration;
+
+use wire::swarm::v1::WhatIfRequest;
+
+use crate::client::Client;
+
+/// The request needs a leader, but commands that only add this line must not hang without one.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The node whose loss would be worst.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorstCase {
+    /// The line for users, with the remedy.
+    pub line: String,
+    /// Whether the loss would do harm that is not obvious. That the only node takes its services
+    /// with it is obvious, but that their data has no backup is not.
+    pub is_notable: bool,
+}
+
+/// Asks for the worst case of a stack, or of the cluster for an empty name. Returns `None` if the
+/// request fails, as it does on a worker, without a quorum, or with an older leader.
+pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
+    let request = WhatIfRequest {
+        stack: stack.to_owned(),
+        worst_only: true,
+        ..<_>::default()
+    };
+    let mut service = client.node_loss();
+    let answer = tokio::time::timeout(TIMEOUT, Box::pin(service.what_if(request))).await;
+    let mut answer = answer.ok()?.ok()?.into_inner();
+    let worst = answer.nodes.pop()?;
+    let is_harmless = worst.remedy.is_empty();
+    let effect = match is_harmless {
+        true => "if one node fails, every service keeps running or moves".to_owned(),
+        false => format!("{}; {}", worst.summary, worst.remedy),
+    };
+    let scope = match answer.nodes_omitted {
+        0 => String::new(),
+        omitted => format!(" (without {omitted} nodes)"),
+    };
+    let line = format!("Worst case{scope}: {effect}. `swarmctl cluster what-if` shows each node.");
+    let lacks_backup = worst.volumes.iter().any(|volume| volume.backup.is_none());
+    let is_notable = !is_harmless && (lacks_backup || !answer.is_single_node);
+    Some(WorstCase { line, is_notable })
+}

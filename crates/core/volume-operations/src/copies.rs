@@ -1,0 +1,145 @@
+//! The copies of volumes that a node holds, and what could replace each of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::State;
+use types::backup::Method;
+use types::operation::OperationKind;
+use types::{Claim, NodeId, Operation, Timestamp};
+
+use crate::history::History;
+use crate::schedule::{Subject, tasks_of};
+
+/// The newest backup of a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastBackup {
+    /// Slot of the claim that was backed up.
+    pub slot: u64,
+    /// Name of the target.
+    pub target: String,
+    /// When it began.
+    pub time: Timestamp,
+    /// Whether it holds the output of a command, which cannot replace the volume's files.
+    pub is_dump: bool,
+    /// ID of the snapshot.
+    pub snapshot: String,
+}
+
+/// The data of one volume on one node. Replicas on that node share it, each with its own claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldCopy {
+    /// Name of the volume.
+    pub volume: String,
+    /// Slots of the claims that name the node.
+    pub slots: BTreeSet<u64>,
+    /// Names of the services that use one of those claims.
+    pub services: BTreeSet<String>,
+    /// The newest backup of its files, or else the newest dump.
+    pub backup: Option<LastBackup>,
+    /// The nodes that are up and have an unclaimed volume of this name.
+    pub other_copies: Vec<NodeId>,
+}
+
+/// An index of the copies of all nodes.
+#[derive(Debug)]
+pub struct Copies<'a> {
+    view: &'a State,
+    backups: BTreeMap<Subject, Vec<LastBackup>>,
+    services: BTreeMap<Subject, BTreeSet<&'a str>>,
+}
+
+impl<'a> Copies<'a> {
+    /// Indexes a cluster state.
+    pub fn of(view: &'a State) -> Self {
+        let mut backups = BTreeMap::<_, Vec<_>>::new();
+        for ((subject, _), latest) in History::of(view).latest {
+            let success = latest.success.map(|backup| last_backup(backup, subject.1));
+            backups.entry(subject).or_default().extend(success);
+        }
+        let mut services = BTreeMap::<_, BTreeSet<_>>::new();
+        let all = view.services().iter();
+        for service in all.filter(|service| volume_claims::has_claims(&service.spec)) {
+            for task in tasks_of(service) {
+                let used = volume_claims::uses(view, &task).into_iter();
+                for subject in used.filter_map(|one| Some((one.volume, one.slot?))) {
+                    let name = service.spec.annotations.name.as_str();
+                    services.entry(subject).or_default().insert(name);
+                }
+            }
+        }
+        Self {
+            view,
+            backups,
+            services,
+        }
+    }
+
+    /// Adds a backup of which the cluster state has no record. One that is older than the claim is
+    /// ignored, because it belongs to an earlier volume with the same name.
+    pub fn add_backup(&mut self, volume: &str, backup: LastBackup) {
+        let claim = self.view.claim(volume, backup.slot);
+        if claim.is_some_and(|claim| claim.meta.created_at <= backup.time) {
+            let subject = (volume.to_owned(), backup.slot);
+            self.backups.entry(subject).or_default().push(backup);
+        }
+    }
+
+    /// The copies on a node that are pinned or have a backup, by name. Other copies need no
+    /// recovery, because their tasks start on any node.
+    pub fn on(&self, node: NodeId) -> Vec<HeldCopy> {
+        let mut claims = BTreeMap::<&str, Vec<&Claim>>::new();
+        for claim in self.view.claims().iter().filter(|c| c.node == node) {
+            claims.entry(&claim.volume).or_default().push(claim);
+        }
+        let copies = claims.into_iter().filter_map(|(volume, claims)| {
+            let copy = self.copy(volume, &claims);
+            (copy.backup.is_some() || claims.iter().any(|claim| claim.pinned)).then_some(copy)
+        });
+        copies.collect()
+    }
+
+    fn copy(&self, volume: &str, claims: &[&Claim]) -> HeldCopy {
+        let subjects = || claims.iter().map(|claim| (volume.to_owned(), claim.slot));
+        let backups = subjects().filter_map(|subject| self.backups.get(&subject));
+        let newest = backups.flatten().max_by_key(|b| (!b.is_dump, b.time));
+        let services = subjects().filter_map(|subject| self.services.get(&subject));
+        HeldCopy {
+            volume: volume.to_owned(),
+            slots: claims.iter().map(|claim| claim.slot).collect(),
+            services: services.flatten().map(|name| (*name).to_owned()).collect(),
+            backup: newest.cloned(),
+            other_copies: unclaimed_copies(self.view, volume).collect(),
+        }
+    }
+}
+
+fn last_backup(operation: &Operation, slot: u64) -> LastBackup {
+    let snapshot = operation.outcome.snapshots.first();
+    LastBackup {
+        slot,
+        target: operation.target.clone(),
+        time: operation.meta.created_at,
+        is_dump: matches!(
+            operation.work,
+            OperationKind::Backup {
+                method: Method::Command { .. },
+                ..
+            }
+        ),
+        snapshot: snapshot.map(|one| one.id.clone()).unwrap_or_default(),
+    }
+}
+
+fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+    let holders = view.inventories().iter().filter(|i| i.contains(volume));
+    holders.map(|inventory| inventory.id).filter(move |node| {
+        !view.is_node_lost(*node) && view.claims_of(volume).all(|claim| claim.node != *node)
+    })
+}
+
+/// Returns the node that a lost node's machine has become by joining again, if that node has the
+/// volume. Its copy is probably newer than any backup.
+pub fn rejoined_holder(view: &State, lost: NodeId, volume: &str) -> Option<NodeId> {
+    let name = view.node_name(lost);
+    unclaimed_copies(view, volume).find(|node| *node != lost && view.node_name(*node) == name)
+}

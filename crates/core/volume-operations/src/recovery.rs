@@ -1,0 +1,219 @@
+//! Plans the recovery of a lost node's volumes.
+//!
+//! A plan is derived from the claims that still name the node, and nothing else records a recovery.
+//! One that was interrupted therefore continues when it is planned again.
+
+mod destination;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::State;
+use types::operation::{OperationKind, Phase};
+use types::{NodeId, OperationId};
+
+use self::destination::Destinations;
+use crate::copies::{HeldCopy, rejoined_holder};
+use crate::request::{OperationRequest, RequestKind, RestoreRequest};
+use crate::restore_group::abandoned;
+use crate::schedule::Subject;
+
+/// Maximum number of volumes that are recovered together.
+pub const GROUP_VOLUMES_MAX: usize = 64;
+
+/// The operator's choices for a recovery.
+#[derive(Debug, Clone, Copy)]
+pub struct Recovery {
+    /// The lost node.
+    pub node: NodeId,
+    /// The destination of all groups; `None` to choose one for each.
+    pub to: Option<NodeId>,
+    /// Whether volumes without a backup may start empty.
+    pub allow_empty: bool,
+}
+
+/// Where the data of a recovered volume comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The copy's backup.
+    Backup,
+    /// The same copy has been restored for the claim with this slot.
+    Restored(u64),
+    /// Nowhere.
+    Empty,
+}
+
+/// Volumes that must be on one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecoveryGroup {
+    /// The volumes, by name.
+    pub volumes: Vec<(HeldCopy, Source)>,
+    /// What can be done now.
+    pub state: GroupState,
+    /// The claims on the lost node that must stay together.
+    claims: BTreeSet<Subject>,
+}
+
+impl RecoveryGroup {
+    /// Whether a volume belongs to the group, even if its copy was not given to the plan.
+    pub fn includes(&self, volume: &str) -> bool {
+        self.claims.iter().any(|(name, _)| name == volume)
+    }
+}
+
+/// What can be done for a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupState {
+    /// It can be recovered on a node.
+    Ready {
+        /// The destination.
+        to: NodeId,
+        /// Why the destination may be unable to run the group's tasks.
+        warning: Option<String>,
+    },
+    /// Its restores are under way.
+    Active {
+        /// The destination.
+        to: NodeId,
+        /// The restores.
+        operations: Vec<OperationId>,
+    },
+    /// The operator must act first.
+    Blocked(Obstacle),
+}
+
+/// Why a group cannot be recovered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It has more than [`GROUP_VOLUMES_MAX`] volumes.
+    TooLarge,
+    /// The lost machine has joined again, and still has a volume.
+    Rejoined {
+        /// The volume.
+        volume: String,
+        /// The machine's new node.
+        node: NodeId,
+    },
+    /// These volumes would start empty.
+    NoBackup(Vec<String>),
+    /// A service's constraint excludes the best destination.
+    Constraint {
+        /// Name of the service.
+        service: String,
+        /// The constraint.
+        constraint: String,
+        /// The destination.
+        node: NodeId,
+    },
+    /// The requested destination differs from the node that has a volume of the group.
+    Elsewhere {
+        /// The volume.
+        volume: String,
+        /// Its node.
+        node: NodeId,
+    },
+    /// No node can take the data, for this reason.
+    NoDestination(String),
+}
+
+impl Recovery {
+    /// Arranges copies of the lost node in groups, and decides what happens to each.
+    pub fn plan(&self, view: &State, copies: Vec<HeldCopy>) -> Vec<RecoveryGroup> {
+        let mut open: BTreeMap<_, _> = copies.into_iter().map(|c| (c.volume.clone(), c)).collect();
+        let (mut groups, mut destinations) = (Vec::new(), Destinations::new(view, self.node));
+        while let Some((volume, first)) = open.pop_first() {
+            let subject = (volume, first.slots.first().copied().unwrap_or(1));
+            let claims = crate::moves::group(view, &subject, self.node);
+            let others = claims.iter().filter_map(|(name, _)| open.remove(name));
+            let copies = std::iter::once(first).chain(others);
+            let volumes: Vec<_> = copies.map(|copy| self.with_source(view, copy)).collect();
+            let state = self.active(view, &claims).unwrap_or_else(|| {
+                let placed = (self.check(view, &volumes))
+                    .and_then(|()| destinations.choose(&claims, &volumes, self.to));
+                placed.unwrap_or_else(GroupState::Blocked)
+            });
+            groups.push(RecoveryGroup {
+                volumes,
+                state,
+                claims,
+            });
+        }
+        groups
+    }
+
+    /// The requests that restore the backups of a group. They must start in one transaction.
+    pub fn restores(&self, group: &RecoveryGroup, to: NodeId) -> Vec<OperationRequest> {
+        let restored = group.volumes.iter().filter(|(_, s)| *s == Source::Backup);
+        let requests = restored.filter_map(|(copy, _)| {
+            let backup = copy.backup.as_ref()?;
+            Some(OperationRequest {
+                volume: copy.volume.clone(),
+                slot: Some(backup.slot),
+                target: Some(backup.target.clone()),
+                kind: RequestKind::Restore(RestoreRequest {
+                    node: Some(to),
+                    abandoned: Some(self.node),
+                    ..RestoreRequest::default()
+                }),
+            })
+        });
+        requests.collect()
+    }
+
+    fn with_source(&self, view: &State, copy: HeldCopy) -> (HeldCopy, Source) {
+        let source = match (self.restored_slot(view, &copy), &copy.backup) {
+            (Some(slot), _) => Source::Restored(slot),
+            (None, Some(backup)) if !backup.is_dump => Source::Backup,
+            (None, _) => Source::Empty,
+        };
+        (copy, source)
+    }
+
+    /// The slot for which this copy has been restored since the node last changed its state.
+    fn restored_slot(&self, view: &State, copy: &HeldCopy) -> Option<u64> {
+        let lost_at = view.nodes().get(self.node).map(|node| node.meta.updated_at);
+        let mut all = view.operations().iter();
+        let done = all.find(|one| {
+            let home = view.claim(&one.volume, one.slot).map(|claim| claim.node);
+            (one.phase, abandoned(one)) == (Phase::Done, Some(self.node))
+                && one.volume == copy.volume
+                && lost_at.is_none_or(|at| at < one.meta.updated_at)
+                && home.is_some_and(|node| !view.is_node_lost(node))
+        });
+        done.map(|restore| restore.slot)
+    }
+
+    /// The restores of a group that can still finish.
+    fn active(&self, view: &State, claims: &BTreeSet<Subject>) -> Option<GroupState> {
+        let all = view.operations().iter().filter(|one| {
+            matches!(one.work, OperationKind::Restore(_))
+                && one.is_active()
+                && !view.is_node_lost(one.node)
+                && claims.contains(&(one.volume.clone(), one.slot))
+        });
+        let all: Vec<_> = all.collect();
+        Some(GroupState::Active {
+            to: all.first()?.node,
+            operations: all.iter().map(|one| one.id).collect(),
+        })
+    }
+
+    fn check(&self, view: &State, volumes: &[(HeldCopy, Source)]) -> Result<(), Obstacle> {
+        if volumes.len() > GROUP_VOLUMES_MAX {
+            return Err(Obstacle::TooLarge);
+        }
+        let rejoined = volumes.iter().find_map(|(copy, _)| {
+            let node = rejoined_holder(view, self.node, &copy.volume)?;
+            let volume = copy.volume.clone();
+            Some(Obstacle::Rejoined { volume, node })
+        });
+        if let Some(obstacle) = rejoined.filter(|_| self.to.is_none()) {
+            return Err(obstacle);
+        }
+        let empty = volumes.iter().filter(|(_, from)| *from == Source::Empty);
+        let empty: Vec<_> = empty.map(|(copy, _)| copy.volume.clone()).collect();
+        match empty.is_empty() || self.allow_empty {
+            true => Ok(()),
+            false => Err(Obstacle::NoBackup(empty)),
+        }
+    }
+}

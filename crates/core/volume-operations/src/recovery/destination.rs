@@ -1,0 +1,215 @@
+//! Chooses the node on which a group is recovered.
+//!
+//! A node is ruled out only by what a restore requires. A lack of capacity ranks it last, because
+//! the data is worth restoring even if a task must then wait for room.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::State;
+use types::{Node, NodeId, Task};
+
+use super::{GroupState, Obstacle, Source};
+use crate::copies::HeldCopy;
+use crate::moves::tasks_using;
+use crate::request::check_node;
+use crate::restore_group::companions;
+use crate::schedule::Subject;
+
+/// What a group needs, or what a node has been given.
+#[derive(Debug, Clone, Copy, Default)]
+struct Load {
+    claims: usize,
+    nano_cpus: i64,
+    memory_bytes: i64,
+}
+
+impl Load {
+    fn of<'a>(claims: usize, tasks: impl Iterator<Item = &'a Task>) -> Self {
+        let start = Self {
+            claims,
+            ..Self::default()
+        };
+        let reservations = tasks.filter_map(|task| task.spec().reservations());
+        reservations.fold(start, |sum, reserved| {
+            sum.plus(Self {
+                claims: 0,
+                nano_cpus: reserved.nano_cpus,
+                memory_bytes: reserved.memory_bytes,
+            })
+        })
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            claims: self.claims + other.claims,
+            nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
+            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+        }
+    }
+
+    fn fits(self, node: &Node) -> bool {
+        node.description.as_ref().is_none_or(|facts| {
+            self.nano_cpus <= facts.resources.nano_cpus
+                && self.memory_bytes <= facts.resources.memory_bytes
+        })
+    }
+}
+
+/// The other nodes, each with its load including the groups that this plan has given it.
+pub(super) struct Destinations<'a> {
+    view: &'a State,
+    lost: NodeId,
+    loads: BTreeMap<NodeId, Load>,
+}
+
+/// A group as its destination sees it.
+struct Demand<'a> {
+    volumes: &'a [(HeldCopy, Source)],
+    tasks: Vec<Task>,
+    load: Load,
+}
+
+impl<'a> Destinations<'a> {
+    pub(super) fn new(view: &'a State, lost: NodeId) -> Self {
+        let others = view.nodes().iter().filter(|node| node.id != lost);
+        let load = |node: NodeId| {
+            let claims = view.claims().iter().filter(|c| c.node == node).count();
+            let tasks = view.tasks().on_node(node).filter(|t| t.is_runnable());
+            Load::of(claims, tasks.map(|task| &**task))
+        };
+        Self {
+            view,
+            lost,
+            loads: others.map(|node| (node.id, load(node.id))).collect(),
+        }
+    }
+
+    /// Chooses the destination of a group, and adds the group to its load.
+    pub(super) fn choose(
+        &mut self,
+        claims: &BTreeSet<Subject>,
+        volumes: &[(HeldCopy, Source)],
+        requested: Option<NodeId>,
+    ) -> Result<GroupState, Obstacle> {
+        let tasks: Vec<_> = tasks_using(self.view, claims).collect();
+        let demand = Demand {
+            load: Load::of(claims.len(), tasks.iter()),
+            volumes,
+            tasks,
+        };
+        let only = match (self.anchor(claims, volumes), requested) {
+            (Some((volume, node)), Some(to)) if node != to => {
+                return Err(Obstacle::Elsewhere { volume, node });
+            }
+            (anchor, _) => requested.or(anchor.map(|(_, node)| node)),
+        };
+        let (to, warning) = self.best(&demand, only)?;
+        let load = self.loads.entry(to).or_default();
+        *load = load.plus(demand.load);
+        Ok(GroupState::Ready { to, warning })
+    }
+
+    /// A volume of the group that is already on a node that is up, and that node.
+    fn anchor(
+        &self,
+        claims: &BTreeSet<Subject>,
+        volumes: &[(HeldCopy, Source)],
+    ) -> Option<(String, NodeId)> {
+        let restored = volumes.iter().filter_map(|(copy, source)| match source {
+            Source::Restored(slot) => self.view.claim(&copy.volume, *slot),
+            Source::Backup | Source::Empty => None,
+        });
+        let mut all = (restored.map(|claim| &**claim)).chain(companions(self.view, claims));
+        all.next().map(|claim| (claim.volume.clone(), claim.node))
+    }
+
+    fn best(
+        &self,
+        demand: &Demand<'_>,
+        only: Option<NodeId>,
+    ) -> Result<(NodeId, Option<String>), Obstacle> {
+        let nodes = self.view.nodes().iter().map(|node| &**node);
+        let nodes = nodes.filter(|n| n.id != self.lost && only.is_none_or(|only| only == n.id));
+        let (mut ranked, mut obstacles) = (Vec::new(), Vec::new());
+        for node in nodes {
+            match self.check(demand, node) {
+                Ok(()) => ranked.push(self.rank(demand, node)),
+                Err(obstacle) => obstacles.push(obstacle),
+            }
+        }
+        // A constraint is checked last, so it is the obstacle of the most suitable node.
+        let is_constraint = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Constraint { .. });
+        let best = ranked.into_iter().min().ok_or_else(|| {
+            let nearest = obstacles.into_iter().max_by_key(is_constraint);
+            nearest.unwrap_or_else(|| Obstacle::NoDestination("there is no other node".to_owned()))
+        })?;
+        Ok((best.node, best.warning))
+    }
+
+    fn check(&self, demand: &Demand<'_>, node: &Node) -> Result<(), Obstacle> {
+        let (view, name) = (self.view, self.view.node_name(node.id));
+        let refuse = |why: String| Err(Obstacle::NoDestination(why));
+        if !node.accepts_tasks() {
+            return refuse(format!("node {name} does not accept tasks"));
+        }
+        for (copy, source) in demand.volumes {
+            if *source == Source::Backup {
+                let checked = check_node(view, node.id, "");
+                checked.map_err(|refusal| Obstacle::NoDestination(refusal.cause))?;
+            }
+            let mut there = view.claims_of(&copy.volume).filter(|c| c.node == node.id);
+            if there.next().is_some() && !matches!(source, Source::Restored(_)) {
+                let volume = &copy.volume;
+                return refuse(format!(
+                    "node {name} holds another replica's copy of {volume:?}"
+                ));
+            }
+        }
+        for task in &demand.tasks {
+            let mut all = task.spec().placement.iter().flat_map(|p| &p.constraints);
+            let holds = |one: &String| constraint::check_all(std::slice::from_ref(one), node);
+            if let Some(unmet) = all.find(|one| !holds(one)) {
+                return Err(Obstacle::Constraint {
+                    service: task.service_annotations().name.clone(),
+                    constraint: unmet.clone(),
+                    node: node.id,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn rank(&self, demand: &Demand<'_>, node: &Node) -> Rank {
+        let name = self.view.node_name(node.id);
+        let load = self.loads.get(&node.id).copied().unwrap_or_default();
+        let rejection = demand.tasks.iter().find_map(|task| {
+            let why = scheduler::explain::rejection_reason(self.view, task, node)?;
+            let service = &task.service_annotations().name;
+            Some(format!(
+                "node {name} cannot run service {service} now: {why}"
+            ))
+        });
+        let is_full = !load.plus(demand.load).fits(node);
+        let full = || format!("node {name} has no room for all reservations of these services");
+        let warning = rejection.or_else(|| is_full.then(full));
+        let mut empty = demand.volumes.iter().filter(|(_, s)| *s == Source::Empty);
+        Rank {
+            has_warning: warning.is_some(),
+            has_older_copy: empty.any(|(copy, _)| copy.other_copies.contains(&node.id)),
+            claims: load.claims,
+            node: node.id,
+            warning,
+        }
+    }
+}
+
+/// Orders destinations, the best first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_warning: bool,
+    /// Whether a volume that is meant to start empty would get stale data.
+    has_older_copy: bool,
+    claims: usize,
+    node: NodeId,
+    warning: Option<String>,
+}

@@ -1,0 +1,96 @@
+//! The rules that keep restores from separating volumes that must be on one node.
+//!
+//! The restores that one transaction has started on one node form a *batch*. None of them replaces
+//! data before all of them have downloaded theirs, and until then they fail together. A batch needs
+//! no stored form, because no two transactions have the same time.
+
+use std::collections::BTreeSet;
+
+use cluster_state::State;
+use types::operation::{OperationKind, Phase};
+use types::{Claim, NodeId, NodeState, Operation};
+
+use crate::moves::tasks_using;
+use crate::request::{OperationRequest, RequestKind, slot_of};
+use crate::schedule::Subject;
+
+/// The operations that advance together with this one, including itself, by ID.
+pub(crate) fn batch<'a>(view: &'a State, operation: &'a Operation) -> Vec<&'a Operation> {
+    let is_restore = |one: &Operation| matches!(one.work, OperationKind::Restore(_));
+    if !is_restore(operation) {
+        return vec![operation];
+    }
+    let key = |one: &Operation| (one.node, one.meta.created_at);
+    let all = view.operations().iter().map(|one| &**one);
+    all.filter(|one| is_restore(one) && key(one) == key(operation))
+        .collect()
+}
+
+/// The node that the operator has declared to be off.
+pub(crate) fn abandoned(operation: &Operation) -> Option<NodeId> {
+    match &operation.work {
+        OperationKind::Restore(restore) => restore.abandoned,
+        _ => None,
+    }
+}
+
+/// Whether a node is removed, down, or has not been heard from by this leader.
+pub fn is_silent(view: &State, node: NodeId) -> bool {
+    let node = view.nodes().get(node);
+    node.is_none_or(|node| matches!(node.status.state, NodeState::Down | NodeState::Unknown))
+}
+
+/// Why a restore that has not begun to replace data must not continue.
+pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
+    let old = abandoned(operation).and_then(|id| view.nodes().get(id));
+    // A node that was switched off a moment before the restore still counts as ready. Only a later
+    // change of its record shows that it runs.
+    let returned = old.filter(|node| {
+        !is_silent(view, node.id) && node.meta.updated_at > operation.meta.created_at
+    });
+    if let Some(node) = returned {
+        let name = view.node_name(node.id);
+        return Some(format!(
+            "node {name} is back, and its data is newer than the backup; nothing was replaced"
+        ));
+    }
+    let mut others = batch(view, operation).into_iter();
+    let failed = others.find(|other| other.phase == Phase::Failed)?;
+    Some(format!(
+        "volume {:?} must be on the same node, and its restore has failed",
+        failed.volume
+    ))
+}
+
+/// The other claims that the tasks of these claims wait for, and whose nodes are up.
+pub(crate) fn companions<'a>(view: &'a State, claims: &BTreeSet<Subject>) -> Vec<&'a Claim> {
+    let mut found = Vec::new();
+    for task in tasks_using(view, claims).filter(|_| view.pins_volumes()) {
+        let all = volume_claims::uses(view, &task);
+        let needed = all.iter().filter(|one| one.waits);
+        let needed: Vec<&Claim> = needed.filter_map(|one| Some(&**one.claim(view)?)).collect();
+        let is_given = |claim: &&Claim| claims.contains(&(claim.volume.clone(), claim.slot));
+        if needed.iter().any(is_given) {
+            let others = needed.into_iter().filter(|claim| !is_given(claim));
+            found.extend(others.filter(|claim| !is_silent(view, claim.node)));
+        }
+    }
+    found
+}
+
+/// Returns a claim that a restore would leave behind on a node that is up, so that no node could
+/// run the tasks that need both.
+pub fn separated_by<'a>(view: &'a State, request: &OperationRequest) -> Option<&'a Claim> {
+    let RequestKind::Restore(restore) = &request.kind else {
+        return None;
+    };
+    let to = restore.node.filter(|_| restore.new_name.is_none())?;
+    let slot = slot_of(view, &request.volume, request.slot).ok()?;
+    view.claim(&request.volume, slot)
+        .filter(|claim| claim.node != to)?;
+    let others = companions(view, &[(request.volume.clone(), slot)].into());
+    // A restore that brings a volume to others of its group repairs a split.
+    let joins_others = others.iter().any(|claim| claim.node == to);
+    let mut left = others.into_iter().filter(|_| !joins_others);
+    left.find(|claim| Some(claim.node) != restore.abandoned)
+}
