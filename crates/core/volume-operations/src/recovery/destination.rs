@@ -10,6 +10,7 @@ use types::{Node, NodeId, Task};
 
 use super::{GroupState, Obstacle, Source};
 use crate::copies::HeldCopy;
+use crate::host_paths;
 use crate::moves::tasks_using;
 use crate::request::check_node;
 use crate::restore_group::companions;
@@ -154,8 +155,9 @@ impl<'a> Destinations<'a> {
         }
         for (copy, source) in demand.volumes {
             if *source == Source::Backup {
-                let checked = check_node(view, node.id, "");
-                checked.map_err(|refusal| Obstacle::NoDestination(refusal.cause))?;
+                check_node(view, node.id, "")
+                    .and_then(|node| host_paths::check_node(view, &copy.volume, node))
+                    .map_err(|refusal| Obstacle::NoDestination(refusal.cause))?;
             }
             let mut there = view.claims_of(&copy.volume).filter(|c| c.node == node.id);
             if there.next().is_some() && !matches!(source, Source::Restored(_)) {
