@@ -6,9 +6,7 @@
 use types::Labels;
 use types::options::PREFIX;
 use types::route::{self, Route};
-
-/// The prefix of an escaped key.
-const ESCAPE: &str = "escaped.";
+use types::settings::escaped::PREFIX as ESCAPE;
 
 /// The first segment after `swarm.` of each option key.
 const OPTIONS: [&str; 9] = [
@@ -23,9 +21,9 @@ const OPTIONS: [&str; 9] = [
     "update",
 ];
 
-/// Escapes the keys of other tools' labels for storage.
-pub fn escape(labels: &mut Labels) {
-    // `swarmctl` 0.2.0 mistakes a route for another tool's label, and escapes it.
+/// Restores the routes of a request. `swarmctl` 0.2.0 mistakes a route for another tool's label,
+/// and escapes it.
+pub fn unescape_routes(labels: &mut Labels) {
     let is_escaped_route = |key: &String, value: &mut String| {
         key.strip_prefix(ESCAPE)
             .is_some_and(|key| is_route(key, value))
@@ -33,6 +31,10 @@ pub fn escape(labels: &mut Labels) {
     for (key, value) in labels.extract_if(.., is_escaped_route).collect::<Vec<_>>() {
         labels.insert(key[ESCAPE.len()..].to_owned(), value);
     }
+}
+
+/// Escapes the keys of other tools' labels for storage.
+pub fn escape(labels: &mut Labels) {
     let foreign: Vec<_> = labels.extract_if(.., |key, _| is_foreign(key)).collect();
     for (key, value) in foreign {
         labels.insert(format!("{ESCAPE}{key}"), value);
@@ -89,7 +91,7 @@ mod tests {
     fn a_route_that_an_older_client_has_escaped_stays_a_route() {
         let key = "escaped.swarm.route.web".to_owned();
         let mut labels = Labels::from([(key, "host=a.test,port=80".to_owned())]);
-        escape(&mut labels);
+        unescape_routes(&mut labels);
         assert_eq!(ServiceOptions::take(&mut labels).unwrap().routes.len(), 1);
     }
 

@@ -12,6 +12,8 @@ use cluster_state::{Action, State};
 use types::level::{LevelPolicy, NEWEST, POLICY_LABEL};
 use types::{NodeId, Timestamp};
 
+use crate::reserved_names;
+
 /// How long all managers must support the next level before it is raised automatically. Until then,
 /// an operator can still downgrade.
 pub const GRACE: Duration = Duration::from_secs(600);
@@ -88,6 +90,11 @@ impl LevelRaiser {
         let since = self.since.take().unwrap_or(now);
         match level_status(head, members) {
             LevelStatus::AfterGrace if now.since(since) < self.grace => {
+                self.since = Some(since);
+                None
+            }
+            // At the next level, these names could not be told from settings.
+            LevelStatus::AfterGrace | LevelStatus::Now if reserved_names::are_pending(head) => {
                 self.since = Some(since);
                 None
             }

@@ -16,6 +16,7 @@ mod lifecycle;
 pub mod logs;
 pub mod member;
 mod pipeline;
+mod reserved_names;
 pub mod roles;
 pub mod stages;
 

@@ -8,9 +8,13 @@ use types::{Entropy, Timestamp};
 use volume_claims::ClaimKeeper;
 use volume_operations::BackupController;
 
+use crate::reserved_names::NameEscaper;
+
 /// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
+    /// Escapes the labels and port names that a service had before they were reserved.
+    NameEscaper,
     /// Updates volume claims.
     ClaimKeeper,
     /// Starts scheduled backups, and advances operations on volumes.
@@ -48,6 +52,7 @@ impl StageKind {
     /// Returns the name for logs and metrics.
     pub fn name(self) -> &'static str {
         match self {
+            Self::NameEscaper => "name escaper",
             Self::ClaimKeeper => "claim keeper",
             Self::BackupController => "backup controller",
             Self::Enforcer => "constraint enforcer",
@@ -79,6 +84,7 @@ macro_rules! stage {
     };
 }
 
+stage!(NameEscaper);
 stage!(ClaimKeeper, entropy);
 stage!(BackupController, entropy);
 stage!(Enforcer);
@@ -91,6 +97,7 @@ stage!(Reaper);
 /// Creates all stages. Each sees the changes of the earlier stages in the same pass.
 pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
+        Box::new(NameEscaper::new(view)),
         Box::new(ClaimKeeper::new(view, now)),
         Box::new(BackupController::new(view, now)),
         Box::new(Enforcer::new(view, now)),

@@ -67,6 +67,6 @@ pub use reaper::Reaper;
 pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
 pub use slot::records;
-pub use spec_change::{rescale, revise};
+pub use spec_change::{amend, rescale, revise};
 pub use spec_diff::replaces_tasks;
 pub use update::{UNPLACED_DEADLINE, abort};

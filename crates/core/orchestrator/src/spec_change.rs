@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use cluster_state::State;
 use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
@@ -106,6 +107,29 @@ pub fn rescale(service: &mut Service, replicas: u64) {
         let replicas = policy.bound(replicas);
         Arc::make_mut(previous).mode = ServiceMode::Replicated { replicas };
     }
+}
+
+/// Edits both the current spec and the rollback target, and keeps the update status. Returns
+/// whether either has changed.
+///
+/// Tasks are created from the revision that a spec version names, so a changed spec gets a version
+/// that has no revision yet. Later updates use versions above that of the service.
+pub fn amend(view: &State, service: &mut Service, edit: impl Fn(&mut ServiceSpec)) -> bool {
+    let (id, current) = (service.id, service.spec_version);
+    let versions = (1..=service.meta.version).rev();
+    let mut unused = versions.filter(|v| *v != current && view.revision(id, *v).is_none());
+    let previous = (service.previous_spec.as_mut()).zip(service.previous_spec_version.as_mut());
+    let specs = std::iter::once((&mut service.spec, &mut service.spec_version)).chain(previous);
+    let mut has_changed = false;
+    for (spec, version) in specs {
+        let mut edited = ServiceSpec::clone(spec);
+        edit(&mut edited);
+        if edited != **spec {
+            *version = unused.next().unwrap_or(*version);
+            (*spec, has_changed) = (Arc::new(edited), true);
+        }
+    }
+    has_changed
 }
 
 /// Copies changed settings that do not affect tasks to the previous spec, so they survive a

@@ -36,6 +36,7 @@ pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
         .container()
         .map(|spec| spec.labels.clone())
         .unwrap_or_default();
+    crate::settings::escaped::restore(&mut labels);
     if let Some(own) = task.labels() {
         labels.extend(own.clone());
     }

@@ -5,6 +5,7 @@
 //! `design/checklists.md` lists the steps for adding a setting.
 
 mod checks;
+pub mod escaped;
 mod inspect;
 mod labels;
 mod parse;

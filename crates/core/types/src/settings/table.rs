@@ -3,6 +3,9 @@
 //! Released keys never change. The key of a new service label must start with the first two
 //! segments of a released key, such as `swarm.update.`. Released managers reject unknown keys
 //! there, but would store any other key as a plain label and ignore it.
+//!
+//! Released managers also store any container label, volume label and port name. A new one needs
+//! [`Level::IgnoredBelow`], so that [`super::escaped`] can tell it from a name of the user's own.
 
 use super::parse;
 use super::row::InspectValue::{Duration, List, NonZero, Number, Object, Text};
