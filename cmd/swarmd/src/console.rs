@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager_client::client::Client;
-use node::{AUDIT_TARGET, Handle, LocalManager};
+use node::{AUDIT_TARGET, Handle, LocalManager, RefusalLog};
 use transport::PeerInfo;
 use types::access::Login;
 use web_console::{Visitor, published};
@@ -13,7 +13,7 @@ use web_console::{Visitor, published};
 /// The delay after the socket could not be created.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-struct Manager(LocalManager);
+struct Manager(LocalManager, RefusalLog);
 
 impl published::Manager for Manager {
     fn host(&self) -> Option<String> {
@@ -35,6 +35,11 @@ impl published::Manager for Manager {
         let (who, from) = (format!("user:{user}"), from.to_string());
         tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
     }
+
+    fn audit_refusal(&self, user: Option<&str>, from: IpAddr, call: &str, reason: &str) {
+        let who = user.map_or("unknown-user".to_owned(), |user| format!("user:{user}"));
+        self.1.write(&who, &from.to_string(), call, reason);
+    }
 }
 
 /// Runs until the node stops.
@@ -49,8 +54,9 @@ pub(crate) async fn serve(node: Handle) {
 
 async fn once_published(node: &Handle, manager: LocalManager) {
     manager.console_published().await;
+    let manager = Arc::new(Manager(manager, RefusalLog::default()));
     match node.listen_for_console() {
-        Ok(listener) => match published::serve(listener, Arc::new(Manager(manager))).await {},
+        Ok(listener) => match published::serve(listener, manager).await {},
         Err(error) => tracing::warn!(%error, "cannot serve the web console"),
     }
     tokio::time::sleep(RETRY_PAUSE).await;

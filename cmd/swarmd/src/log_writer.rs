@@ -39,8 +39,9 @@ impl LogWriter {
             .name("log".into())
             .spawn(move || {
                 for (line, written) in queue {
+                    let line = String::from_utf8_lossy(&line);
                     // A full disk must not stop the node.
-                    let _lost = out.write_all(&line);
+                    let _lost = out.write_all(types::text::escape_log(&line).as_bytes());
                     if let dropped @ 1.. = shared.dropped.swap(0, Relaxed) {
                         let _lost =
                             writeln!(out, r#"{{"level":"WARN","lines_dropped":{dropped}}}"#);

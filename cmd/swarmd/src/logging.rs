@@ -47,9 +47,11 @@ impl AuditFile {
 impl Write for &AuditFile {
     /// Writes a line to the file, or to standard error if that fails.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        let text = types::text::escape_log(&text);
         self.file()
-            .write_all(line)
-            .or_else(|_| io::stderr().write_all(line))?;
+            .write_all(text.as_bytes())
+            .or_else(|_| io::stderr().write_all(text.as_bytes()))?;
         Ok(line.len())
     }
 

@@ -141,6 +141,15 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     assert_has(console.get("eye", "/")?, "not logged in");
 
     console.log_in("ci")?;
+    assert_has(console.post("ci", "/node/drain", "")?, " 403");
+    let audit = site.ok("grep refusal audit")?;
+    for reason in [
+        "link has been used",
+        "wrong host or origin",
+        "role deployer may not",
+    ] {
+        assert_has(&audit, reason);
+    }
     site.ok("root console unpublish; ! root user ls | grep session")?;
     site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
 }

@@ -49,6 +49,9 @@ pub trait Manager: Send + Sync + 'static {
 
     /// Writes a login or logout to the audit log.
     fn audit(&self, user: &str, from: IpAddr, what: &'static str);
+
+    /// Writes a request that the console itself has rejected to the audit log.
+    fn audit_refusal(&self, user: Option<&str>, from: IpAddr, call: &str, reason: &str);
 }
 
 /// Serves the connections of the node's proxy until it is dropped.
@@ -71,14 +74,18 @@ pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> Infalli
 async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply {
     let (method, headers) = (request.method(), request.headers());
     let is_same_origin = |host: String| login::is_same_origin(("https://", &host), method, headers);
+    let (manager, from, path) = (&*manager, address(headers), request.uri().path());
+    // The query is left out, because that of a link is secret.
+    let call = format!("{method} {path}");
+    let audit = |user: Option<&str>, reason: &str| manager.audit_refusal(user, from, &call, reason);
     if !manager.host().is_some_and(is_same_origin) {
+        audit(None, "wrong host or origin");
         return reply::text(StatusCode::FORBIDDEN, "wrong host or origin\n");
     }
-    if let Some(asset) = reply::asset(request.uri().path()) {
+    if let Some(asset) = reply::asset(path) {
         return asset;
     }
-    let (manager, from) = (&*manager, address(headers));
-    if request.uri().path() == "/login" {
+    if path == "/login" {
         let reply = log_in(manager, from, request).await;
         return reply.unwrap_or_else(|error| app::bare_failure(&error));
     }
@@ -87,13 +94,22 @@ async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply 
         Some((session, manager.visitor(session, from)?))
     };
     let Some((session, mut visitor)) = login::cookies(headers, COOKIE).find_map(known) else {
+        // Opening a page without a session is how every visit starts.
+        if method != Method::GET || login::cookies(headers, COOKIE).next().is_some() {
+            audit(None, "there is no valid session");
+        }
         return refusal();
     };
-    if (method, request.uri().path()) == (&Method::POST, "/logout") {
+    if (method, path) == (&Method::POST, "/logout") {
         let reply = log_out(manager, from, session, visitor.account.name()).await;
         return reply.unwrap_or_else(|error| app::bare_failure(&error));
     }
-    visitor.account.can_log_out = true;
+    let account = &mut visitor.account;
+    if policy::console_row(path).is_some() && !account.may_use(path) {
+        let reason = format!("the role {} may not use this page", account.role());
+        audit(Some(account.name()), &reason);
+    }
+    account.can_log_out = true;
     Box::pin(app::respond(&visitor, request)).await
 }
 
@@ -120,6 +136,8 @@ async fn log_in(manager: &dyn Manager, from: IpAddr, request: Request<Incoming>)
     let secret = fields.get("token").to_owned();
     // Check locally first, so that unauthenticated requests never reach the leader.
     let Some(Visitor { account, .. }) = manager.visitor(login_of_link(&secret), from) else {
+        let call = format!("{} /login", head.method);
+        manager.audit_refusal(None, from, &call, "the link has been used, or has expired");
         return Ok(refusal());
     };
     if head.method != Method::POST {

@@ -37,6 +37,7 @@ pub mod standalone;
 pub mod subnet;
 pub mod task;
 pub mod task_state;
+pub mod text;
 pub mod time;
 pub mod timers;
 mod volumes;

@@ -35,7 +35,7 @@ mod unlocker;
 mod volumes;
 
 pub use addresses::Addresses;
-pub use audit::AUDIT_TARGET;
+pub use audit::{AUDIT_TARGET, RefusalLog};
 pub use config::{
     AddressPool, DataPathOptions, ExecutorSettings, NodeConfig, RestoreOptions, Start,
 };

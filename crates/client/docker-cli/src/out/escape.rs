@@ -3,6 +3,7 @@
 //! Control characters use JSON's escape sequences, so escaping JSON preserves its meaning.
 
 use serde_json::Value;
+use types::text::is_control;
 
 /// Escapes all control characters, including newlines and tabs.
 pub fn line(text: &str) -> String {
@@ -69,13 +70,6 @@ fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
         }
     }
     out
-}
-
-/// Returns whether `c` is a control character, a Unicode line separator or a bidirectional control.
-fn is_control(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The audit log: one event for each change and each denied call, on the manager that received it.
 //!
 //! This layer wraps the authorization layer, so it also sees denied and forwarded calls. It logs
-//! only the name of a request's object, because the rest may be secret.
+//! only the name of a request's object and a few known fields, because the rest may be secret.
 
+mod detail;
 mod object;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,6 +32,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The length limit of caller-controlled text.
 const TEXT_BYTES_MAX: usize = 256;
 
+/// The length limit of a request's details, which may list many hosts.
+const DETAIL_BYTES_MAX: usize = 4_096;
+
 /// The calls that admit a node when they are made without a certificate.
 const JOINS: [&str; 2] = [
     "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate",
@@ -46,6 +50,22 @@ pub(crate) struct AuditLayer(Arc<Mutex<Refusals>>);
 pub(crate) struct Audit<S> {
     inner: S,
     refusals: Arc<Mutex<Refusals>>,
+}
+
+/// Logs the refusals of a server that does not use [`AuditLayer`], with the same rate limit.
+#[derive(Default)]
+pub struct RefusalLog(Mutex<Refusals>);
+
+impl RefusalLog {
+    /// Logs a refusal, unless there have been too many.
+    pub fn write(&self, who: &str, from: &str, call: &str, reason: &str) {
+        if let Some(omitted) = locked(&self.0).admit() {
+            let (call, outcome) = (truncate_text(call), "PermissionDenied");
+            tracing::warn!(
+                target: AUDIT_TARGET, who, from, call, outcome, reason, omitted, "refusal"
+            );
+        }
+    }
 }
 
 #[derive(Default)]
@@ -203,10 +223,15 @@ impl Drop for Call {
             .map_or_else(|| "socket".to_owned(), |addr| addr.to_string());
         let (who, call) = (self.who(), object::short_name(self.method));
         let outcome = format!("{code:?}");
+        let object = request.and_then(|first| locked(first).object(self.method));
+        let object = object.as_deref().map(truncate_text);
+        let detail = request.and_then(|first| locked(first).detail(self.method));
+        let detail =
+            (detail.as_deref()).map(|text| &text[..text.floor_char_boundary(DETAIL_BYTES_MAX)]);
         if !is_refused {
-            let object = request.and_then(|first| locked(first).object(self.method));
-            let object = object.as_deref().map(truncate_text);
-            tracing::info!(target: AUDIT_TARGET, who, from, call, object, outcome, "change");
+            tracing::info!(
+                target: AUDIT_TARGET, who, from, call, object, detail, outcome, "change"
+            );
             return;
         }
         let Some(omitted) = locked(&self.refusals).admit() else {
@@ -216,7 +241,10 @@ impl Drop for Call {
             .answer
             .as_ref()
             .map(|status| truncate_text(status.message()));
-        tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, reason, omitted, "refusal");
+        tracing::warn!(
+            target: AUDIT_TARGET, who, from, call, object, detail, outcome, reason, omitted,
+            "refusal"
+        );
     }
 }
 

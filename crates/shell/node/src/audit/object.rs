@@ -71,6 +71,11 @@ impl FirstMessage {
         rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)
     }
 
+    /// Returns what the request does to its object.
+    pub(super) fn detail(&self, method: &str) -> Option<String> {
+        super::detail::of(short_name(method), self.whole()?)
+    }
+
     /// Returns the name of a new object, or the ID of an existing one.
     pub(super) fn object(&self, method: &str) -> Option<String> {
         let bytes = self.whole()?;

@@ -17,5 +17,20 @@ pub(super) fn append(dir: &Path, lines: &str) -> io::Result<()> {
     }
     let mut options = OpenOptions::new();
     let mut file = options.append(true).create(true).mode(0o600).open(path)?;
-    file.write_all(lines.as_bytes())
+    file.write_all(types::text::escape_log(lines).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_agent_cannot_control_the_terminal_of_a_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        let line = serde_json::json!({"agent": "a\u{9b}2J\\\u{202e}"});
+        append(dir.path(), &format!("{line}\n")).unwrap();
+        let text = fs::read_to_string(dir.path().join("access.log")).unwrap();
+        assert!(text.is_ascii(), "{text}");
+        assert_eq!(text.parse::<serde_json::Value>().unwrap(), line);
+    }
 }

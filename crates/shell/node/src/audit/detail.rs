@@ -1,0 +1,160 @@
+//! What a request does to its object, where the method does not say it.
+//!
+//! Fields are listed one by one, so that a new one, which may be secret, is not logged by default.
+
+use prost::Message;
+use wire::{api, swarm::v1 as pb};
+
+/// Words of the form `KEY` or `KEY=VALUE`.
+#[derive(Default)]
+struct Words(Vec<String>);
+
+impl Words {
+    fn flag(&mut self, key: &str, is_set: bool) -> &mut Self {
+        self.0.extend(is_set.then(|| key.to_owned()));
+        self
+    }
+
+    fn each(&mut self, key: &str, values: impl IntoIterator<Item = impl ToString>) -> &mut Self {
+        let values = values.into_iter().map(|value| value.to_string());
+        let given = values.filter(|value| !value.is_empty());
+        self.0.extend(given.map(|value| format!("{key}={value}")));
+        self
+    }
+
+    fn value(&mut self, key: &str, value: &str) -> &mut Self {
+        self.each(key, [value])
+    }
+
+    fn slot(&mut self, slot: u64) -> &mut Self {
+        self.each("slot", (slot > 0).then_some(slot))
+    }
+
+    fn operation(&mut self, request: &pb::StartOperationRequest) -> &mut Self {
+        self.flag(&request.kind().as_str_name().to_lowercase(), true)
+            .slot(request.slot)
+            .value("target", &request.target)
+            .value("snapshot", &request.snapshot)
+            .value("new-name", &request.new_name)
+            .value("node", &request.node_id)
+            .value("abandoned-node", &request.abandoned_node_id)
+    }
+
+    fn grant(&mut self, request: &pb::GrantRequest) -> &mut Self {
+        self.flag("adopt", request.adopt)
+            .each("quota-tasks", request.quota_tasks)
+            .each("quota-nano-cpus", request.quota_nano_cpus)
+            .each("quota-memory", request.quota_memory_bytes)
+            .each("host", &request.add_hosts)
+            .each("host-rm", &request.remove_hosts)
+            .each("port", &request.add_ports)
+            .each("port-rm", &request.remove_ports)
+    }
+
+    fn credential(&mut self, request: &pb::IssueCredentialRequest) -> &mut Self {
+        self.flag("link", request.link)
+            .flag("certificate", !request.link && request.certificate)
+            .flag("token", !request.link && !request.certificate)
+            .each("seconds", (!request.link).then_some(request.lifetime_secs))
+    }
+
+    fn service(&mut self, spec: Option<&api::ServiceSpec>) -> &mut Self {
+        let replicas = match spec.and_then(|spec| spec.mode.as_ref()) {
+            Some(api::service_spec::Mode::Replicated(mode)) => Some(mode.replicas),
+            _ => None,
+        };
+        let image = match spec.and_then(|spec| spec.task.as_ref()?.runtime.as_ref()) {
+            Some(api::task_spec::Runtime::Container(container)) => Some(&container.image),
+            _ => None,
+        };
+        self.each("image", image).each("replicas", replicas)
+    }
+
+    fn update(&mut self, request: &api::UpdateServiceRequest) -> &mut Self {
+        match request.rollback() {
+            api::update_service_request::Rollback::None => self.service(request.spec.as_ref()),
+            api::update_service_request::Rollback::Previous => self.flag("rollback", true),
+        }
+    }
+
+    fn node(&mut self, spec: &api::NodeSpec) -> &mut Self {
+        self.value("role", &spec.desired_role().as_str_name().to_lowercase())
+            .value(
+                "availability",
+                &spec.availability().as_str_name().to_lowercase(),
+            )
+    }
+
+    fn rotation(&mut self, rotation: &api::KeyRotation) -> &mut Self {
+        self.flag("rotate-worker-token", rotation.worker_join_token)
+            .flag("rotate-manager-token", rotation.manager_join_token)
+            .flag("rotate-unlock-key", rotation.manager_unlock_key)
+    }
+}
+
+/// Describes the first message of a call. `call` has the form `Service/Method`.
+pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
+    let mut words = Words::default();
+    match call {
+        "Backups/Start" => words.operation(&Message::decode(bytes).ok()?),
+        "Users/Grant" => words.grant(&Message::decode(bytes).ok()?),
+        "Users/Issue" => words.credential(&Message::decode(bytes).ok()?),
+        "Users/Add" => {
+            let request = pb::AddUserRequest::decode(bytes).ok()?;
+            words
+                .value("role", &request.role)
+                .each("stack", &request.stacks)
+        }
+        "Users/Revoke" => words.value("id", &pb::RevokeCredentialRequest::decode(bytes).ok()?.id),
+        "Volumes/Pin" => {
+            let request = pb::PinVolumeRequest::decode(bytes).ok()?;
+            words.slot(request.slot).value("node", &request.node_id);
+            words.flag("allow-empty", request.allow_empty)
+        }
+        "Volumes/Release" => {
+            let request = pb::ReleaseVolumeRequest::decode(bytes).ok()?;
+            words
+                .value("node", &request.node_id)
+                .flag("force", request.force);
+            words.flag("dry-run", request.dry_run)
+        }
+        "Control/CreateService" => {
+            words.service(api::CreateServiceRequest::decode(bytes).ok()?.spec.as_ref())
+        }
+        "Control/UpdateService" => words.update(&Message::decode(bytes).ok()?),
+        "Control/UpdateNode" => words.node(&api::UpdateNodeRequest::decode(bytes).ok()?.spec?),
+        "Control/RemoveNode" => {
+            words.flag("force", api::RemoveNodeRequest::decode(bytes).ok()?.force)
+        }
+        "Control/UpdateCluster" => {
+            words.rotation(&api::UpdateClusterRequest::decode(bytes).ok()?.rotation?)
+        }
+        _ => return None,
+    };
+    Some(words.0.join(" ")).filter(|detail| !detail.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use pb::start_operation_request::Kind;
+
+    use super::*;
+
+    #[test]
+    fn tells_the_operations_on_a_volume_apart() {
+        for (kind, snapshot, expected) in [
+            (Kind::List, "", "list target=off"),
+            (Kind::Backup, "", "backup target=off"),
+            (Kind::Restore, "3f2a", "restore target=off snapshot=3f2a"),
+        ] {
+            let request = pb::StartOperationRequest {
+                kind: kind.into(),
+                target: "off".into(),
+                snapshot: snapshot.into(),
+                ..<_>::default()
+            };
+            let detail = of("Backups/Start", &request.encode_to_vec());
+            assert_eq!(detail.as_deref(), Some(expected));
+        }
+    }
+}
