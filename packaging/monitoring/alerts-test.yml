@@ -197,6 +197,18 @@ tests:
               summary: "Route a.test cannot get or renew its certificate."
   - interval: 1m
     input_series:
+      - series: 'swarm_problem{job="s",instance="a",kind="access-quota",object_kind="stack",object="shop"}'
+        values: _x5 1x30
+    alert_rule_test:
+      - {alertname: SwarmdAccessProblem, eval_time: 4m, exp_alerts: []}
+      - alertname: SwarmdAccessProblem
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {"job": "s", "kind": "access-quota", "object": "shop", "severity": "warning"}
+            exp_annotations:
+              summary: "Service or stack shop has the problem access-quota."
+  - interval: 1m
+    input_series:
       - series: 'swarm_route_requests_total{job="s",instance="a",route="a.test",code="2xx"}'
         values: 0+100x35
       - series: 'swarm_route_requests_total{job="s",instance="a",route="a.test",code="5xx"}'

@@ -114,6 +114,14 @@ groups:
           severity: warning
         annotations:
           summary: "Route {{ $labels.object }} cannot get or renew its certificate."
+      - alert: SwarmdAccessProblem
+        expr: >-
+          max by (job, object, kind) (swarm_problem{kind=~"access-.*"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Service or stack {{ $labels.object }} has the problem {{ $labels.kind }}."
       - alert: SwarmdRouteErrors
         expr: >-
           sum by (job, route) (rate(swarm_route_requests_total{code="5xx"}[5m])) / sum by (job, route) (rate(swarm_route_requests_total[5m])) > 0.05

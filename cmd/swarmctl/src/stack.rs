@@ -27,7 +27,7 @@ pub(crate) enum Command {
     /// Make the cluster hold what compose files declare, and wait until it runs
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
-    /// Show or change the hosts, ports and objects that the deployers of a stack may use
+    /// Show or change the hosts, ports, quota and objects that the deployers of a stack may use
     Grant(crate::user::GrantArgs),
     /// List stacks
     #[command(alias = "list")]

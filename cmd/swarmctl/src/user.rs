@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use types::Timestamp;
 use types::access::Role;
+use types::level::QUOTAS;
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
@@ -81,15 +82,24 @@ pub(crate) struct GrantArgs {
     /// Allow routes for a host, or for all hosts below *.DOMAIN (may be repeated)
     #[arg(long = "host", id = "granted_host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// Withdraw a host (may be repeated)
+    /// Withdraw a host, and remove its routes from the stack's services (may be repeated)
     #[arg(long, value_name = "HOST")]
     host_rm: Vec<String>,
     /// Allow a published port (may be repeated)
     #[arg(long = "port", value_name = "PORT")]
     ports: Vec<u32>,
-    /// Withdraw a port (may be repeated)
+    /// Withdraw a port, and remove it from the stack's services (may be repeated)
     #[arg(long, value_name = "PORT")]
     port_rm: Vec<u32>,
+    /// Limit the number of tasks; 0 removes the limit
+    #[arg(long, value_name = "NUMBER")]
+    quota_tasks: Option<u64>,
+    /// Limit the sum of the tasks' CPU limits, such as 4 or 0.5; 0 removes the limit
+    #[arg(long, value_name = "CPUS", value_parser = cpus)]
+    quota_cpus: Option<u64>,
+    /// Limit the sum of the tasks' memory limits, such as 8g; 0 removes the limit
+    #[arg(long, value_name = "SIZE", value_parser = memory)]
+    quota_memory: Option<u64>,
     /// Hand over what was deployed under the stack's name before it had deployers
     #[arg(long)]
     adopt: bool,
@@ -102,6 +112,16 @@ fn lifetime(text: &str) -> Result<Duration, String> {
         Some(Ok(days)) => Ok(Duration::from_secs(u64::from(days) * 24 * 3_600)),
         _ => crate::parse::scalar::duration(text).map_err(|why| why.to_string()),
     }
+}
+
+fn cpus(text: &str) -> Result<u64, String> {
+    let nano_cpus = crate::parse::scalar::cpus(text).map_err(|why| why.to_string());
+    nano_cpus.map(i64::unsigned_abs)
+}
+
+fn memory(text: &str) -> Result<u64, String> {
+    let bytes = crate::parse::scalar::size(text).map_err(|why| why.to_string());
+    bytes.map(i64::unsigned_abs)
 }
 
 fn endpoint(text: &str) -> Result<String, &'static str> {
@@ -260,13 +280,51 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     out::list(&listing, args)
 }
 
-/// Changes the hosts and ports that a stack's deployers may use. Prints the resulting grants and
-/// the objects that the stack owns.
+/// Rejects a quota below its feature level. An earlier leader would ignore it.
+async fn require_quotas(client: &Client, attempt: &str) -> Result<()> {
+    let status = call(attempt, client.cluster().status(pb::StatusRequest {})).await?;
+    match status.feature_level < QUOTAS {
+        true => Err(CliError::Failed(format!(
+            "cannot {attempt}: a quota needs feature level {QUOTAS}, not {}",
+            status.feature_level
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Returns a line for each limit of a quota, with what is used of it.
+fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
+    let (quota, used) = (
+        grants.quota.unwrap_or_default(),
+        grants.used.unwrap_or_default(),
+    );
+    let line = |name: &str, used: u64, limit: u64, show: fn(u64) -> String| {
+        (limit > 0).then(|| format!("quota {name} {} ({} used)", show(limit), show(used)))
+    };
+    let cores = |nano: u64| out::human::cpus(nano.try_into().unwrap_or(i64::MAX));
+    let lines = [
+        line("tasks", used.tasks, quota.tasks, |count| count.to_string()),
+        line("cpus", used.nano_cpus, quota.nano_cpus, cores),
+        line(
+            "memory",
+            used.memory_bytes,
+            quota.memory_bytes,
+            out::human::bytes,
+        ),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// Changes the hosts, ports and quota of a stack. Prints the resulting grants and the objects that
+/// the stack owns.
 ///
 /// # Errors
 /// If the cluster refuses.
 pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let attempt = format!("change the grants of stack {}", args.stack);
+    if args.quota_tasks.max(args.quota_cpus).max(args.quota_memory) > Some(0) {
+        require_quotas(client, &attempt).await?;
+    }
     let request = pb::GrantRequest {
         stack: args.stack,
         add_hosts: args.hosts,
@@ -274,10 +332,17 @@ pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
         add_ports: args.ports,
         remove_ports: args.port_rm,
         adopt: args.adopt,
+        quota_tasks: args.quota_tasks,
+        quota_nano_cpus: args.quota_cpus,
+        quota_memory_bytes: args.quota_memory,
     };
     let grants = call(&attempt, client.users().grant(request)).await?;
+    for warning in &grants.warnings {
+        out::note_with_hints(&format!("warning: {warning}"));
+    }
+    let quota = quota_lines(&grants);
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
-    let mut lines = hosts.chain(ports).chain(grants.objects);
+    let mut lines = hosts.chain(ports).chain(quota).chain(grants.objects);
     lines.try_for_each(|line| out::print(&out::escape::line(&line)))
 }

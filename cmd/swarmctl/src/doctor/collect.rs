@@ -33,6 +33,8 @@ const UNKNOWN_REQUEST: &str = "the first message names no command";
 pub(super) struct Evidence {
     /// The error if the daemon is unreachable. All other fields are then empty.
     pub(super) daemon_error: Option<String>,
+    /// Whether that error is the daemon's refusal of the caller.
+    pub(super) is_denied: bool,
     pub(super) survey: SurveyResponse,
     /// The cluster status, or `None` if the connected node is a worker.
     pub(super) status: Option<StatusResponse>,
@@ -49,6 +51,13 @@ pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Eviden
     let collected = Box::pin(collected).await;
     collected.unwrap_or_else(|error| Evidence {
         daemon_error: Some(reason(&error)),
+        is_denied: matches!(
+            error,
+            CliError::Call {
+                code: tonic::Code::PermissionDenied | tonic::Code::Unauthenticated,
+                ..
+            }
+        ),
         ..Evidence::default()
     })
 }

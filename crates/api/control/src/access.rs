@@ -8,6 +8,8 @@
 //! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
 
 mod attempt;
+mod endpoints;
+mod errors;
 mod escalation;
 mod files;
 mod images;
@@ -16,10 +18,12 @@ mod mask;
 mod objects;
 mod ownership;
 mod push;
+mod quota;
 mod spec;
 #[cfg(test)]
 mod tests;
 pub mod users;
+pub(crate) mod violations;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,8 +36,10 @@ use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{EditOutcome, Replay, attempt};
+pub(crate) use self::endpoints::warnings;
+pub use self::errors::mask_event;
 pub(crate) use self::files::is_redundant_update;
-pub use self::mask::{Masked, mask_event, masked, masked_commit};
+pub use self::mask::{Masked, masked, masked_commit};
 pub use self::ownership::authorize;
 use crate::error::ControlError;
 use crate::{crud, task};
@@ -158,8 +164,13 @@ impl Principal {
                     return forbid("only an admin may run commands as host processes".to_owned());
                 }
                 let stack = owner(state, |owned| has_task(owned, task));
+                // Routes belong to the service: changing them does not replace its tasks.
+                let mut spec = types::ServiceSpec::clone(&task.service_spec);
+                if let Some(service) = task.service_id.and_then(|id| state.services().get(id)) {
+                    spec.options.routes.clone_from(&service.spec.options.routes);
+                }
                 let mut checked = stack.iter();
-                checked.try_for_each(|stack| ownership::confined(state, stack, &task.service_spec))
+                checked.try_for_each(|stack| ownership::confined(state, stack, &spec))
             }
             Some(Input::Request(request)) => match deleted_volume(request) {
                 Some(name) => self.require_volume(state, name),
@@ -202,6 +213,11 @@ fn label_of<T: Record>(row: &T) -> Option<&str> {
 
 fn owner(state: &State, is_in: impl Fn(&Owned) -> bool) -> Option<&Arc<Stack>> {
     state.stacks().iter().find(|stack| is_in(&stack.owned))
+}
+
+fn services_of<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a Arc<Service>> {
+    let ids = stack.owned.services.iter();
+    ids.filter_map(|id| state.services().get(*id))
 }
 
 /// The volume that a request deletes, if it does nothing else.

@@ -15,6 +15,7 @@ use constraint::affinity;
 use types::defaults;
 use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
 use types::service::{JobStatus, UpdateState, UpdateStatus};
+use types::settings::escaped;
 use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 use wire::api;
@@ -30,6 +31,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// Reads the spec that a caller gave.
 pub fn spec(mut given: Option<api::ServiceSpec>) -> Result<ServiceSpec> {
     if let Some(annotations) = given.as_mut().and_then(|spec| spec.annotations.as_mut()) {
+        wire::labels::unescape_routes(&mut annotations.labels);
         wire::labels::escape(&mut annotations.labels);
     }
     crud::spec(given)
@@ -156,6 +158,7 @@ fn apply_update(
     } else {
         scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         registry_login::resolve(Some(&old), &mut update.spec);
+        escaped::keep(&old.spec, &mut update.spec);
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         revise(&mut service, update.spec, transaction_time);
@@ -207,6 +210,14 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = problems.map(|p| p.to_string());
     let problems = problems.chain(crate::ingress::warning(state, spec));
     let problems = problems.chain(scaling::warning(spec));
+    let problems = problems.chain(crate::access::warnings(state, spec));
+    let problems = problems.chain(escaped::originals(spec).map(|name| {
+        format!(
+            "{} was stored before the name was reserved, and has no effect; to use the setting, \
+             remove the name in one update and add it in the next",
+            name.key
+        )
+    }));
     let problems = problems.chain(crate::network::closed_ports::warnings(state, spec));
     problems.chain(volume::warnings(state, id, spec)).collect()
 }

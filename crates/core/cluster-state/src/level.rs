@@ -88,6 +88,11 @@ impl State {
             Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
                 VOLUME_CLAIMS..=NEWEST
             }
+            Action::Create(Object::Stack(stack)) | Action::Update(Object::Stack(stack))
+                if stack.quota.is_set() =>
+            {
+                types::level::QUOTAS..=NEWEST
+            }
             Action::Create(Object::User(_) | Object::Stack(_) | Object::UserAuthority(_)) => {
                 types::level::USERS..=NEWEST
             }

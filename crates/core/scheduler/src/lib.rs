@@ -43,4 +43,4 @@ mod tests;
 pub use failures::Failures;
 pub use filter::{FILTERS, Filter};
 pub use scheduler::{REASON_INTERVAL, STEPS_MAX, Scheduler};
-pub use simulate::{SimulatedTask, Simulation, simulate};
+pub use simulate::{SimulatedTask, Simulation, simulate, simulate_until};

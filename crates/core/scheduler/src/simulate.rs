@@ -22,6 +22,9 @@ use crate::{Scheduler, in_place};
 /// bound the response time.
 const ROUNDS_MAX: usize = 1_000;
 
+/// The maximum number of empty slots that a dry run fills. Each takes about 1 KiB of memory.
+const NEW_TASKS_MAX: usize = 10_000;
+
 /// The result of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Simulation {
@@ -33,6 +36,8 @@ pub struct Simulation {
     pub surplus: usize,
     /// The tasks that would be created, by slot.
     pub outcomes: Vec<SimulatedTask>,
+    /// The number of further tasks that would be created, but whose placement is not predicted.
+    pub left_off: usize,
     /// The tasks of other services that would be preempted.
     pub displaced: Vec<TaskId>,
 }
@@ -66,23 +71,35 @@ struct Difference {
     kept: usize,
     surplus: Vec<TaskId>,
     wanted: Vec<PlannedTask>,
+    left_off: usize,
 }
 
 /// A scheduler with a private copy of the cluster state.
-struct DryRun {
+struct DryRun<'a> {
     state: State,
     scheduler: Scheduler,
     entropy: SeededEntropy,
     /// The last task ID. IDs ascend, so that slots are scheduled in order.
     last: TaskId,
     now: Timestamp,
+    is_canceled: &'a dyn Fn() -> bool,
 }
 
 /// Predicts the placement of a service's tasks. If a service with the same name exists, this
 /// simulates a rolling update with the spec's order and parallelism. For the `random` strategy, the
 /// result is one possible outcome.
 pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation {
-    let mut dry_run = DryRun::new(view, now);
+    simulate_until(view, spec, now, &|| false).unwrap_or_default()
+}
+
+/// Like [`simulate`], but returns `None` soon after `is_canceled` has become true.
+pub fn simulate_until(
+    view: &State,
+    spec: &ServiceSpec,
+    now: Timestamp,
+    is_canceled: &dyn Fn() -> bool,
+) -> Option<Simulation> {
+    let mut dry_run = DryRun::new(view, now, is_canceled);
     // Tasks that are already pending go first.
     dry_run.settle();
     let known = view.services().by_name(&spec.annotations.name).next();
@@ -92,19 +109,20 @@ pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation 
     let outcomes = dry_run.replace(&service, &difference.wanted);
     let mut ended: BTreeSet<TaskId> = difference.surplus.iter().copied().collect();
     ended.extend(difference.wanted.iter().filter_map(|w| w.replaces));
-    Simulation {
+    (!is_canceled()).then(|| Simulation {
         service: known.map(|s| s.id),
         kept: difference.kept,
         surplus: difference.surplus.len(),
         outcomes,
+        left_off: difference.left_off,
         displaced: dry_run.displaced(view, &ended),
-    }
+    })
 }
 
 // === impl DryRun ===
 
-impl DryRun {
-    fn new(view: &State, now: Timestamp) -> Self {
+impl<'a> DryRun<'a> {
+    fn new(view: &State, now: Timestamp, is_canceled: &'a dyn Fn() -> bool) -> Self {
         let mut entropy = SeededEntropy::new(0);
         Self {
             scheduler: Scheduler::new(view, now),
@@ -112,6 +130,7 @@ impl DryRun {
             last: TaskId::random(&mut entropy),
             entropy,
             now,
+            is_canceled,
         }
     }
 
@@ -194,7 +213,7 @@ impl DryRun {
             let gone: Vec<TaskId> = replaced
                 .filter(|id| self.state.tasks().get(*id).is_some())
                 .collect();
-            if gone.is_empty() {
+            if gone.is_empty() || (self.is_canceled)() {
                 return outcomes;
             }
             gone.into_iter().for_each(|id| self.stop(id));
@@ -273,7 +292,7 @@ impl DryRun {
 
     /// Lets the scheduler plan until it has nothing more to do now.
     fn settle(&mut self) {
-        loop {
+        while !(self.is_canceled)() {
             let plan = self
                 .scheduler
                 .plan(&self.state, self.now, &mut self.entropy);
@@ -290,6 +309,9 @@ impl DryRun {
 
     /// Applies steps, and notifies the scheduler of the changes.
     fn apply(&mut self, steps: Vec<cluster_state::Step>) {
+        if (self.is_canceled)() {
+            return;
+        }
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
             // A leader would also drop a step that fails.
@@ -349,6 +371,8 @@ impl Difference {
             }
         }
         let missing = count.saturating_sub(slots.len());
+        found.left_off = missing.saturating_sub(NEW_TASKS_MAX);
+        let missing = missing - found.left_off;
         let free = (first..).filter(|slot| !slots.contains_key(slot));
         found
             .wanted

@@ -136,8 +136,28 @@ pub struct Stack {
     pub hosts: BTreeSet<String>,
     /// The ports that it may publish.
     pub ports: BTreeSet<u32>,
+    /// What its services may use together.
+    pub quota: Quota,
     /// Its objects.
     pub owned: Owned,
+}
+
+/// The most that the services of a stack may use together. Zero means that there is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Quota {
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The sum of the tasks' CPU limits, in billionths of a core.
+    pub nano_cpus: u64,
+    /// The sum of the tasks' memory limits.
+    pub memory_bytes: u64,
+}
+
+impl Quota {
+    /// Returns whether it limits anything.
+    pub fn is_set(self) -> bool {
+        self != Self::default()
+    }
 }
 
 /// The objects of a stack. IDs are never reused, so those of removed objects do no harm.

@@ -94,6 +94,9 @@ pub const COPY_GENERATIONS: u32 = 4;
 /// A host path may be claimed, backed up and moved like a volume.
 pub const HOST_PATHS: u32 = 4;
 
+/// A stack may have a quota.
+pub const QUOTAS: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

@@ -135,7 +135,7 @@ impl Services {
             logs: LogBroker::new(store.clone()),
             raft: raft.with_forks(forks.clone()),
             membership: MembershipApi::new(store.clone(), quorum.clone(), forks),
-            events: EventsApi::default(),
+            events: EventsApi::new(store.clone()),
             exec: ExecBroker::new(store.clone()),
             images,
             usage: UsageTable::default(),
@@ -340,7 +340,7 @@ impl Manager {
             move || replica.shrunk(),
         ));
         let events = manager.services.events.clone();
-        manager.spawn(events.record(manager.store.clone()));
+        manager.spawn(events.record());
         manager.spawn(manager.alerts().notify());
         manager.spawn(manager.alerts().count());
         manager.spawn(manager.images().run_reconciler());

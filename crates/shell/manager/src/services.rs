@@ -8,6 +8,7 @@ pub mod ca;
 pub mod cluster_api;
 pub mod control_api;
 pub mod dispatch;
+mod dry_runs;
 pub(crate) mod events;
 pub mod exec;
 pub mod images;

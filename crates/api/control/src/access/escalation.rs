@@ -14,7 +14,7 @@ use types::{Service, ServiceSpec};
 
 use super::files::{self, File};
 use super::images::{self, image_of};
-use super::{Result, owner, spec};
+use super::{Result, owner, services_of, spec};
 use crate::error::ControlError;
 
 /// The service label in which a deployment notes the image that its file names.
@@ -47,8 +47,7 @@ pub(super) fn privileged_users<'a>(
     stack: &'a Stack,
     repository: &'a str,
 ) -> impl Iterator<Item = &'a Arc<Service>> {
-    let ids = stack.owned.services.iter();
-    ids.filter_map(|id| state.services().get(*id))
+    services_of(state, stack)
         .filter(|service| images::refers_to(&service.spec, repository))
         .filter(|service| privilege(state, stack, &service.spec).is_some())
 }
@@ -87,6 +86,17 @@ fn deployer_content<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<Content<
         .chain(deployer_files(state, state.secrets(), secrets))
         .chain(deployer_files(state, state.configs(), configs))
         .collect()
+}
+
+/// Describes the first content of a deployer that a spec runs with privileges.
+pub(super) fn violation(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let mut all = deployer_content(state, spec).into_iter();
+    let found = all.find(|content| privilege(state, content.stack, spec).is_some())?;
+    let (kind, name, stack) = (found.kind, found.name, found.stack.name());
+    Some(format!(
+        "has settings that are for admins, and its {kind} {name:?} may come from a deployer of \
+         stack {stack}\nhint: as an admin, give the service its own {kind} under a new name"
+    ))
 }
 
 /// Rejects an admin's spec that would newly run a deployer's content with privileges.

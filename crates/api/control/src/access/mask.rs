@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use cluster_state::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuilder, TaskTable};
 use types::access::Stack;
-use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
+use types::settings::escaped;
+use types::{
+    Config, Labels, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task,
+};
 
-use super::Principal;
 use super::files::{self, File};
+use super::{Principal, errors};
 use crate::image::registry_login;
 
 /// Stands for a value that the reader may not see.
-const HIDDEN: &str = "<hidden>";
-
-/// What follows these words in a status is the output of the health check.
-const HEALTH_OUTPUT: &str = "its health check failed";
+pub(super) const HIDDEN: &str = "<hidden>";
 
 /// Masked specs by the address of the original, which all tasks of one version share, and by
 /// whether the reader owns it. The original is kept too, so that no other spec gets its address.
@@ -121,6 +121,11 @@ impl<'a> Mask<'a> {
         service.is_some_and(|id| self.own_services.contains(&id))
     }
 
+    fn owns_service_named(&self, name: &str) -> bool {
+        let mut services = self.state.services().by_name(name);
+        services.any(|service| self.own_services.contains(&service.id))
+    }
+
     fn is_own_file(&self, file: &impl File) -> bool {
         self.own
             .iter()
@@ -166,29 +171,55 @@ impl<'a> Mask<'a> {
     }
 
     fn task(&mut self, row: &Arc<Task>) -> Arc<Task> {
-        if self.is_own(row.service_id) {
-            let mut task = row.clone();
-            if registry_login::of(&row.service_spec).is_some() {
-                Arc::make_mut(&mut task).service_spec =
-                    self.spec(row.service_id, &row.service_spec);
-            }
-            return task;
+        let is_own = self.is_own(row.service_id);
+        let error = errors::of_task(row, is_own, |name| self.owns_service_named(name));
+        let spec = self.spec(row.service_id, &row.service_spec);
+        if is_own && *error == *row.status.err && Arc::ptr_eq(&spec, &row.service_spec) {
+            return row.clone();
         }
         let mut task = Task::clone(row);
-        (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
-        task.status.err = without_output(&row.status.err).into();
-        task.status.message = without_output(&row.status.message).to_owned().into();
+        (task.service_spec, task.status.err) = (spec, error.into());
+        if !is_own {
+            task.log_driver = None;
+        }
+        if !is_own
+            && task
+                .networks
+                .iter()
+                .any(|n| !n.driver_attachment_opts.is_empty())
+        {
+            let attachments = Arc::make_mut(&mut task.networks).iter_mut();
+            attachments.for_each(|attachment| hide_options(&mut attachment.driver_attachment_opts));
+        }
         Arc::new(task)
+    }
+
+    fn operation(&self, row: &Operation) -> Operation {
+        let mut operation = row.clone();
+        let is_own = self
+            .own
+            .iter()
+            .any(|s| s.owned.volumes.contains(&row.volume));
+        let message = &mut operation.outcome.message;
+        match self.state.target(&row.target) {
+            _ if message.is_empty() => {}
+            Some(target) if is_own => {
+                *message = errors::without_location(message, &target.location)
+            }
+            None if is_own && row.target.is_empty() => {}
+            // It may quote a dump command, or the location of a target.
+            _ => HIDDEN.clone_into(message),
+        }
+        operation
     }
 
     fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
         let (id, mut service) = (Some(row.id), Service::clone(row));
         service.spec = self.spec(id, &row.spec);
         service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(id, s));
-        if let Some(status) = &mut service.update_status
-            && !self.is_own(id)
-        {
-            status.message = without_output(&status.message).to_owned();
+        if let Some(status) = &mut service.update_status {
+            let owns = |name: &str| self.owns_service_named(name);
+            status.message = errors::message(&status.message, self.is_own(id), owns);
         }
         Arc::new(service)
     }
@@ -217,19 +248,7 @@ impl<'a> Mask<'a> {
             Object::Service(row) => Object::Service(self.service(&row)),
             Object::Secret(row) => Object::Secret(self.secret(&row)),
             Object::Config(row) => Object::Config(self.config(&row)),
-            Object::Operation(row)
-                if !self
-                    .own
-                    .iter()
-                    .any(|s| s.owned.volumes.contains(&row.volume)) =>
-            {
-                let mut operation = types::Operation::clone(&row);
-                // It may quote a dump command, or the location of a target.
-                if !operation.outcome.message.is_empty() {
-                    HIDDEN.clone_into(&mut operation.outcome.message);
-                }
-                operation.into()
-            }
+            Object::Operation(row) => self.operation(&row).into(),
             Object::Cluster(row) => {
                 let mut cluster = types::Cluster::clone(&row);
                 (cluster.root_ca, cluster.spec.ca) = <_>::default();
@@ -254,25 +273,16 @@ impl<'a> Mask<'a> {
             | Object::Inventory(_)
             | Object::Proxy(_)
             | Object::StoredImage(_)
-            | Object::Operation(_)
             | Object::Stack(_) => object,
             _ => return None,
         })
     }
 }
 
-/// Removes the output of a health check or a backup from an event.
-pub fn mask_event(event: &mut wire::swarm::v1::Event) {
-    let quotes = event.action == "failed" && event.kind != "task";
-    let end = event.message.find(": ").filter(|_| quotes);
-    event
-        .message
-        .truncate(end.unwrap_or(without_output(&event.message).len()));
-}
-
-fn without_output(text: &str) -> &str {
-    let end = text.find(HEALTH_OUTPUT).map(|at| at + HEALTH_OUTPUT.len());
-    &text[..end.unwrap_or(text.len())]
+fn hide_options(options: &mut Labels) {
+    options
+        .values_mut()
+        .for_each(|value| HIDDEN.clone_into(value));
 }
 
 /// Hides the fields of a spec that commonly contain passwords.
@@ -281,6 +291,8 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     let drivers = spec.task.log_driver.iter_mut();
     drivers.flat_map(|d| d.options.values_mut()).for_each(hide);
+    let attachments = spec.networks.iter_mut().chain(&mut spec.task.networks);
+    attachments.for_each(|attachment| hide_options(&mut attachment.driver_attachment_opts));
     let Some(container) = spec.task.container_mut() else {
         if let types::Runtime::Generic { payload, .. } = &mut spec.task.runtime {
             payload.clear();
@@ -304,6 +316,8 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
             .flat_map(|d| d.options.values_mut());
         let command = volume.labels.get_mut(types::backup::label::COMMAND);
         options.chain(command).for_each(hide);
+        let escaped = format!("{}{}", escaped::PREFIX, types::backup::label::COMMAND);
+        volume.labels.get_mut(&escaped).into_iter().for_each(hide);
     }
     spec
 }

@@ -18,8 +18,8 @@ use super::files::{self, File};
 use super::images::{self, image_of, repository_of};
 use super::spec::{self, Verdict};
 use super::{
-    Principal, Result, escalation, forbid, is_within, label_of, not_yours, objects, owner, push,
-    runs_host_processes,
+    Principal, Result, endpoints, escalation, forbid, is_within, label_of, not_yours, objects,
+    owner, push, quota, runs_host_processes,
 };
 use crate::crud;
 use crate::error::ControlError;
@@ -226,14 +226,28 @@ impl Authorizer<'_> {
                 self.claim(stack, name)?;
             }
         }
-        let state = self.draft.state();
-        if !self.principal.is_confined() {
-            if diff.old.is_none() {
+        let old = diff.old.as_deref();
+        if self.principal.is_confined() {
+            self.deployer_service(stack.clone(), diff)?;
+        } else {
+            let state = self.draft.state();
+            if old.is_none() {
                 check_label(state, new)?;
             }
             check_foreign_image(state, stack.as_deref(), diff)?;
-            return escalation::check(state, diff.old.as_deref(), new);
+            escalation::check(state, old, new)?;
+            endpoints::admit(self.draft, old, new)?;
         }
+        let state = self.draft.state();
+        match stack.and_then(|name| state.stack(&name)) {
+            Some(stack) => quota::check(state, stack, self.principal, (old, new)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a service that a deployer creates or updates.
+    fn deployer_service(&self, stack: Option<String>, diff: &Diff<Service>) -> Result<()> {
+        let (before, state) = (self.before, self.draft.state());
         if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
             return forbid(format!(
                 "node {} runs tasks as host processes, so only an admin may deploy",
@@ -251,12 +265,10 @@ impl Authorizer<'_> {
         self.check(stack, diff, |stack, new| {
             // In the new state, the service itself would make its image count as shared.
             spec::service(before, stack, &new.spec)?;
-            let image = image_of(&new.spec);
-            match diff
-                .old
-                .as_ref()
-                .is_some_and(|old| image_of(&old.spec) == image)
-            {
+            let (old, image) = (diff.old.as_deref(), image_of(&new.spec));
+            spec::cpu_weight(old.map(|old| &*old.spec), &new.spec)?;
+            endpoints::check_deployer(before, stack, (old, &new.spec))?;
+            match old.is_some_and(|old| image_of(&old.spec) == image) {
                 true => Ok(()),
                 false => spec::local_tag(before, stack, image),
             }

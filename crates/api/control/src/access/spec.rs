@@ -16,7 +16,7 @@ use types::network::NetworkAttachmentConfig;
 use types::resources::ResourceRequirements;
 use types::route::Route;
 use types::service::{EndpointSpec, PortConfig};
-use types::settings::{self, Carrier};
+use types::settings::{self, Carrier, escaped};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
@@ -52,6 +52,9 @@ const DEFAULT_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID
 
 /// Limits that do not let a process take priority over others.
 const ULIMITS: [&str; 6] = ["nofile", "nproc", "core", "stack", "fsize", "memlock"];
+
+/// The CPU weight that the engine gives every container.
+const CPU_SHARES_DEFAULT: i64 = 1024;
 
 /// Parameters of the container's own network namespace.
 const SYSCTLS: [&str; 4] = [
@@ -102,7 +105,9 @@ pub(super) fn service(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdi
         update: _,
         rollback: _,
     } = spec;
-    labels(&annotations.labels, stack, |_| false)?;
+    labels(&annotations.labels, stack, |key| {
+        escaped::original(Carrier::ServiceLabel, key).is_some()
+    })?;
     let TaskSpec {
         runtime,
         resources,
@@ -350,11 +355,22 @@ fn run(options: &RunOptions) -> Verdict {
         privileged: _, devices: _, device_cgroup_rules: _, gpus: _, security: _, pid: _, ipc: _,
         uts: _, userns: _, cgroupns: _,
         runtime,
-        shm_bytes: _, cpu_shares: _, cpuset: _, domainname: _, platform: _, pull: _,
+        // Checked by `cpu_weight`.
+        cpu_shares: _,
+        shm_bytes: _, cpuset: _, domainname: _, platform: _, pull: _,
     } = options;
     admin_only(runtime.is_some(), "another container runtime")?;
     let what = "privileged mode, devices, GPUs, host namespaces or weaker security options";
     admin_only(!options.permissions().is_empty(), what)
+}
+
+/// Rejects a raised CPU weight, which takes CPU time from other stacks. A service that already has
+/// one can still be updated, because the weight gives no access to anything.
+pub(super) fn cpu_weight(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Verdict {
+    let shares = |spec: &ServiceSpec| RunOptions::of(&spec.task).ok()??.cpu_shares;
+    let allowed = old.and_then(shares).max(Some(CPU_SHARES_DEFAULT));
+    let what = format!("CPU shares above {CPU_SHARES_DEFAULT}");
+    admin_only(shares(new) > allowed, &what)
 }
 
 fn security(privileges: &Privileges) -> Verdict {
@@ -452,6 +468,7 @@ fn volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verd
     admin_only(has_driver(options), "a volume driver or driver options")?;
     labels(given, stack, |key| {
         settings::deployers_may_set(Carrier::VolumeLabel, key)
+            || escaped::original(Carrier::VolumeLabel, key).is_some()
     })?;
     let is_elsewhere = given
         .get(backup::SERVICE)

@@ -1,9 +1,13 @@
 //! What deployers may and may not do, tried on a small cluster state.
 
 mod console;
+mod endpoints;
+mod errors;
 mod escalation;
+mod histories;
 mod host_paths;
 mod nodes;
+mod quota;
 mod refusals;
 mod registry_logins;
 
@@ -12,7 +16,7 @@ use types::container::{Mount, MountKind, SecretReference, TmpfsOptions, VolumeOp
 use types::entropy::SeededEntropy;
 use types::image::{Blob, ImageKind, Sha256};
 use types::network::NetworkAttachmentConfig;
-use types::service::{EndpointSpec, PortConfig};
+use types::service::{EndpointSpec, PortConfig, UpdateState, UpdateStatus};
 use types::{
     Annotations, ContainerSpec, Driver, NetworkSpec, SecretBytes, SecretSpec, ServiceSpec, TaskId,
 };
@@ -188,6 +192,50 @@ impl World {
         })
     }
 
+    /// Changes the grants of a stack, and returns the warnings.
+    fn grant(&mut self, stack: &str, edit: impl FnOnce(&mut pb::GrantRequest)) -> Result<String> {
+        let mut request = pb::GrantRequest {
+            stack: stack.into(),
+            ..<_>::default()
+        };
+        edit(&mut request);
+        let grants = self.edit(&ADMIN, |d, _| users::grant(d, &request))?;
+        Ok(grants.warnings.join("\n"))
+    }
+
+    /// Writes without any check, as the leader or an earlier release does.
+    fn store(&mut self, action: Action) {
+        let mut draft = Draft::new(&self.state, Timestamp::ZERO);
+        crud::run(&mut draft, action).unwrap();
+        self.state = draft.finish().2;
+    }
+
+    fn set_update_state(&mut self, name: &str, state: UpdateState) {
+        let mut service = Service::clone(&self.service(name));
+        service.update_status = Some(UpdateStatus {
+            state,
+            ..<_>::default()
+        });
+        self.store(Action::Update(service.into()));
+    }
+
+    /// Lets the orchestrator roll back a failed update, which nobody authorizes.
+    fn fail_update(&mut self, name: &str) {
+        self.set_update_state(name, UpdateState::Updating);
+        let step = orchestrator::abort(&self.state, &self.service(name), Timestamp::ZERO, "");
+        step.unwrap()
+            .actions
+            .into_iter()
+            .for_each(|action| self.store(action));
+    }
+
+    /// Returns the kind and the object of each violation.
+    fn violations(&self) -> Vec<String> {
+        let all = violations::list(&self.state).into_iter();
+        all.map(|one| format!("{} {}", one.kind, one.object.1))
+            .collect()
+    }
+
     fn service(&self, name: &str) -> Arc<Service> {
         self.state.services().by_name(name).next().unwrap().clone()
     }
@@ -199,6 +247,22 @@ fn forbidden<T: std::fmt::Debug>(answer: Result<T>, words: &str) {
         Err(ControlError::Forbidden(why)) => assert!(why.contains(words), "{words}: {why}"),
         other => panic!("{words}: {other:?}"),
     }
+}
+
+#[track_caller]
+fn refused<T: std::fmt::Debug>(answer: Result<T>, words: &str) {
+    let why = answer.unwrap_err().to_string();
+    assert!(why.contains(words), "{words}: {why}");
+}
+
+fn route(spec: &mut ServiceSpec, address: &str) {
+    let route = format!("{address}:80").parse().unwrap();
+    let name = format!("r{}", spec.options.routes.len());
+    spec.options.routes.insert(name, route);
+}
+
+fn scale(spec: &mut ServiceSpec, replicas: u64) {
+    spec.mode = types::ServiceMode::Replicated { replicas };
 }
 
 type Edit = fn(&mut ServiceSpec);
@@ -686,7 +750,7 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
     const OUTPUT: &str = "its health check failed: hunter2";
     let mut world = World::new();
     let mut task = Task::new(types::TaskId::MIN, plain("other"));
-    task.status.err = OUTPUT.into();
+    (task.status.state, task.status.err) = (types::TaskState::Failed, OUTPUT.into());
     world
         .edit(&Principal::Unrestricted, |d, _| {
             crud::run(d, Action::Create(task.into()))
@@ -701,7 +765,20 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
             message: message.into(),
             ..<_>::default()
         };
-        mask_event(&mut event);
+        mask_event(&mut event, &world.state, &deployer("shop"));
         assert_eq!(event.message + ": hunter2", message);
     }
+}
+
+#[test]
+fn only_an_admin_raises_the_cpu_weight_and_deployers_can_keep_it() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    let shares = |value| move |spec: &mut ServiceSpec| label(spec, "swarmd.run.cpu-shares", value);
+    world.update(&shop, "shop_db", shares("1024")).unwrap();
+    forbidden(world.update(&shop, "shop_db", shares("1025")), "CPU shares");
+    world.update(&ADMIN, "shop_db", shares("4096")).unwrap();
+    world
+        .update(&shop, "shop_db", |spec| scale(spec, 0))
+        .unwrap();
+    forbidden(world.update(&shop, "shop_db", shares("8192")), "CPU shares");
 }

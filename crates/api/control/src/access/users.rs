@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use cluster_state::{Action, Draft, Key, Kind, Record, State, Table};
 use pki::users::{self as ca, Holder};
-use types::access::{Credential, CredentialKind, Login, Owned, Role, Stack, User, UserAuthority};
+use types::access::{
+    Credential, CredentialKind, Login, Owned, Quota, Role, Stack, User, UserAuthority,
+};
 use types::id::{AuthorityId, StackId, UserId};
 use types::route::Route;
 use types::{Annotations, Entropy, Meta, SecretBytes};
@@ -17,7 +19,7 @@ use super::files::{self, File};
 use super::images::{self, image_of};
 use super::ownership::{plain_volumes, record};
 use super::spec::covers;
-use super::{Result, is_within, label_of, logins, owner};
+use super::{Result, endpoints, is_within, label_of, logins, owner, quota};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -145,6 +147,7 @@ fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Res
         annotations: Annotations::named(name),
         hosts: BTreeSet::new(),
         ports: BTreeSet::new(),
+        quota: Quota::default(),
         owned: Owned::default(),
     };
     crud::run(draft, Action::Create(stack.into()))
@@ -249,6 +252,32 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
             request.stack
         ));
     };
+    let stack = granted(&state, old, request)?;
+    let mut warnings = endpoints::grant(draft, old, &stack)?;
+    let named = (&request.remove_hosts[..], &request.remove_ports[..]);
+    warnings.extend(endpoints::withdraw(draft, (old, &stack), named)?);
+    if stack != **old {
+        crud::run(draft, Action::Update(stack.into()))?;
+    }
+    if request.adopt {
+        record(draft, &request.stack, |owned| {
+            adopt(&state, &request.stack, owned)
+        })?;
+        // Which services are privileged depends on what the stack has just adopted.
+        let state = draft.state();
+        let images = adoptable_images(state, state.stack(&request.stack).unwrap_or(old));
+        record(draft, &request.stack, |owned| owned.images.extend(images))?;
+    }
+    let state = draft.state();
+    let stack = state.stack(&request.stack).unwrap_or(old);
+    if let Some(text) = quota::violation(state, stack).filter(|_| stack.quota != old.quota) {
+        warnings.push(format!("stack {} {text}", stack.name()));
+    }
+    Ok(grants(state, stack, warnings))
+}
+
+/// Returns a stack with the hosts, ports and quota of a request.
+fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Stack> {
     let mut stack = Stack::clone(old);
     for host in &request.remove_hosts {
         stack.hosts.remove(&host.to_lowercase());
@@ -288,20 +317,15 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
             "a stack can have {GRANTS_MAX} hosts and as many ports"
         ));
     }
-    if stack != **old {
-        crud::run(draft, Action::Update(stack.into()))?;
+    stack.quota = Quota {
+        tasks: request.quota_tasks.unwrap_or(old.quota.tasks),
+        nano_cpus: request.quota_nano_cpus.unwrap_or(old.quota.nano_cpus),
+        memory_bytes: request.quota_memory_bytes.unwrap_or(old.quota.memory_bytes),
+    };
+    if stack.quota.is_set() {
+        crud::require_level(state, types::level::QUOTAS, "a quota")?;
     }
-    if request.adopt {
-        record(draft, &request.stack, |owned| {
-            adopt(&state, &request.stack, owned)
-        })?;
-        // Which services are privileged depends on what the stack has just adopted.
-        let state = draft.state();
-        let images = adoptable_images(state, state.stack(&request.stack).unwrap_or(old));
-        record(draft, &request.stack, |owned| owned.images.extend(images))?;
-    }
-    let state = draft.state();
-    Ok(grants(state, state.stack(&request.stack).unwrap_or(old)))
+    Ok(stack)
 }
 
 /// Adopts the unowned objects with the stack's label, and the volumes that only the stack uses.
@@ -382,7 +406,15 @@ fn file_names<T: File>(state: &State, stack: &Stack, table: &Table<T>) -> Vec<St
         .collect()
 }
 
-fn grants(state: &State, stack: &Stack) -> pb::StackGrants {
+fn resources(amounts: Quota) -> pb::StackResources {
+    pb::StackResources {
+        tasks: amounts.tasks,
+        nano_cpus: amounts.nano_cpus,
+        memory_bytes: amounts.memory_bytes,
+    }
+}
+
+fn grants(state: &State, stack: &Stack, warnings: Vec<String>) -> pb::StackGrants {
     fn names<T: Record>(table: &Table<T>, ids: &BTreeSet<T::Id>) -> Vec<String> {
         let rows = ids.iter().filter_map(|id| table.get(*id));
         rows.map(|row| format!("{} {}", T::KIND, row.name()))
@@ -416,5 +448,8 @@ fn grants(state: &State, stack: &Stack) -> pb::StackGrants {
         hosts: stack.hosts.iter().cloned().collect(),
         ports: stack.ports.iter().copied().collect(),
         objects,
+        quota: stack.quota.is_set().then(|| resources(stack.quota)),
+        used: (stack.quota.is_set()).then(|| resources(quota::used(state, stack))),
+        warnings,
     }
 }

@@ -12,6 +12,7 @@ use types::entropy::SeededEntropy;
 use types::{Node, NodeId, Service, ServiceId, ServiceSpec, TaskId, Timestamp};
 use wire::{api, swarm::v1 as pb};
 
+use crate::access::{self, Principal};
 use crate::error::ControlError;
 use crate::{crud, service};
 
@@ -57,18 +58,20 @@ impl PlannedChange {
 /// Previews a change.
 ///
 /// # Errors
-/// If the change itself would be refused.
+/// If the change itself would be refused, or once `is_canceled` returns `true`.
 pub fn of(
     state: &State,
-    change: PlannedChange,
+    (change, principal): (PlannedChange, &Principal),
     now: Timestamp,
+    is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
     let Drafted {
         old,
         new,
         impossible,
-    } = draft(state, change, now)?;
-    let simulation = scheduler::simulate(state, &new, now);
+    } = draft(state, change, principal, now)?;
+    let simulation = scheduler::simulate_until(state, &new, now, is_canceled)
+        .ok_or_else(|| ControlError::Unavailable("the dry run was canceled".to_owned()))?;
     let mut reply = pb::PlanServiceResponse {
         service_id: old.map(|s| s.id.to_string()).unwrap_or_default(),
         service_name: new.annotations.name.clone(),
@@ -99,11 +102,12 @@ struct Drafted<'a> {
 
 /// Drafts a change. A spec that the nodes can never run is not an error here, because the preview
 /// lists those reasons with its other results.
-fn draft(
-    state: &State,
+fn draft<'a>(
+    state: &'a State,
     change: PlannedChange,
+    principal: &Principal,
     now: Timestamp,
-) -> Result<Drafted<'_>, ControlError> {
+) -> Result<Drafted<'a>, ControlError> {
     let mut draft = Draft::new(state, now);
     let (old, spec, rollback) = match change {
         PlannedChange::Create(spec) => (None, spec, false),
@@ -131,7 +135,7 @@ fn draft(
     };
     let old = old.map(AsRef::as_ref);
     match drafted {
-        Ok(service) => Ok(Drafted {
+        Ok(service) => access::authorize(&mut draft, state, 0, principal).map(|()| Drafted {
             old,
             new: service.spec.clone(),
             impossible: Vec::new(),
@@ -164,7 +168,12 @@ fn only_impossible(
 fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
     let replaced = simulation.outcomes.iter().filter(|o| o.replaces.is_some());
     reply.tasks_replaced = replaced.count() as u64;
-    reply.tasks_created = simulation.outcomes.len() as u64 - reply.tasks_replaced;
+    let (placed, left_off) = (simulation.outcomes.len(), simulation.left_off);
+    reply.tasks_created = (placed + left_off) as u64 - reply.tasks_replaced;
+    reply.warnings.extend(
+        (left_off > 0)
+            .then(|| format!("the dry run places only {placed} tasks, and leaves out {left_off}")),
+    );
     reply.tasks_kept = simulation.kept as u64;
     reply.tasks_stopped = simulation.surplus as u64;
     let mut waiting: BTreeMap<&str, u64> = BTreeMap::new();
@@ -280,7 +289,15 @@ mod tests {
     }
 
     fn plan(state: &State, spec: ServiceSpec) -> Result<pb::PlanServiceResponse, ControlError> {
-        of(state, PlannedChange::Create(spec), Timestamp::from_secs(2))
+        preview(state, PlannedChange::Create(spec))
+    }
+
+    fn preview(
+        state: &State,
+        change: PlannedChange,
+    ) -> Result<pb::PlanServiceResponse, ControlError> {
+        let change = (change, &Principal::Unrestricted);
+        of(state, change, Timestamp::from_secs(2), &|| false)
     }
 
     #[test]
@@ -332,6 +349,6 @@ mod tests {
         let same = same.unwrap_err().to_string();
         assert_eq!(refusal, same);
         let gone = PlannedChange::Update("0123456789abcdefghijklmno".into(), web(1));
-        assert!(of(&cluster(1), gone, Timestamp::from_secs(2)).is_err());
+        assert!(preview(&cluster(1), gone).is_err());
     }
 }

@@ -19,7 +19,12 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
         return Ok(());
     }
     volume_claims::named_volumes(spec).try_for_each(check_labels)?;
-    crate::volume::backup::check(state, spec)?;
+    // An earlier release may have stored backup labels that cannot work yet.
+    if old.is_none_or(|old| {
+        !volume_claims::named_volumes(&old.spec).eq(volume_claims::named_volumes(spec))
+    }) {
+        crate::volume::backup::check(state, spec)?;
+    }
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
     for one in uses(state, &task)

@@ -785,6 +785,13 @@ pub struct StackRecord {
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "11")]
     pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In these three, 0 is no limit.
+    #[prost(uint64, tag = "260")]
+    pub quota_tasks: u64,
+    #[prost(uint64, tag = "261")]
+    pub quota_nano_cpus: u64,
+    #[prost(uint64, tag = "262")]
+    pub quota_memory_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserAuthorityRecord {
@@ -4754,6 +4761,13 @@ pub struct GrantRequest {
     /// Gives the stack the objects that were deployed under its name before it had deployers.
     #[prost(bool, tag = "6")]
     pub adopt: bool,
+    /// These three change the stack's quota; 0 removes a limit. They need feature level 4.
+    #[prost(uint64, optional, tag = "260")]
+    pub quota_tasks: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "261")]
+    pub quota_nano_cpus: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "262")]
+    pub quota_memory_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackGrants {
@@ -4766,6 +4780,24 @@ pub struct StackGrants {
     /// Such as `service shop_web`.
     #[prost(string, repeated, tag = "4")]
     pub objects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent without a quota. 0 is no limit.
+    #[prost(message, optional, tag = "260")]
+    pub quota: ::core::option::Option<StackResources>,
+    /// What counts against the quota; absent without one.
+    #[prost(message, optional, tag = "261")]
+    pub used: ::core::option::Option<StackResources>,
+    /// What the request did to services, and its effects that may be unintended.
+    #[prost(string, repeated, tag = "262")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackResources {
+    #[prost(uint64, tag = "1")]
+    pub tasks: u64,
+    #[prost(uint64, tag = "2")]
+    pub nano_cpus: u64,
+    #[prost(uint64, tag = "3")]
+    pub memory_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListLocalVolumesRequest {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::access::{Credential, CredentialKind, Login, Owned, Stack, User, UserAuthority};
+use types::access::{Credential, CredentialKind, Login, Owned, Quota, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
 use types::webhook::Webhook;
@@ -74,6 +74,9 @@ pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
         configs: column(owned.configs.iter().map(|id| id.to_bytes())),
         volumes: owned.volumes.iter().cloned().collect(),
         images: owned.images.iter().cloned().collect(),
+        quota_tasks: stack.quota.tasks,
+        quota_nano_cpus: stack.quota.nano_cpus,
+        quota_memory_bytes: stack.quota.memory_bytes,
     }
 }
 
@@ -93,6 +96,11 @@ pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
         annotations: Annotations::named(record.name),
         hosts: record.hosts.into_iter().collect(),
         ports: record.ports.into_iter().collect(),
+        quota: Quota {
+            tasks: record.quota_tasks,
+            nano_cpus: record.quota_nano_cpus,
+            memory_bytes: record.quota_memory_bytes,
+        },
         owned: Owned {
             services: set("services", &record.services, ServiceId::from_bytes)?,
             networks: set("networks", &record.networks, NetworkId::from_bytes)?,

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use types::access::{Credential, CredentialKind, Login, Owned, Role, Stack, User, UserAuthority};
+use types::access::{
+    Credential, CredentialKind, Login, Owned, Quota, Role, Stack, User, UserAuthority,
+};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
 use types::webhook::Webhook;
@@ -40,6 +42,11 @@ impl Gen {
             annotations: Annotations::named(self.text()),
             hosts: self.ordered(|g| g.text()),
             ports: self.ordered(|g| g.pick(&[80, 443, 65_535])),
+            quota: Quota {
+                tasks: self.pick(&[0, 20]),
+                nano_cpus: self.pick(&[0, 1_500_000_000]),
+                memory_bytes: self.pick(&[0, u64::MAX]),
+            },
             owned: Owned {
                 services: self.ordered(|g| ServiceId::random(g.entropy())),
                 networks: self.ordered(|g| NetworkId::random(g.entropy())),

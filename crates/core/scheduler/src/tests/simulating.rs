@@ -214,3 +214,34 @@ fn an_update_to_another_image_keeps_tasks_on_their_node_while_they_fit() {
     assert_eq!(after_a_new_image(1), [first, first]);
     assert_eq!(after_a_new_image(3), [first, second]);
 }
+
+#[test]
+fn a_dry_run_places_a_bounded_number_of_tasks() {
+    let world = World::with((1..=3).map(node));
+    let declared = service(1, |s| replicated(s, 1_000_000));
+    let simulation = simulate(&world.state, &declared.spec, world.now);
+    let counts = (simulation.outcomes.len(), simulation.left_off);
+    assert_eq!(counts, (10_000, 990_000));
+}
+
+#[test]
+fn a_dry_run_can_be_canceled_at_any_step() {
+    let mut world = World::with((1..=3).map(node));
+    world.create(service(1, |s| replicated(s, 3)));
+    world.pending(1, 3);
+    world.settle();
+    let update = service(1, |s| {
+        replicated(s, 5);
+        s.task.force_update = 1;
+        s.update.get_or_insert_default().order = UpdateOrder::StartFirst;
+    });
+    let after = |steps: u32| {
+        let asked = std::cell::Cell::new(0);
+        let is_canceled = || asked.replace(asked.get() + 1) >= steps;
+        crate::simulate_until(&world.state, &update.spec, world.now, &is_canceled)
+    };
+    let steps = (0..1_000).find(|steps| after(*steps).is_some()).unwrap();
+    assert!(steps > 10, "{steps}");
+    let whole = simulate(&world.state, &update.spec, world.now);
+    assert_eq!(after(steps), Some(whole));
+}

@@ -19,8 +19,9 @@ use tonic::{Request, Response, Status};
 use types::{NodeId, ServiceId};
 use wire::{api, swarm::v1 as pb};
 
-use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::{OrStatus, write_status};
+use crate::services::control_api::{ControlApi, access};
+use crate::services::dry_runs::{self, DryRuns};
 use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
@@ -49,6 +50,7 @@ pub struct ClusterApi {
     store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     control: ControlApi,
+    dry_runs: DryRuns,
     node_id: NodeId,
 }
 
@@ -60,6 +62,7 @@ impl ClusterApi {
             store,
             quorum,
             control,
+            dry_runs: DryRuns::default(),
             node_id,
         }
     }
@@ -363,18 +366,21 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::PlanServiceResponse>, Status> {
         let change =
             control::service::plan::PlannedChange::read(request.into_inner()).or_status()?;
+        let permit = self.dry_runs.admit().await?;
         let state = self.control.read().await?;
-        let dry_run =
-            move || control::service::plan::of(&state, change, replicated_store::clock::now());
-        let reply = tokio::task::spawn_blocking(dry_run).await;
-        let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
-        Ok(Response::new(reply.or_status()?))
+        let principal = access::principal(&self.store.state())?;
+        let reply = dry_runs::run(permit, move |is_canceled| {
+            let now = replicated_store::clock::now();
+            control::service::plan::of(&state, (change, &principal), now, is_canceled)
+        });
+        Ok(Response::new(reply.await?.or_status()?))
     }
 
     async fn check_changes(
         &self,
         request: Request<tonic::Streaming<pb::ProposedChange>>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
+        let _permit = self.dry_runs.admit().await?;
         self.control.check_changes(request.into_inner()).await
     }
 

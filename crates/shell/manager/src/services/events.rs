@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Resume;
+use control::access::{Principal, mask_event};
 use control::monitoring::events::EventLog;
 use replicated_store::ReplicatedStore;
 use replicated_store::offload::blocking_if_large;
@@ -19,15 +20,23 @@ const COALESCING_PAUSE: Duration = Duration::from_millis(20);
 const FILTER_VALUES_MAX: usize = 100;
 
 /// Serves `swarm.v1.Events`.
-#[derive(Clone, Default)]
-pub(crate) struct EventsApi(watch::Sender<EventLog>);
+#[derive(Clone)]
+pub(crate) struct EventsApi {
+    store: Arc<ReplicatedStore>,
+    log: watch::Sender<EventLog>,
+}
 
 impl EventsApi {
+    pub(crate) fn new(store: Arc<ReplicatedStore>) -> Self {
+        let log = watch::Sender::default();
+        Self { store, log }
+    }
+
     /// Adds the events of every commit, beginning with those that were replayed from the log.
-    pub(crate) async fn record(self, store: Arc<ReplicatedStore>) {
-        let (_, mut cursor) = store.subscribe();
+    pub(crate) async fn record(self) {
+        let (_, mut cursor) = self.store.subscribe();
         loop {
-            self.catch_up(&store);
+            self.catch_up();
             if cursor.next().await.is_none() {
                 return;
             }
@@ -35,8 +44,8 @@ impl EventsApi {
         }
     }
 
-    fn catch_up(&self, store: &ReplicatedStore) {
-        let seen = self.0.borrow().version();
+    fn catch_up(&self) {
+        let (store, seen) = (&self.store, self.log.borrow().version());
         let feed = store.feed();
         let after = oldest_kept(&feed, seen);
         let Resume::Commits(commits) = feed.after(after, usize::MAX) else {
@@ -49,7 +58,7 @@ impl EventsApi {
             commits.iter().for_each(|commit| log.add(&state, commit));
             log.version() != seen
         };
-        blocking_if_large(rows.sum(), || self.0.send_if_modified(add));
+        blocking_if_large(rows.sum(), || self.log.send_if_modified(add));
     }
 }
 
@@ -68,18 +77,18 @@ fn oldest_kept(feed: &cluster_state::History, seen: u64) -> u64 {
 
 async fn relay(
     mut request: pb::WatchEventsRequest,
-    is_confined: bool,
+    (store, principal): (Arc<ReplicatedStore>, Principal),
     mut log: watch::Receiver<EventLog>,
     out: mpsc::Sender<Result<pb::EventBatch, Status>>,
 ) {
     let mut is_first = true;
     loop {
         let mut batch = log.borrow_and_update().read(&request);
-        if is_confined {
-            batch
-                .events
-                .iter_mut()
-                .for_each(control::access::mask_event);
+        if principal != Principal::Unrestricted {
+            let state = store.state();
+            for event in &mut batch.events {
+                mask_event(event, &state, &principal);
+            }
         }
         (request.after, request.tail) = (batch.position, None);
         let should_send = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
@@ -101,7 +110,7 @@ impl rpc::v1::events_server::Events for EventsApi {
         &self,
         request: Request<pb::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let is_confined = transport::Caller::of(&request)?.is_confined();
+        let principal = super::control_api::access::principal(&self.store.state())?;
         let request = request.into_inner();
         let lists = request.filter.iter().flat_map(|f| {
             [
@@ -118,7 +127,8 @@ impl rpc::v1::events_server::Events for EventsApi {
             return Err(Status::invalid_argument(why));
         }
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(relay(request, is_confined, self.0.subscribe(), out));
+        let reader = (self.store.clone(), principal);
+        tokio::spawn(relay(request, reader, self.log.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -176,12 +176,25 @@ fn a_service_stored_by_an_earlier_release_keeps_its_digest_until_an_admin_pushes
 
     let scale = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 3 };
     world.update(&ADMIN, AGENT, scale).unwrap();
+    assert_eq!(world.violations(), ["access-privileged shop_agent"]);
     forbidden(world.push(&deployer("shop"), IMAGE, 3), "for admins");
     world.push(&ADMIN, "shop-agent:other", 4).unwrap();
     rejected(world.redeploy(privileged(&unknown)));
     world.edit(&ADMIN, |d, _| image::prune(d, true)).unwrap();
     let pushed = world.push(&ADMIN, IMAGE, 5).unwrap();
     world.redeploy(privileged(&pushed)).unwrap();
+    assert!(world.violations().is_empty());
+}
+
+#[test]
+fn a_plain_name_that_later_becomes_a_foreign_stored_image_is_reported() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    world
+        .create(&shop, in_shop("shop_peek", "crm-web"))
+        .unwrap();
+    assert!(world.violations().is_empty());
+    world.push(&ADMIN, "crm-web:latest", 1).unwrap();
+    assert_eq!(world.violations(), ["access-image shop_peek"]);
 }
 
 #[test]

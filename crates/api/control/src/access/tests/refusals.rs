@@ -42,7 +42,7 @@ fn a_refusal_quotes_nothing_of_another_stack() {
     let mut failed = Service::clone(&world.service("blog_db"));
     failed.update_status = Some(UpdateStatus {
         state: UpdateState::Paused,
-        message: "its health check failed: canary-value".into(),
+        message: "task a: it is failed: its health check failed: canary-value".into(),
         ..<_>::default()
     });
     let id = failed.id.to_string();

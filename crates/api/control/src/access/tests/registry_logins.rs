@@ -110,7 +110,13 @@ fn no_response_to_a_deployer_contains_a_login() {
     let task = visible.tasks().get(TaskId::MIN).unwrap();
     assert!(!leaks(api::Task::from(&**task).encode_to_vec()));
     let rollback = crate::service::plan::PlannedChange::Rollback(stored.id.to_string());
-    let plan = crate::service::plan::of(&visible, rollback, Timestamp::ZERO).unwrap();
+    let plan = crate::service::plan::of(
+        &visible,
+        (rollback, &deployer("shop")),
+        Timestamp::ZERO,
+        &|| false,
+    )
+    .unwrap();
     assert!(!leaks(plan.encode_to_vec()));
 }
 

@@ -1,6 +1,7 @@
 //! Streaming calls, for more objects than fit into one message.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use control::service::check::Checker;
 use control::task::pages::Pages;
@@ -13,6 +14,9 @@ use wire::{api, swarm::v1 as pb};
 use super::ControlApi;
 use super::status::OrStatus;
 
+/// How long a check waits for its next change. A stalled client must not block other dry runs.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
+
 impl ControlApi {
     /// Validates changes as they arrive, on a copy of the state and without the store's lock.
     pub(crate) async fn check_changes(
@@ -23,7 +27,10 @@ impl ControlApi {
         let principal = super::access::principal(&self.store.state())?;
         let mut checker =
             Checker::new(&state, replicated_store::clock::now()).on_behalf_of(principal);
-        while let Some(change) = changes.message().await? {
+        let stalled = |_| Status::deadline_exceeded("the client stopped sending changes");
+        while let Some(change) =
+            (tokio::time::timeout(CHANGE_WAIT_MAX, changes.message()).await).map_err(stalled)??
+        {
             checker.check(change).or_status()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.
             tokio::task::yield_now().await;

@@ -1,0 +1,109 @@
+//! Removes what a reader may not see from the errors of tasks, updates, backups and events.
+//!
+//! Engines quote commands and mount options in forms that cannot be predicted, so replacing the
+//! hidden values is not enough. Of a node's error, only a known opening is shown.
+
+use cluster_state::State;
+use types::task::{DEADLINE_EXCEEDED, DISPLACED, EVICTED};
+use types::{Task, TaskState};
+use wire::swarm::v1::Event;
+
+use super::Principal;
+use super::mask::HIDDEN;
+
+/// The openings of errors that quote nothing hidden before their first colon and space.
+const KNOWN: [&str; 15] = [
+    "task: non-zero exit (",
+    "killed for using more memory",
+    "its health check failed",
+    "its container was told to stop",
+    "ended by a restart of its engine or machine",
+    "it is gone and its exit code is not known",
+    "it was removed from its node",
+    "cannot pull image",
+    "cannot load the image",
+    "cannot fetch the image",
+    "the pull of image",
+    "pull access denied",
+    DISPLACED,
+    EVICTED,
+    DEADLINE_EXCEEDED,
+];
+
+/// What precedes the name of a dependency in the error of a task that waits for it.
+const DEPENDENCY: &str = "waits for service ";
+
+/// Returns the part of a node's error that everybody may see.
+fn summary(error: &str) -> &str {
+    match KNOWN.iter().find(|opening| error.starts_with(**opening)) {
+        Some(opening) => {
+            let end = error[opening.len()..].find(": ");
+            end.map_or(error, |end| &error[..opening.len() + end])
+        }
+        None if error.is_empty() => error,
+        None => HIDDEN,
+    }
+}
+
+/// Masks a manager's message, which may quote the error of a task as `… is STATE: ERROR`.
+///
+/// The quoted task belongs to the message's own service, or to the dependency that is named before
+/// it. `owns` tells whether the reader owns a service.
+pub(super) fn message(text: &str, mut is_own: bool, owns: impl Fn(&str) -> bool) -> String {
+    let mut start = 0;
+    for (colon, _) in text.match_indices(": ") {
+        let (clause, rest) = (&text[start..colon], colon + 2);
+        start = rest;
+        if let Some((_, named)) = clause.split_once(DEPENDENCY) {
+            is_own = owns(named.split(' ').next().unwrap_or_default());
+        }
+        let state = clause.rsplit_once(" is ");
+        let state = state.and_then(|(_, word)| TaskState::from_name(word));
+        if !is_own && state.is_some_and(|state| state > TaskState::Pending) {
+            return format!("{}{}", &text[..rest], summary(&text[rest..]));
+        }
+    }
+    text.to_owned()
+}
+
+/// Masks the error of a task.
+pub(super) fn of_task(task: &Task, is_own: bool, owns: impl Fn(&str) -> bool) -> String {
+    match is_own || task.status.state <= TaskState::Pending {
+        true => message(&task.status.err, is_own, owns),
+        false => summary(&task.status.err).to_owned(),
+    }
+}
+
+/// Hides the location of a backup target, and the parts of it that restic's errors quote.
+pub(super) fn without_location(text: &str, location: &str) -> String {
+    let url = location.strip_prefix("s3:").unwrap_or(location);
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let (authority, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let host = authority
+        .rsplit_once(':')
+        .map_or(authority, |(host, _)| host);
+    let parts = [location, url, address, authority, host, path].into_iter();
+    let parts = parts.filter(|part| part.len() > 1);
+    parts.fold(text.to_owned(), |text, part| text.replace(part, HIDDEN))
+}
+
+/// Removes from an event what a viewer or a deployer may not see.
+pub fn mask_event(event: &mut Event, state: &State, principal: &Principal) {
+    // The event may be about an earlier service of the same name.
+    let owns = |name: &str| {
+        state.services().by_name(name).any(|service| {
+            service.meta.created_at.0 <= event.at_ns
+                && principal.require_service(state, service).is_ok()
+        })
+    };
+    let (text, is_own) = (&event.message, owns(&event.service));
+    let masked = match (event.kind.as_str(), event.action.as_str()) {
+        ("task", "started") => return,
+        ("task", action) if action != "waiting" && !is_own => summary(text).to_owned(),
+        ("task" | "service", _) => message(text, is_own, owns),
+        // The cause may quote the output of a dump command, or the location of a target.
+        (_, "failed") => text.split(": ").next().unwrap_or_default().to_owned(),
+        _ => return,
+    };
+    event.message = masked;
+}
