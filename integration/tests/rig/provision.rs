@@ -461,3 +461,30 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     lab.refused(&upgrade, "started with --max-absence, SWARMD_LABELS, which")?;
     Ok(())
 }
+
+/// A `cloud-init` that is running when it is first asked, and then ends with a recoverable error.
+const CLOUD_INIT: &str = r#"printf '%s\n' '#!/bin/sh' \
+    'if mkdir /run/asked; then echo "status: running"; else echo "status: done"; exit 2; fi' \
+    >/usr/local/bin/cloud-init; chmod +x /usr/local/bin/cloud-init"#;
+
+/// Restricts the key as cloud images do for root.
+const FORBID_ROOT: &str =
+    r#"sed -i 's/^/command="echo Please log in as debian.; exit 142" /' /etc/ssh/rig_keys"#;
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn cloud_init_is_awaited_and_a_cloud_image_names_its_user() -> Result<()> {
+    let Some(lab) = Lab::up(1)? else {
+        return Ok(());
+    };
+    let (preview, waiting) = (
+        format!("{INIT} --dry-run"),
+        "waiting up to five minutes for cloud-init",
+    );
+    lab.sh(1, CLOUD_INIT)?;
+    assert!(lab.ok(&preview)?.contains(waiting));
+    assert!(!lab.ok(&preview)?.contains(waiting));
+    lab.sh(1, FORBID_ROOT)?;
+    lab.refused(&preview, "cannot log in: Please log in as debian.")
+        .map(drop)
+}

@@ -126,15 +126,22 @@ impl Machine {
     }
 
     async fn install_restic(&self, attempt: &str, own: Option<&Blob>) -> Result<()> {
-        if self.session.run(attempt, &["restic"]).await?.has("restic") {
+        let reply = self.session.run(attempt, &["restic"]).await?;
+        if reply.has("restic") {
             return Ok(());
         }
         if let Some(program) = own {
             return self.copy(attempt, "/usr/local/bin/restic", program).await;
         }
+        let problem = match reply.get("error") {
+            Some(error) => format!("cannot install restic, which volume backups need: {error}"),
+            None => {
+                "the distribution has no restic 0.17 or newer, which volume backups need".to_owned()
+            }
+        };
         out::note_with_hints(&format!(
-            "warning: {}: the distribution has no restic 0.17 or newer, which volume backups \
-             need\nhint: put restic into the directory that --from names, and upgrade the machine",
+            "warning: {}: {problem}\nhint: put restic into the directory that --from names, and \
+             upgrade the machine",
             self.login
         ));
         Ok(())

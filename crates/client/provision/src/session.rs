@@ -1,12 +1,14 @@
 //! Runs the steps of `steps.sh` on one machine, over one SSH connection.
 
 use std::fmt;
+use std::io::{Read, Seek};
 use std::process::{Output, Stdio};
 
 use manager_client::error::{CliError, Result};
+use manager_client::out;
 use tempfile::TempDir;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStdout, Command};
 
 use crate::failed;
 use crate::login::Login;
@@ -24,6 +26,9 @@ const AS_ROOT: &str =
 const SSH_FAILED: i32 = 255;
 
 const SSH_OPTIONS: [&str; 3] = ["-T", "-oConnectTimeout=30", "-oServerAliveInterval=15"];
+
+/// How much of the output of a failed login is quoted.
+const LOGIN_BYTES_MAX: u64 = 500;
 
 const RUN_AGAIN: &str = "run the same command again; it continues where it stopped";
 
@@ -84,20 +89,23 @@ impl Session {
         let session = Self {
             remote: Some((login.clone(), dir)),
         };
-        ssh.arg("true").stdin(Stdio::null()).stdout(Stdio::null());
-        let status = ssh.status().await.map_err(|error| {
+        // Use a file, because the shared connection would keep a pipe open.
+        let mut printed = tempfile::tempfile()?;
+        ssh.arg("true").stdin(Stdio::null());
+        let status = ssh.stdout(printed.try_clone()?).status().await;
+        let status = status.map_err(|error| {
             failed(
                 format!("cannot run ssh: {error}"),
                 "install an OpenSSH client",
             )
         })?;
-        match status.success() {
-            true => Ok(session),
-            false => Err(failed(
-                format!("{login}: cannot log in"),
-                "check the host name, the user and your SSH key; ssh must be able to log in there",
-            )),
+        if status.success() {
+            return Ok(session);
         }
+        let mut message = Vec::new();
+        printed.rewind()?;
+        printed.take(LOGIN_BYTES_MAX).read_to_end(&mut message)?;
+        Err(login_error(login, &String::from_utf8_lossy(&message)))
     }
 
     /// Runs a step. `attempt` describes it in errors.
@@ -158,9 +166,42 @@ impl Session {
             input.write_all(header.as_bytes()).await?;
             input.write_all(data).await
         };
+        let results = self.read_results(child.stdout.take());
         // Ignore write errors. A step that stops reading has failed, and its output has the cause.
-        let (_written, output) = tokio::join!(write, child.wait_with_output());
-        output
+        let (_written, stdout, output) = tokio::join!(write, results, child.wait_with_output());
+        Ok(Output {
+            stdout: stdout?,
+            ..output?
+        })
+    }
+
+    /// Reads the output of a step, and tells the user at once what the step waits for.
+    async fn read_results(&self, stdout: Option<ChildStdout>) -> std::io::Result<Vec<u8>> {
+        let mut stdout = BufReader::new(stdout.ok_or(std::io::ErrorKind::BrokenPipe)?);
+        let (mut all, mut line, mut announced) = (Vec::new(), Vec::new(), None);
+        while stdout.read_until(b'\n', &mut line).await? > 0 {
+            let awaited = Reply::parse(&String::from_utf8_lossy(&line)).get("waiting");
+            if let Some(what) = awaited.filter(|what| announced.as_ref() != Some(what)) {
+                out::note(&format!("{self}: waiting up to five minutes for {what}"));
+                announced = Some(what);
+            }
+            all.append(&mut line);
+        }
+        Ok(all)
+    }
+}
+
+/// The error of a failed login. Cloud images that forbid root print which user to log in as.
+fn login_error(login: &Login, printed: &str) -> CliError {
+    match printed.split_whitespace().collect::<Vec<_>>().join(" ") {
+        message if message.is_empty() => failed(
+            format!("{login}: cannot log in"),
+            "check the host name, the user and your SSH key; ssh must be able to log in there",
+        ),
+        message => failed(
+            format!("{login}: cannot log in: {}", out::escape::line(&message)),
+            "log in as a user who can run sudo without a password, as in USER@HOST",
+        ),
     }
 }
 

@@ -10,6 +10,9 @@ PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 [ ! -x /usr/bin/swarmd ] || hash -p /usr/bin/swarmd swarmd
 state=/var/lib/swarmd
 settings=/etc/default/swarmd
+# How long a step waits for cloud-init, and for the locks of apt.
+busy_seconds=300
+update_error=
 umask 022
 cd / || exit 1
 
@@ -46,7 +49,43 @@ checksum() { sha256sum <"$1" | cut -d ' ' -f 1; }
 version_of() { "$1" --version | cut -d ' ' -f 2; }
 is_older() { [ "$1" != "$2" ] && printf '%s\n' "$1" "$2" | sort -VC; }
 has_restic() { has restic && ! is_older "$(restic version | cut -d ' ' -f 2)" 0.17; }
-apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null; }
+
+# Runs apt-get like "quietly", for at most this many seconds (0 for no limit), and keeps its errors
+# in "apt_error". apt itself can wait for only one of its locks, so the command is repeated.
+apt_get() {
+    local limit=$1 output deadline=$((SECONDS + busy_seconds))
+    shift
+    until output=$(timeout "$limit" apt-get -q -y -o DPkg::Lock::Timeout=1 \
+        -o Dpkg::Options::=--force-confold "$@" </dev/null 2>&1 9>&-); do
+        apt_error=$(tail -n 4 <<<"${output:-apt-get $1 did not finish}")
+        grep -qE '^E: Could not get lock|^E: .*another process using it|^dpkg: error: .*locked by another' <<<"$output" || return 1
+        ((SECONDS < deadline)) || return 1
+        say waiting "another program that uses apt"
+        sleep 2
+    done
+    # "update" succeeds with a warning if it cannot reach a source.
+    apt_error=$(grep -E '^[EW]: ' <<<"$output" | head -n 2)
+}
+
+# One broken source must not prevent an installation from the others, so an error of "update" is
+# shown only if the installation fails too.
+apt_update() {
+    apt_get "$1" update
+    update_error=${apt_error:+apt-get update: $(grep -m 1 -E '^[EW]: ' <<<"$apt_error" || echo "$apt_error")}
+}
+
+apt_install() { apt_get 0 install "$@" || die "$apt_error" "$update_error"; }
+
+# On the first boot, cloud-init may still change apt's sources, install Docker or set the host name.
+wait_for_cloud_init() {
+    local deadline=$((SECONDS + busy_seconds))
+    # A command that cloud-init has started would wait for itself.
+    has cloud-init && ! grep -qsE '/cloud-(final|init)[^/]*[.]service' /proc/self/cgroup || return 0
+    while ((SECONDS < deadline)) && [[ $(timeout 60 cloud-init status 2>&1 </dev/null) == *'status: running'* ]]; do
+        say waiting "cloud-init to finish"
+        sleep 2
+    done
+}
 
 free_bytes() {
     local dir=$1
@@ -103,6 +142,7 @@ docker_facts() {
 
 step_facts() {
     local name path
+    wait_for_cloud_init
     lock
     say system "$(uname -s)"
     say architecture "$(uname -m)"
@@ -135,23 +175,24 @@ step_packages() {
     local names
     read -r -a names || die "the connection was lost"
     lock
-    # One broken source must not prevent an installation from the others.
-    apt_get update >/dev/null 2>&1 9>&-
-    quietly apt_get install "${names[@]}"
+    apt_update 0
+    apt_install "${names[@]}"
 }
 
 step_docker() { quietly systemctl enable --now docker; }
 
-# Succeeds without the result "restic" if the distribution's version is too old.
+# Succeeds without the result "restic" if the distribution's version is too old, or if apt fails.
 step_restic() {
     candidate() { apt-cache policy restic 2>/dev/null | sed -n 's/^ *Candidate: \([0-9]\)/\1/p'; }
     has apt-get || return 0
     lock
     # A machine without a route to its mirror must not wait minutes for an optional program.
-    [ "$(candidate)" ] || timeout 60 apt-get -q update </dev/null >/dev/null 2>&1 9>&-
-    if ! is_older "$(candidate)" 0.17 && timeout 60 apt-get -qyd install --no-install-recommends restic; then
-        apt_get install --no-install-recommends restic
-    fi </dev/null >/dev/null 2>&1 9>&-
+    [ "$(candidate)" ] || apt_update 60
+    if is_older "$(candidate)" 0.17; then
+        [ "$(candidate)" ] || say error "${update_error//$'\n'/ }"
+    elif ! { apt_get 60 -d install --no-install-recommends restic && apt_get 0 install --no-install-recommends restic; }; then
+        say error "${apt_error//$'\n'/ }"
+    fi
     ! has_restic || say restic
 }
 
@@ -197,10 +238,10 @@ step_deb() {
     chmod 644 "$part"
     [ "$(dpkg-deb -f "$part" Package)" = swarmd ] || die "the file is not the package swarmd"
     lock
-    if ! has ip || ! has nft; then apt_get update >/dev/null 2>&1 9>&-; fi
+    if ! has ip || ! has nft; then apt_update 0; fi
     local flags=(--no-install-recommends)
     [ "$downgrade" != yes ] || flags+=(--allow-downgrades)
-    quietly apt_get install "${flags[@]}" "$part"
+    apt_install "${flags[@]}" "$part"
 }
 
 # Connects to a TCP port, and reports the IPv4 addresses of both ends.
