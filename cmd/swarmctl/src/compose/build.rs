@@ -9,6 +9,7 @@ use manager_client::pin;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::image::platforms::{Nodes, Platform};
 use crate::image::{lost, push};
 use crate::out;
 use crate::resolve::Named;
@@ -47,14 +48,35 @@ impl Builds {
 /// Builds the required images, and pushes them once all builds have succeeded.
 pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<()> {
     let due = images_to_build(Some(client), stack, builds).await?;
+    if due.is_empty() {
+        return Ok(());
+    }
+    let nodes = Nodes::fetch(client).await;
+    let foreign = foreign_platform(&nodes);
     for (service, build) in &due {
-        out::note(&format!("building image {}", service.image));
-        docker_build(&service.image, build)?;
+        let names_one = build.flags.iter().any(|it| it.starts_with("--platform="));
+        let platform = foreign.filter(|_| !names_one);
+        let target = platform.map(|it| format!(" for {it}, the platform of the nodes"));
+        let target = target.unwrap_or_default();
+        out::note(&format!("building image {}{target}", service.image));
+        docker_build(&service.image, build, platform)?;
     }
     for (service, _) in &due {
-        push::from_engine(client, &service.image).await?;
+        push::from_engine(client, &service.image, &nodes, None).await?;
     }
     Ok(())
+}
+
+/// Returns the platform of most nodes if no node could run what the local engine builds by default.
+fn foreign_platform(nodes: &Nodes) -> Option<&Platform> {
+    if std::env::var_os("DOCKER_DEFAULT_PLATFORM").is_some_and(|value| !value.is_empty()) {
+        return None;
+    }
+    let mut version = Command::new("docker");
+    version.args(["version", "--format={{.Server.Os}}/{{.Server.Arch}}"]);
+    let printed = version.output().ok()?.stdout;
+    let local = Platform::parse(String::from_utf8_lossy(&printed).trim()).ok()?;
+    nodes.most_common().filter(|_| nodes.count(&local) == 0)
 }
 
 /// Prints the images that would be built, and turns off registry lookups for them.
@@ -141,9 +163,10 @@ async fn is_available(
     Ok(pin::is_in_registry(client, &service.image, builds.with_registry_auth).await)
 }
 
-fn docker_build(image: &str, build: &Build) -> Result<()> {
+fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
     let mut command = Command::new("docker");
     command.arg("build").arg(format!("--tag={image}"));
+    command.args(platform.map(|platform| format!("--platform={platform}")));
     command.args(&build.flags).args(["--", &build.context]);
     command.envs(build.env.iter().cloned());
     command.stdin(Stdio::piped()).stdout(std::io::stderr());
@@ -152,10 +175,15 @@ fn docker_build(image: &str, build: &Build) -> Result<()> {
         // Ignore write errors. If `docker build` exits early, its exit status reports the failure.
         let _unread = stdin.write_all(input.as_bytes());
     }
+    let hint = platform.map(|platform| {
+        format!("\nhint: to run the steps of a build for {platform}, this machine needs QEMU")
+    });
+    let hint = hint.unwrap_or_default();
     match child.wait().map_err(push::no_docker)? {
         status if status.success() => Ok(()),
         status => Err(CliError::Failed(format!(
-            "cannot build image {image}: docker build ended with {status}; nothing was deployed"
+            "cannot build image {image}: docker build ended with {status}; nothing was \
+             deployed{hint}"
         ))),
     }
 }

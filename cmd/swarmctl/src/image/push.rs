@@ -1,5 +1,7 @@
 //! `image push`: sends the blobs that the cluster lacks, one chunk at a time.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -15,6 +17,7 @@ use tonic::Code;
 use types::image::{Blob, Manifest, short_name};
 use wire::swarm::v1::{BlobChunk, ImageManifest};
 
+use super::platforms::{Nodes, Platform};
 use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
@@ -36,6 +39,9 @@ pub(crate) struct PushArgs {
     /// standard input
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// The platform to push, such as linux/arm64; by default, the one that most nodes have
+    #[arg(long, value_name = "PLATFORM", value_parser = Platform::parse)]
+    platform: Option<Platform>,
     /// Images to push; with --file, the images to take from it, or the name for its only image
     #[arg(value_name = "IMAGE", required_unless_present = "file", value_parser = name)]
     images: Vec<String>,
@@ -49,17 +55,18 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
+    let (nodes, platform) = (&Nodes::fetch(client).await, args.platform.as_ref());
     let Some(path) = &args.file else {
         for name in &args.images {
-            out::print(&from_engine(client, name).await?)?;
+            out::print(&from_engine(client, name, nodes, platform).await?)?;
         }
         return Ok(());
     };
     let source = path.display().to_string();
     let file = open(path).map_err(|why| unusable(&source, why))?;
-    let (mut archive, manifests) = read(file, &source, &args.images)?;
+    let (mut archive, manifests) = read(file, &source, &args.images, Choice { nodes, platform })?;
     for manifest in &manifests {
-        out::print(&push(client, &mut archive, manifest).await?)?;
+        out::print(&push_and_warn(client, &mut archive, manifest, nodes).await?)?;
     }
     Ok(())
 }
@@ -68,7 +75,12 @@ pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
 ///
 /// # Errors
 /// If the engine lacks it, or the cluster refuses it.
-pub(crate) async fn from_engine(client: &Client, image: &str) -> Result<String> {
+pub(crate) async fn from_engine(
+    client: &Client,
+    image: &str,
+    nodes: &Nodes,
+    platform: Option<&Platform>,
+) -> Result<String> {
     let (name, source) = (short_name(image), format!("image {image}"));
     let file = spool().map_err(|why| unusable(&source, why))?;
     let output = file.try_clone().map_err(|why| unusable(&source, why))?;
@@ -81,8 +93,8 @@ pub(crate) async fn from_engine(client: &Client, image: &str) -> Result<String> 
             String::from_utf8_lossy(&saved.stderr).trim(),
         ));
     }
-    let (mut archive, manifests) = read(file, &source, &[name])?;
-    push(client, &mut archive, &manifests[0]).await
+    let (mut archive, manifests) = read(file, &source, &[name], Choice { nodes, platform })?;
+    push_and_warn(client, &mut archive, &manifests[0], nodes).await
 }
 
 /// The error of a `docker` command that could not be started.
@@ -121,41 +133,97 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(copy)
 }
 
+/// What decides between the platforms of an image.
+#[derive(Clone, Copy)]
+struct Choice<'a> {
+    nodes: &'a Nodes,
+    /// The value of `--platform`.
+    platform: Option<&'a Platform>,
+}
+
 /// Verifies all images that are to be pushed, so that a damaged archive changes nothing.
-fn read(file: File, source: &str, names: &[String]) -> Result<(Archive<File>, Vec<Manifest>)> {
+fn read(
+    file: File,
+    source: &str,
+    names: &[String],
+    choice: Choice<'_>,
+) -> Result<(Archive<File>, Vec<Manifest>)> {
     let mut archive = Archive::open(file).map_err(|why| unusable(source, why))?;
     let images = archive.images().map_err(|why| unusable(source, why))?;
     let mut manifests = Vec::new();
-    for (name, image) in select(&images, names).map_err(|why| unusable(source, why))? {
-        let manifest = archive.verify(image, name);
+    for name in names_to_push(&images, names).map_err(|why| unusable(source, why))? {
+        let image = select(&mut archive, &images, name, choice);
+        let manifest = archive.verify(image.map_err(|why| unusable(source, why))?, name);
         manifests.push(manifest.map_err(|why| unusable(source, why))?);
     }
     Ok((archive, manifests))
 }
 
-/// The image for each wanted name, or for each name in the archive.
-fn select<'a>(
-    images: &'a [Image],
-    wanted: &'a [String],
-) -> Result<Vec<(&'a String, &'a Image)>, String> {
+/// The wanted names, or else each name in the archive.
+fn names_to_push<'a>(images: &'a [Image], wanted: &'a [String]) -> Result<Vec<&'a String>, String> {
+    let mut seen = BTreeSet::new();
+    let listed = images.iter().flat_map(|image| &image.names);
     let names: Vec<_> = match wanted {
-        [] => images.iter().flat_map(|image| &image.names).collect(),
+        [] => listed.filter(|name| seen.insert(*name)).collect(),
         _ => wanted.iter().collect(),
     };
-    if names.is_empty() {
-        return Err("its image has no name\nhint: add a name to the command".to_owned());
+    match names.is_empty() {
+        true => Err("its image has no name\nhint: add a name to the command".to_owned()),
+        false => Ok(names),
     }
-    let image_of = |name: &'a String| {
-        let named: Vec<_> = images.iter().filter(|i| i.names.contains(name)).collect();
-        match (&named[..], images) {
-            (&[image], _) | ([], [image]) => Ok((name, image)),
-            ([], _) => Err(format!("it has several images, and none is named {name}")),
-            _ => Err(format!(
-                "it has {name} for several platforms\nhint: save the image for one platform"
-            )),
-        }
-    };
-    names.into_iter().map(image_of).collect()
+}
+
+/// Returns the image with a name, or the only image of the archive. Of an image for several
+/// platforms, it takes the one that most nodes have.
+fn select<'a>(
+    archive: &mut Archive<File>,
+    images: &'a [Image],
+    name: &String,
+    choice: Choice<'_>,
+) -> Result<&'a Image, String> {
+    let is_named = images.iter().any(|image| image.names.contains(name));
+    let mut candidates = Vec::new();
+    for image in images
+        .iter()
+        .filter(|it| !is_named || it.names.contains(name))
+    {
+        let platform = archive.platform(image).map_err(|why| why.to_string())?;
+        candidates.push((Platform::from(&platform), image));
+    }
+    let platforms: BTreeSet<_> = candidates.iter().map(|(it, _)| it.to_string()).collect();
+    let is_one_image = platforms.len() == candidates.len()
+        && images.iter().all(|image| image.names == images[0].names);
+    if !is_named && !is_one_image {
+        return Err(format!("it has several images, and none is named {name}"));
+    }
+    let (count, listed) = (platforms.len(), Vec::from_iter(platforms).join(", "));
+    candidates.retain(|(platform, _)| choice.platform.is_none_or(|wanted| wanted == platform));
+    let chosen =
+        (candidates.into_iter()).min_by_key(|(platform, _)| Reverse(choice.nodes.count(platform)));
+    let (platform, image) = chosen.ok_or_else(|| format!("it has {name} only for {listed}"))?;
+    if count > 1 {
+        out::note(&format!("{name}: pushing {platform} of {listed}"));
+    }
+    Ok(image)
+}
+
+/// Pushes an image, and warns if nodes cannot run it.
+async fn push_and_warn(
+    client: &Client,
+    archive: &mut Archive<File>,
+    manifest: &Manifest,
+    nodes: &Nodes,
+) -> Result<String> {
+    let (reference, name) = (push(client, archive, manifest).await?, &manifest.name);
+    let has_zstd = archive.has_zstd_layers(manifest).unwrap_or_default();
+    let warnings = [
+        nodes.platform_warning(name, &Platform::from(&manifest.platform)),
+        nodes.zstd_warning(name).filter(|_| has_zstd),
+    ];
+    for warning in warnings.iter().flatten() {
+        out::note_with_hints(warning);
+    }
+    Ok(reference)
 }
 
 async fn push(client: &Client, archive: &mut Archive<File>, manifest: &Manifest) -> Result<String> {

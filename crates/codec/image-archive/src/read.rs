@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
 
 use serde::de::DeserializeOwned;
 use types::image::{self, Blob, DOCUMENT_BYTES_MAX, LAYERS_MAX, Manifest, Sha256};
+use types::node::Platform;
 
 use crate::documents::{Config, NAME_ANNOTATION, Oci, Saved};
 use crate::entries::{Entries, Span};
@@ -16,6 +17,9 @@ type Result<T> = std::result::Result<T, ArchiveError>;
 const DOCUMENTS_MAX: usize = 256;
 
 const BUFFER_BYTES: usize = 256 << 10;
+
+/// The first bytes of zstd data.
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// An image of an archive, before its blobs are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +50,8 @@ impl<F: Read + Seek> Archive<F> {
         })
     }
 
-    /// The images that it lists; at least one.
+    /// The images that it lists; at least one. An image for several platforms is listed once for
+    /// each of them.
     ///
     /// # Errors
     /// If it lists none, or its manifests are invalid.
@@ -64,7 +69,9 @@ impl<F: Read + Seek> Archive<F> {
                 config: saved.config,
                 layers: saved.layers.unwrap_or_default(),
             };
-            saved.into_iter().flatten().map(image).collect()
+            let saved: Vec<_> = saved.into_iter().flatten().map(image).collect();
+            let others = self.other_platforms(&saved);
+            [saved, others].concat()
         } else if self.entries.contains("index.json") {
             self.oci_images()?
         } else {
@@ -74,6 +81,41 @@ impl<F: Read + Seek> Archive<F> {
             true => invalid("the archive lists no image: it is cut short, or not from docker save"),
             false => Ok(images),
         }
+    }
+
+    /// Returns the images that only the index lists. With the containerd image store, `docker save`
+    /// writes all platforms of an image, but names only one of them in `manifest.json`.
+    fn other_platforms(&mut self, saved: &[Image]) -> Vec<Image> {
+        // The archive is usable without its index, which Docker 20.10 does not write.
+        let mut others = self.oci_images().unwrap_or_default();
+        others.retain(|other| {
+            let mut blobs = other.layers.iter().chain([&other.config]);
+            let is_saved = |image: &Image| digest_in(&image.config) == digest_in(&other.config);
+            !saved.iter().any(is_saved) && blobs.all(|path| self.entries.contains(path))
+        });
+        others
+    }
+
+    /// The platform that an image runs on.
+    ///
+    /// # Errors
+    /// If its configuration is missing or invalid.
+    pub fn platform(&mut self, image: &Image) -> Result<Platform> {
+        Ok(Config::parse(&self.document(&image.config)?)?.platform)
+    }
+
+    /// Whether a layer of a verified image is compressed with zstd.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn has_zstd_layers(&mut self, manifest: &Manifest) -> io::Result<bool> {
+        for layer in &manifest.layers {
+            let mut magic = [0; ZSTD_MAGIC.len()];
+            if self.content(*layer)?.read_exact(&mut magic).is_ok() && magic == ZSTD_MAGIC {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn oci_images(&mut self) -> Result<Vec<Image>> {

@@ -163,9 +163,12 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             join(", or ")
         ),
         Filter::Availability => activate(&host),
-        Filter::Platform => {
-            format!("{}use an image that is built for {host} too", join(", or "))
-        }
+        Filter::Platform => format!(
+            "the task needs {}: {}use an image that is built for {host} too (build it with \
+             --platform, or set `platform` in the compose file)",
+            platforms(task),
+            join(", or ")
+        ),
         Filter::Plugins => {
             format!("install on {host} what it lacks, or take it out of the service")
         }
@@ -210,6 +213,17 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             update("--replicas-max-per-node N")
         ),
     })
+}
+
+/// Names the platforms that a task can run on.
+fn platforms(task: &Task) -> String {
+    let options = RunOptions::of(task.spec()).ok().flatten();
+    if let Some(platform) = options.and_then(|options| options.platform) {
+        return platform.to_string();
+    }
+    let listed = task.spec().placement.iter().flat_map(|p| &p.platforms);
+    let names = listed.map(|platform| format!("{}/{}", platform.os, platform.architecture));
+    names.collect::<Vec<_>>().join(" or ")
 }
 
 /// Returns the flag that changes the reservation of the exhausted resource.

@@ -50,7 +50,7 @@ pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Bu
         ("", [only]) => build.add("platform", [only.text()?]),
         ("", _) => context.warn(
             &section,
-            "only the platform of this machine is built; choose another with `platform`",
+            "only one platform is built; choose it with `platform`",
         ),
         (platform, _) => build.add("platform", [platform.to_owned()]),
     }
