@@ -20,6 +20,9 @@ const HUB_ALIASES: [&str; 4] = [
     "hub.docker.com",
 ];
 
+/// How much of a failed helper's output is quoted.
+const HELPER_ERROR_CHARS_MAX: usize = 500;
+
 /// The registry of an image: its first part if that is a host, else Docker Hub.
 pub fn registry_of(image: &str) -> String {
     match image.split_once('/') {
@@ -130,7 +133,13 @@ pub fn helper_answer(output: &Output, registry: &str) -> Result<Option<String>, 
         // A locked key ring or an expired login is an error, unlike missing credentials.
         return match String::from_utf8_lossy(&output.stdout).trim() {
             message if message.contains("credentials not found") => Ok(None),
-            message => Err(format!("{message} ({})", output.status)),
+            message => {
+                let errors = String::from_utf8_lossy(&output.stderr);
+                let words = message.split_whitespace().chain(errors.split_whitespace());
+                let line = words.collect::<Vec<_>>().join(" ");
+                let line: String = line.chars().take(HELPER_ERROR_CHARS_MAX).collect();
+                Err(format!("{line} ({})", output.status))
+            }
         };
     }
     let answer: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
@@ -147,6 +156,16 @@ pub fn helper_answer(output: &Output, registry: &str) -> Result<Option<String>, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_helper_is_quoted_from_both_of_its_outputs() {
+        let script = "echo locked; printf 'token expired\\nlog in again' >&2; exit 1";
+        let output = std::process::Command::new("sh")
+            .args(["-c", script])
+            .output();
+        let why = helper_answer(&output.unwrap(), "a.example").unwrap_err();
+        assert_eq!(why, "locked token expired log in again (exit status: 1)");
+    }
 
     #[test]
     fn the_registry_is_the_first_part_if_it_is_a_host() {

@@ -36,7 +36,7 @@ pub(crate) async fn login(file: &Path, image: &str) -> Result<Option<PullOptions
 async fn ask(program: &str, registry: &str) -> Result<Option<String>, String> {
     let run = async {
         let mut command = Command::new(program);
-        command.arg("get").kill_on_drop(true).stderr(Stdio::null());
+        command.arg("get").kill_on_drop(true).stderr(Stdio::piped());
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
