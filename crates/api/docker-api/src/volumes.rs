@@ -7,14 +7,49 @@
 use std::collections::BTreeMap;
 
 use docker_json::read::Json;
+use http::Method;
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
-use crate::Result;
 use crate::containers::LABEL_NODE_NAME;
 use crate::standalone::set;
+use crate::{ApiError, Result};
 
 /// The name suffix of a pending volume.
 const PENDING: &str = ".swarm-pending";
+
+/// A request that may concern a cluster volume (CSI).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Write {
+    /// Creates a volume of either kind.
+    Create,
+    /// Updates a volume, which only cluster volumes support.
+    Update,
+}
+
+impl Write {
+    /// Classifies a request.
+    pub fn of(method: &Method, path: &str) -> Option<Self> {
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        match (method.as_str(), &crate::route::split(&path).1[..]) {
+            ("POST", ["volumes", "create"]) => Some(Self::Create),
+            ("PUT", ["volumes", _, ..]) => Some(Self::Update),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a `POST /volumes/create` body asks for a cluster volume. The engine ignores the case of
+/// keys.
+pub fn is_cluster_volume(body: &Value) -> bool {
+    let mut fields = body.as_object().into_iter().flatten();
+    fields.any(|(key, value)| key.eq_ignore_ascii_case("ClusterVolumeSpec") && !value.is_null())
+}
+
+/// The error of a request for a cluster volume.
+pub fn unsupported() -> ApiError {
+    ApiError::unsupported("cluster volumes (CSI) are not supported; use a local volume")
+}
 
 /// The name under which an engine keeps a volume while it is pending.
 pub fn pending_name(name: &str) -> String {

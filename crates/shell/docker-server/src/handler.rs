@@ -26,6 +26,7 @@ pub(crate) async fn handle(
     let handled = async move {
         engine::reject_loop(&request)?;
         let (mut cx, route) = Context::admit(shared, (peer, access), &mut request).await?;
+        crate::cluster_volumes::reject(&mut request).await?;
         let is_cluster_view = cx.is_cluster_view && cx.manager().is_ok();
         let view_route = is_cluster_view
             .then(|| ClusterViewRoute::parse(request.method(), request.uri().path(), &cx.query));

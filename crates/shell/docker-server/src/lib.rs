@@ -12,6 +12,7 @@ mod autolock;
 mod body;
 mod changes;
 mod cluster_view;
+mod cluster_volumes;
 mod connection;
 mod context;
 mod engine;
