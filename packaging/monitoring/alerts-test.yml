@@ -221,3 +221,15 @@ tests:
           - exp_labels: {"job": "s", "route": "a.test", "severity": "critical"}
             exp_annotations:
               summary: "Over 5% of the requests to route a.test fail."
+  - interval: 1m
+    input_series:
+      - series: 'swarm_problem{job="s",instance="a",kind="webhook-failing",object_kind="webhook",object="chat"}'
+        values: _x5 1x30
+    alert_rule_test:
+      - {alertname: SwarmdConfigurationProblem, eval_time: 4m, exp_alerts: []}
+      - alertname: SwarmdConfigurationProblem
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {"job": "s", "object": "chat", "kind": "webhook-failing", "severity": "warning"}
+            exp_annotations:
+              summary: "The cluster has the problem webhook-failing."

@@ -122,6 +122,15 @@ groups:
           severity: warning
         annotations:
           summary: "Service or stack {{ $labels.object }} has the problem {{ $labels.kind }}."
+      - alert: SwarmdConfigurationProblem
+        expr: >-
+          max by (job, object, kind)
+          (swarm_problem{kind=~"encryption-pending|node-unencrypted|secret-driver|webhook-failing"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster has the problem {{ $labels.kind }}."
       - alert: SwarmdRouteErrors
         expr: >-
           sum by (job, route) (rate(swarm_route_requests_total{code="5xx"}[5m])) / sum by (job, route) (rate(swarm_route_requests_total[5m])) > 0.05

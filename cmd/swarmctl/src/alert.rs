@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
+use types::level::WEBHOOK_DELIVERY;
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
@@ -32,6 +33,9 @@ pub(crate) enum Webhook {
         #[arg(long, value_name = "DURATION", default_value = "1m")]
         #[arg(value_parser = crate::parse::scalar::duration)]
         delay: Duration,
+        /// The fields to post; "text" is for receivers that reject unknown ones, such as Google Chat
+        #[arg(long, value_parser = ["full", "text"], default_value = "full")]
+        payload: String,
         /// Name of the webhook
         name: String,
         /// The URL that the leader posts JSON to, or "-" to read it from standard input
@@ -69,7 +73,16 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let name = match command {
         Command::Ls(args) => return problems(client, &args).await,
         Command::Webhook(Webhook::Ls(args)) => return webhooks(client, &args).await,
-        Command::Webhook(Webhook::Add { delay, name, url }) => {
+        Command::Webhook(Webhook::Add {
+            delay,
+            payload,
+            name,
+            url,
+        }) => {
+            let is_text_only = payload == "text";
+            if is_text_only {
+                check_payload_level(client).await?;
+            }
             let url = match url.as_str() {
                 "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
                 _ => url,
@@ -78,6 +91,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                 name: name.clone(),
                 url,
                 delay_secs: delay.as_secs(),
+                is_text_only,
             };
             call(&format!("add webhook {name}"), alerts.add_webhook(request)).await?;
             name
@@ -100,6 +114,19 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         }
     };
     out::print(&name)
+}
+
+/// Fails if the leader may be one that would ignore `--payload`.
+async fn check_payload_level(client: &Client) -> Result<()> {
+    let mut cluster = client.cluster();
+    let status = call("ask for the status", cluster.status(pb::StatusRequest {})).await?;
+    match status.feature_level {
+        WEBHOOK_DELIVERY.. => Ok(()),
+        level => Err(CliError::Failed(format!(
+            "--payload text needs feature level {WEBHOOK_DELIVERY}, and the cluster is at level \
+             {level}\nhint: upgrade all managers, and let the level rise"
+        ))),
+    }
 }
 
 async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
@@ -167,6 +194,10 @@ async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {
                 out::human::go_duration(Duration::from_secs(w.delay_secs)),
             ),
             ("Error", w.error),
+            (
+                "Payload",
+                if w.is_text_only { "text" } else { "full" }.to_owned(),
+            ),
         ])
     };
     let all = found.webhooks.into_iter();
@@ -177,7 +208,7 @@ async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {
             ("Delay", "DELAY"),
             ("Error", "ERROR"),
         ],
-        extra: &[("ID", "ID")],
+        extra: &[("ID", "ID"), ("Payload", "PAYLOAD")],
         table: None,
         rows: all
             .filter(|w| is_wanted(&filters, "name", &w.name))

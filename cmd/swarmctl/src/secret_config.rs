@@ -49,7 +49,7 @@ pub(crate) struct CreateArgs {
     /// Label (may be repeated)
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// Secret driver; it is recorded but never called, so tasks get an empty file (secrets only)
+    /// Secret driver; not supported, so the command fails
     #[arg(short, long, value_name = "DRIVER")]
     driver: Option<String>,
     /// Expand the value as a template ("golang")
@@ -100,27 +100,27 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
             "--driver: only secrets can come from a plugin".into(),
         ));
     }
-    let data = match (&args.file, &args.driver) {
-        (Some(path), None) => read(path).map_err(|e| {
-            let path = path.display();
-            CliError::Failed(format!("cannot read the value from {path}: {e}"))
-        })?,
-        (None, Some(_)) => Vec::new(),
-        (Some(_), Some(_)) => {
-            let text = "--driver: the plugin has the value; leave the file out";
-            return Err(CliError::Usage(text.into()));
-        }
-        (None, None) => {
-            let text = format!("give the file with the value of {}, or \"-\"", args.name);
-            return Err(CliError::Usage(text));
-        }
+    // Check this here too, because managers before 0.4.0 accept a driver.
+    if args.driver.is_some() {
+        return Err(CliError::Failed(format!(
+            "cannot create secret {}: secret drivers are not supported, so tasks would get an \
+             empty file\nhint: create the secret from a file, without --driver",
+            args.name
+        )));
+    }
+    let Some(path) = &args.file else {
+        let text = format!("give the file with the value of {}, or \"-\"", args.name);
+        return Err(CliError::Usage(text));
     };
+    let data = read(path).map_err(|e| {
+        let path = path.display();
+        CliError::Failed(format!("cannot read the value from {path}: {e}"))
+    })?;
     let refuse = |why| CliError::flag("label", &args.labels.join(" "), why);
     let new = NewEntry {
         name: args.name.clone(),
         labels: keyed::labels(&args.labels).map_err(refuse)?,
         data,
-        driver: args.driver.clone(),
         templating: args.template_driver.clone(),
     };
     let id = kind.create(client, &new).await.map_err(|error| {
@@ -131,13 +131,6 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         );
         error.with_hint(tonic::Code::AlreadyExists, &hint)
     })?;
-    if args.driver.is_some() {
-        out::note_with_hints(&format!(
-            "warning: secret drivers are not supported, so tasks get an empty file for secret {}\n\
-             hint: create the secret from a file, without --driver",
-            args.name
-        ));
-    }
     out::print(&id)
 }
 

@@ -108,7 +108,7 @@ fn a_webhook_is_retried_until_accepted_and_not_resent_after_a_restart() -> Resul
 }
 
 /// Generates a CA, and a certificate for 127.0.0.1 that it signs.
-const GENERATE_KEYS: &str =
+pub(crate) const GENERATE_KEYS: &str =
     "k='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
     $k -subj /CN=ca -keyout $1-ca.key -out $1-ca.crt
     $k -subj /CN=chat -keyout $1.key -out $1.crt -CA $1-ca.crt -CAkey $1-ca.key \\
@@ -186,7 +186,7 @@ fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Re
     Ok(())
 }
 
-struct ChildGuard(Child);
+pub(crate) struct ChildGuard(pub(crate) Child);
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {

@@ -37,6 +37,10 @@ const BAD_REQUESTS: &str = r#"
 413 | 4 MiB | POST /configs/create | {"Name":"a","Data":"HUGE"}
 501 | ConfigOnly | POST /networks/create | {"Name":"a","Driver":"overlay","ConfigOnly":true}
 501 | no Docker Engine | POST /volumes/create | {}
+501 | no Docker Engine | POST /volumes/create | {"Name":"v","ClusterVolumeSpec":null}
+501 | cluster volumes (CSI) | POST /volumes/create | {"Name":"v","ClusterVolumeSpec":{}}
+501 | cluster volumes (CSI) | PUT /volumes/v?version=1 | {}
+400 | secret drivers are not | POST /secrets/create | {"Name":"a","Driver":{"Name":"vault"}}
 "#;
 
 const TASK: &str = r#""TaskTemplate":{"ContainerSpec":{"Image":"nginx"}}"#;

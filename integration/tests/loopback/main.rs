@@ -1,9 +1,11 @@
 //! Clusters of real processes on loopback: no root, no containers, the process executor.
 
 mod absence;
+mod acme_pause;
 mod admission;
 mod advice;
 mod alerts;
+mod apt;
 mod audit;
 mod backups;
 mod clocks;
@@ -31,6 +33,7 @@ mod managers;
 mod moving;
 mod node_loss;
 mod other_roots;
+mod platforms;
 mod recovery;
 mod refusals;
 mod reserved_names;
@@ -51,9 +54,11 @@ mod stalls;
 mod stored_state;
 mod support;
 mod unlock_keys;
+mod unsupported;
 mod upgrades;
 mod users;
 mod users_console;
 mod users_engine;
 mod users_limits;
 mod users_walk;
+mod webhooks;

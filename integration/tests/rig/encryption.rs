@@ -187,6 +187,49 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     Ok(())
 }
 
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn encryption_is_not_reported_as_on_while_a_node_may_send_cleartext() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let turn_on = |cluster: &Cluster| {
+        let output = cluster.ctl(0, &["cluster", "update", "--encrypt-traffic"])?;
+        output.refused(3)
+    };
+    cluster.stop(1)?;
+    let waiting = turn_on(&cluster)?;
+    let hint = "not connected to a manager: n2\nhint: start swarmd there";
+    ensure!(waiting.contains(hint), "{waiting}");
+    wait_output(&cluster, "alert ls", "encryption-pending")?;
+    wait_output(&cluster, "doctor", "start swarmd on n2")?;
+    ctl(&cluster, "cluster update --encrypt-traffic=false")?;
+
+    cluster.resume(1)?;
+    cluster.kill(1)?;
+    wait_output(&cluster, "node ls", "Down")?;
+    let (partly, doubt) = (
+        turn_on(&cluster)?,
+        "containers on n2 may still send cleartext",
+    );
+    ensure!(partly.contains(doubt), "{partly}");
+    wait_output(&cluster, "cluster status", doubt)?;
+    wait_output(&cluster, "node ls", "Unconfirmed")?;
+    wait_output(&cluster, "alert ls", "node-unencrypted")?;
+    wait_output(&cluster, "doctor", "traffic only on the nodes that are up")?;
+
+    // A node that has confirmed the switch keeps encrypting without its daemon.
+    cluster.resume(1)?;
+    cluster.wait("both nodes to encrypt", SOON, |cluster| {
+        let listed = ctl(cluster, "node ls")?;
+        Ok((listed.matches("WireGuard (").count() == 2).then_some(()))
+    })?;
+    cluster.kill(1)?;
+    wait_output(&cluster, "node ls", "Down")?;
+    ctl(&cluster, "cluster update --encrypt-traffic")?;
+    wait_output(&cluster, "doctor", "all networks and the routing mesh")
+}
+
 /// A shell script that sends numbered lines over one connection until the file `stop` exists, and
 /// records those that come back.
 fn chatter(dir: &str, nc: &str, to: &str) -> String {

@@ -26,6 +26,7 @@ mod ipv6;
 mod machines;
 mod mixed_engines;
 mod moves;
+mod mtu;
 mod network;
 mod node_loss;
 mod overlay;

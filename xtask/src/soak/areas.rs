@@ -53,7 +53,7 @@ pub(super) enum Step {
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 11] = [
+const NETWORK_MODULES: [&str; 12] = [
     "addresses",
     "attachable",
     "connections",
@@ -62,6 +62,7 @@ const NETWORK_MODULES: [&str; 11] = [
     "hosts",
     "ingress",
     "ipv6",
+    "mtu",
     "network",
     "overlay",
     "publishing",

@@ -41,6 +41,7 @@ pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
 pub(crate) fn of_node(status: &EncryptionStatus, node: &NodeEncryption) -> &'static str {
     match &node.tunnel {
         _ if !status.is_in_use => "",
+        _ if node.may_send_cleartext => "Unconfirmed",
         _ if !node.can_encrypt => "Unavailable",
         None => "Starting",
         Some(tunnel) if tunnel.is_userspace => "WireGuard (userspace)",
@@ -48,16 +49,60 @@ pub(crate) fn of_node(status: &EncryptionStatus, node: &NodeEncryption) -> &'sta
     }
 }
 
-/// Warns if encryption was asked for and is not in effect.
+/// Warns if encryption was asked for and is not in effect on every node.
 pub(crate) fn warn(status: &EncryptionStatus) {
-    if status.mode() == TrafficEncryption::Preparing {
-        let names = names(waiting(status, is_unready));
-        out::note(&format!(
-            "warning: traffic is not encrypted yet: waiting for {names} to reach all other nodes \
-             at {}/udp",
-            status.port
-        ));
+    if let Some((problem, hint)) = unconfirmed(status) {
+        out::note_with_hints(&format!("warning: {problem}\nhint: {hint}"));
     }
+    if status.mode() != TrafficEncryption::Preparing {
+        return;
+    }
+    let awaited = match waiting(status, is_disconnected) {
+        stopped if !stopped.is_empty() => format!("the daemon on {}", names(stopped)),
+        _ => format!(
+            "{} to reach all other nodes at {}/udp",
+            names(waiting(status, is_unready)),
+            status.port
+        ),
+    };
+    out::note(&format!(
+        "warning: traffic is not encrypted yet: waiting for {awaited}"
+    ));
+}
+
+/// Describes the nodes that may not know that encryption is on, and what to do about them.
+fn unconfirmed(status: &EncryptionStatus) -> Option<(String, &'static str)> {
+    let nodes = status.nodes.iter().filter(|node| node.may_send_cleartext);
+    let nodes: Vec<_> = nodes.map(|node| node.hostname.as_str()).collect();
+    (!nodes.is_empty()).then(|| {
+        let problem = format!(
+            "traffic is encrypted only on the nodes that are up; containers on {} may still send \
+             cleartext",
+            names(nodes)
+        );
+        let hint = "start swarmd there, or turn the machine off and remove the node";
+        (problem, hint)
+    })
+}
+
+/// Says why encryption has not started, and how to let it start.
+fn obstacle(status: &EncryptionStatus) -> String {
+    match waiting(status, is_disconnected) {
+        stopped if !stopped.is_empty() => format!(
+            "these nodes are not connected to a manager: {}\nhint: start swarmd there",
+            names(stopped)
+        ),
+        _ => format!(
+            "these nodes do not reach all others through WireGuard: {}\nhint: open {}/udp between \
+             the nodes",
+            names(waiting(status, is_unready)),
+            status.port
+        ),
+    }
+}
+
+fn is_disconnected(_: &EncryptionStatus, node: &NodeEncryption) -> bool {
+    node.is_disconnected
 }
 
 fn is_unready(status: &EncryptionStatus, node: &NodeEncryption) -> bool {
@@ -107,21 +152,23 @@ pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
     let (enabled, force) = (value != "false", value == "force");
     let (mut networks, request) = (client.networks(), SetEncryptionRequest { enabled, force });
     let set = call("set --encrypt-traffic", networks.set_encryption(request)).await?;
-    if !enabled || force {
+    if !enabled {
         return Ok(set.changed);
     }
     let status = wait(client, is_unready).await?;
-    if status.mode() == TrafficEncryption::On {
-        return Ok(set.changed);
+    if status.mode() != TrafficEncryption::On {
+        crate::node::problems::warn_of_all(client).await;
+        return Err(CliError::NotConverged(format!(
+            "traffic is not encrypted yet: {}, and encryption starts by itself; use \
+             --encrypt-traffic=force to start it now, or --encrypt-traffic=false to cancel",
+            obstacle(&status)
+        )));
     }
-    crate::node::problems::warn_of_all(client).await;
-    Err(CliError::NotConverged(format!(
-        "traffic is not encrypted yet: these nodes do not reach all others through WireGuard: \
-         {}\nhint: open {}/udp between the nodes, and encryption starts by itself; use \
-         --encrypt-traffic=force to start it now, or --encrypt-traffic=false to cancel",
-        names(waiting(&status, is_unready)),
-        status.port
-    )))
+    if let Some((problem, hint)) = unconfirmed(&status).filter(|_| !force) {
+        return Err(CliError::NotConverged(format!("{problem}\nhint: {hint}")));
+    }
+    warn(&status);
+    Ok(set.changed)
 }
 
 /// `cluster rotate-traffic-keys`.

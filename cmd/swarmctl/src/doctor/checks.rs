@@ -2,6 +2,7 @@
 
 mod cluster;
 mod machine;
+mod mtu;
 mod network;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
         let name = name_of(evidence, id);
         machine::evaluate(evidence, id, examination, &mut report);
         network::evaluate(evidence, name, examination, &mut report);
+        mtu::evaluate(evidence, id, examination, &mut report);
         report.examined.push(name.to_owned());
     }
     report.examined.sort();

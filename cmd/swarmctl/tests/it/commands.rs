@@ -866,13 +866,13 @@ async fn broken_connection_reports_an_unknown_result() {
 const CREATE_SECRET: &str = "/docker.swarmkit.v1.Control/CreateSecret";
 
 #[tokio::test]
-async fn a_secret_with_a_driver_is_created_with_a_warning() {
+async fn a_secret_with_a_driver_is_refused_even_if_the_manager_would_accept_it() {
     use wire::api::{CreateSecretRequest, CreateSecretResponse};
     let script = Script::default().unary(CREATE_SECRET, |_: CreateSecretRequest| {
         Ok(CreateSecretResponse::default())
     });
     let outcome = run(script, &["secret", "create", "--driver=vault", "pw"]).await;
-    assert_eq!(outcome.code, 0, "{outcome:?}");
+    assert_eq!(outcome.code, 1, "{outcome:?}");
     assert!(outcome.stderr.contains("an empty file"), "{outcome:?}");
 }
 

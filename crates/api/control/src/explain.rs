@@ -138,8 +138,8 @@ fn requirements(task: &Task) -> Vec<String> {
         if reserved.memory_bytes > 0 {
             all.push(amount("memory", reserved.memory_bytes) + " of memory");
         }
-        let generic = types::resources::count_by_kind(&reserved.generic);
-        all.extend(generic.into_iter().map(|(kind, n)| format!("{n} {kind}")));
+        let generic = reserved.generic.iter();
+        all.extend(generic.map(|one| format!("{} {}", one.units(), one.kind())));
     }
     if let Some(placement) = &task.spec().placement {
         all.extend(

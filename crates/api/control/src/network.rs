@@ -10,6 +10,7 @@ use cluster_state::{Draft, Key, Record, State};
 use types::naming::task_name;
 use types::service::PublishMode;
 use types::{Entropy, Network, NetworkSpec, NodeState, Service, Task};
+use wire::swarm::v1::SurveyedNetwork;
 
 use crate::crud;
 use crate::error::ControlError;
@@ -93,4 +94,23 @@ pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
         return Err(ControlError::StillInUse(text));
     }
     crud::remove(draft, Key::Network(network.id))
+}
+
+/// Describes the overlay networks with the largest packets, for `swarmctl doctor`.
+pub fn survey(state: &State) -> Vec<SurveyedNetwork> {
+    const NETWORKS_MAX: usize = 100;
+    let surveyed = |network: &Arc<Network>| SurveyedNetwork {
+        name: network.name().to_owned(),
+        mtu: network.mtu().into(),
+        overhead_bytes: allocator::encapsulation(state, &network.spec)
+            .overhead_bytes()
+            .into(),
+        is_dual_stack: network.dual_stack().is_some(),
+    };
+    let networks = state.networks().iter();
+    let overlays = networks.filter(|network| network.vni().is_some() && !network.spec.ingress);
+    let mut all: Vec<_> = overlays.map(surveyed).collect();
+    all.sort_by_key(|network| std::cmp::Reverse(network.mtu + network.overhead_bytes));
+    all.truncate(NETWORKS_MAX);
+    all
 }

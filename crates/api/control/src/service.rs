@@ -187,6 +187,11 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     if let Some(what) = validate::lenient_part(spec) {
         crud::require_level(state, types::level::LENIENT_SPECS, what)?;
     }
+    let generic = spec.task.reservations().map_or(&[][..], |r| &r.generic);
+    if types::resources::required_by_kind(generic).len() < generic.len() {
+        let what = "reserving a kind of generic resource twice";
+        crud::require_level(state, types::level::REPEATED_RESOURCES, what)?;
+    }
     let affinities = spec.options.affinities.iter();
     let mut affinities = affinities.filter_map(|text| affinity::parse(text).ok());
     if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {

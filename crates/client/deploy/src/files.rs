@@ -33,7 +33,6 @@ impl File {
                 name: file.name.clone(),
                 labels: file.labels.clone(),
                 data: file.data.clone(),
-                driver: None,
                 templating: file.template_driver.clone(),
             },
             has_fixed_name: file.has_fixed_name,

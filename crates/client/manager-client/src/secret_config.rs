@@ -34,8 +34,6 @@ pub struct NewEntry {
     pub labels: BTreeMap<String, String>,
     /// Value.
     pub data: Vec<u8>,
-    /// The plugin that provides the value.
-    pub driver: Option<String>,
     /// Template language of the value.
     pub templating: Option<String>,
 }
@@ -61,7 +59,7 @@ impl NewEntry {
             annotations: config.annotations,
             data: config.data,
             templating: config.templating,
-            driver: self.driver.clone().map(driver),
+            driver: None,
         }
     }
 }

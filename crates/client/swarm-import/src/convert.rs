@@ -24,7 +24,7 @@ pub(crate) fn all(swarm: &Swarm) -> Vec<Item> {
     let networks = swarm.networks.iter().filter(own);
     let networks = networks.map(|n| item(Kind::Network, n, |_| network(n)));
     let secrets = swarm.secrets.iter();
-    let secrets = secrets.map(|s| item(Kind::Secret, s, |_| read(&s["Spec"]).map(Change::Secret)));
+    let secrets = secrets.map(|s| item(Kind::Secret, s, |_| secret(s)));
     let configs = swarm.configs.iter();
     let configs = configs.map(|c| item(Kind::Config, c, |_| read(&c["Spec"]).map(Change::Config)));
     let services = swarm.services.iter();
@@ -46,6 +46,14 @@ fn item(kind: Kind, object: &Value, convert: impl FnOnce(&mut Item) -> Converted
 
 fn read<T: FromJson>(value: &Value) -> Result<T, String> {
     T::from_json(&Json::new(value)).map_err(|error| error.to_string())
+}
+
+fn secret(object: &Value) -> Converted {
+    let spec: api::SecretSpec = read(&object["Spec"])?;
+    match spec.driver {
+        Some(_) => Err("its value comes from a secret driver, which is not supported".to_owned()),
+        None => Ok(Change::Secret(spec)),
+    }
 }
 
 /// Converts a network. It keeps its subnet, which application settings may refer to.

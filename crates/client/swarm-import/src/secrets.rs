@@ -197,11 +197,11 @@ impl<'a> Secrets<'a> {
     }
 }
 
-/// Returns the secrets to create, except those whose value comes from a driver.
+/// Returns the secrets to create.
 fn secrets_to_read(plan: &mut Plan) -> impl Iterator<Item = &mut Item> {
-    plan.items.iter_mut().filter(|item| {
-        item.is_wanted() && matches!(&item.change, Some(Change::Secret(s)) if s.driver.is_none())
-    })
+    plan.items
+        .iter_mut()
+        .filter(|item| item.is_wanted() && matches!(&item.change, Some(Change::Secret(_))))
 }
 
 fn fill(item: &mut Item, value: Result<Vec<u8>, String>) {

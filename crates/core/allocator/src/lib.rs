@@ -9,6 +9,7 @@ mod addresses;
 mod attachments;
 mod claims;
 mod mesh;
+mod mtu;
 mod ports;
 mod stage;
 mod start_order;
@@ -18,6 +19,7 @@ mod subnets;
 mod tests;
 
 pub use addresses::{AddressError, Holder};
+pub use mtu::encapsulation;
 pub use ports::{DYNAMIC_PORTS, PortError};
 pub use stage::{ACTIONS_PER_PLAN_MAX, Allocator};
 pub use start_order::{UnmetDependency, UnmetReason, unmet_dependency};

@@ -3,11 +3,8 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use cluster_state::State;
-use types::data_path::{ENCRYPTED_MTU, TrafficEncryption};
 use types::dual_stack::{DualStack, MESH_PREFIX};
-use types::network::{
-    IpFamily, IpamConfig, IpamOptions, MTU_OPTION, MTU_OVER_IPV6, OVERLAY, VNI_OPTION,
-};
+use types::network::{IpFamily, IpamConfig, IpamOptions, MTU_OPTION, OVERLAY, VNI_OPTION};
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
 
@@ -86,7 +83,7 @@ pub fn allocate_network(
     let ipv6 = || allocate_ipv6(view, (subnet, &config.gateway), requested_ipv6, entropy);
     let ipv6 = spec.ipv6_enabled.then(ipv6).transpose()?;
     let mut options = spec.driver.clone().unwrap_or_default().options;
-    if let Some(mtu) = reduced_mtu(view, &spec) {
+    if let Some(mtu) = crate::mtu::reduced(view, &spec) {
         let option = options.entry(MTU_OPTION.to_owned());
         option.or_insert_with(|| mtu.to_string());
     }
@@ -110,18 +107,6 @@ pub fn allocate_network(
         ipam: Some(ipam),
         pending_delete: false,
     })
-}
-
-/// Returns a lower MTU for a new network if encryption or IPv6 between the nodes adds more header
-/// bytes than VXLAN over IPv4. Returns `None` if the default MTU fits.
-fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
-    let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
-    let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
-    // The ingress network outlives these settings, so nodes adjust its MTU at run time.
-    if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
-        return Some(ENCRYPTED_MTU);
-    }
-    (!spec.ingress && hosts.any(|ip| ip.is_ipv6() && !ip.is_loopback())).then_some(MTU_OVER_IPV6)
 }
 
 /// The IPv6 subnet of a network with this IPv4 subnet and gateway.

@@ -96,6 +96,11 @@ impl State {
             Action::Create(Object::User(_) | Object::Stack(_) | Object::UserAuthority(_)) => {
                 types::level::USERS..=NEWEST
             }
+            Action::Create(Object::Webhook(new)) | Action::Update(Object::Webhook(new))
+                if new.is_text_only || new.is_failing =>
+            {
+                types::level::WEBHOOK_DELIVERY..=NEWEST
+            }
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,

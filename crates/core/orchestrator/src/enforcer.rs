@@ -255,12 +255,26 @@ fn take(left: &mut Resources, task: &Task) -> bool {
             return false;
         }
     }
-    let mut held = task.assigned_generic_resources.iter();
-    let fits = held.all(|unit| take_generic(&mut next.generic, unit));
+    let fits = required_units(task).all(|unit| take_generic(&mut next.generic, &unit));
     if fits {
         *left = next;
     }
     fits
+}
+
+/// Returns a task's named units, and its largest count of each other kind. The scheduler requires no
+/// more than that, so the sum of repeated reservations may exceed what the node has.
+fn required_units(task: &Task) -> impl Iterator<Item = GenericResource> {
+    let held = task.assigned_generic_resources.iter().cloned();
+    let (named, counted): (Vec<_>, Vec<_>) =
+        held.partition(|unit| matches!(unit, GenericResource::Named { .. }));
+    let largest = |(kind, value): (&str, i64)| GenericResource::Discrete {
+        kind: kind.to_owned(),
+        value,
+    };
+    let counted = types::resources::required_by_kind(&counted).into_iter();
+    let counted: Vec<_> = counted.map(largest).collect();
+    named.into_iter().chain(counted)
 }
 
 fn take_generic(left: &mut Vec<GenericResource>, unit: &GenericResource) -> bool {

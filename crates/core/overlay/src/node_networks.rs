@@ -41,6 +41,11 @@ impl NodeNetworks {
         }
     }
 
+    /// This node's data path address, once it is on a network or in the routing mesh.
+    pub fn host(&self) -> Option<IpAddr> {
+        self.host
+    }
+
     /// Extracts this node's data path address from an update.
     fn own_host(&self, update: &NetworkUpdate) -> Option<IpAddr> {
         match update {

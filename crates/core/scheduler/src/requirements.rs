@@ -7,7 +7,6 @@ use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
 use types::node::NETWORK_PLUGIN;
 pub(crate) use types::node::normalize_arch;
 use types::options::{Concurrency, Strategy};
-use types::resources::count_by_kind;
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
@@ -25,7 +24,8 @@ pub(crate) struct Requirements {
     pub(crate) nano_cpus: i64,
     /// Memory to reserve, in bytes.
     pub(crate) memory_bytes: i64,
-    /// Units of generic resources by kind.
+    /// The reservations of generic resources, sorted by kind. Each must fit on its own, even if a
+    /// kind is repeated.
     pub(crate) generic: Vec<(String, i64)>,
     /// Plugins of the engine.
     pub(crate) plugins: Vec<Plugin>,
@@ -78,12 +78,11 @@ impl Requirements {
         if let Some(reserved) = task.spec().reservations() {
             all.nano_cpus = reserved.nano_cpus;
             all.memory_bytes = reserved.memory_bytes;
-            let counts = count_by_kind(&reserved.generic);
-            all.generic = counts
-                .into_iter()
-                .filter(|(_, units)| *units > 0)
-                .map(|(kind, units)| (kind.to_owned(), units))
+            let generic = reserved.generic.iter().filter(|one| one.units() > 0);
+            all.generic = generic
+                .map(|one| (one.kind().to_owned(), one.units()))
                 .collect();
+            all.generic.sort_by(|(a, _), (b, _)| a.cmp(b));
         }
         if let Some(placement) = &task.spec().placement {
             all.constraints.clone_from(&placement.constraints);

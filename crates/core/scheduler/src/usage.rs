@@ -225,7 +225,10 @@ impl NodeUsage {
         for (kind, wanted) in &reqs.generic {
             if has.iter().any(|r| is_named(r, kind)) {
                 let count = usize::try_from(*wanted).unwrap_or(usize::MAX);
-                claimed.extend(self.free_units(kind, has).take(count).cloned());
+                // As in SwarmKit, reservations of one kind share their named units.
+                let shared = claimed.iter().filter(|r| is_named(r, kind)).count();
+                let units = self.free_units(kind, has).take(count).skip(shared);
+                claimed.extend(units.cloned());
             } else {
                 claimed.push(GenericResource::Discrete {
                     kind: kind.clone(),

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::node::PluginDescription;
-use crate::{Node, NodeId, Timestamp};
+use crate::{Node, NodeId, NodeState, Timestamp};
 
 /// The network plugin that a node lists while it can encrypt.
 pub const PLUGIN: &str = "swarmd-wireguard";
@@ -18,9 +18,6 @@ pub const MESH_BLOCKED_PLUGIN: &str = "swarmd-mesh-blocked";
 
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
-
-/// The default MTU of encrypted networks: 1,500 bytes less 80 for WireGuard and 50 for VXLAN.
-pub const ENCRYPTED_MTU: u16 = 1_370;
 
 /// Whether all networks and the routing mesh are encrypted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,7 +40,9 @@ pub struct PublicKey(pub [u8; 32]);
 pub struct DataPath {
     /// The address that its operator chose. Without one, the address that managers see is used.
     pub addr: Option<IpAddr>,
-    /// A copy of the cluster-wide encryption setting, because scheduler filters see only the node.
+    /// Whether the cluster encrypts all traffic, because scheduler filters see only the node. For a
+    /// node that can encrypt, it is set by the node's first report after encryption was turned on,
+    /// so it also tells whether the node has learned of that.
     pub must_encrypt: bool,
     /// The node's WireGuard interface; `None` unless the interface is up.
     pub tunnel: Option<Box<Tunnel>>,
@@ -132,6 +131,17 @@ impl Node {
     /// Returns whether the node reports that it can encrypt traffic.
     pub fn can_encrypt(&self) -> bool {
         self.lists(&plugin())
+    }
+
+    /// In a cluster that encrypts all traffic, returns whether this node may not know that. Its
+    /// containers run on without the daemon, and keep sending cleartext.
+    pub fn may_have_missed_encryption(&self) -> bool {
+        match self.status.state {
+            NodeState::Ready => false,
+            _ if self.can_encrypt() => !self.data_path.must_encrypt,
+            // Such a node confirms nothing. It leaves its networks only while it is connected.
+            state => state == NodeState::Down && self.carries_networks(),
+        }
     }
 
     /// Returns whether the node reports that it can run tasks on overlay networks.

@@ -97,6 +97,12 @@ pub const HOST_PATHS: u32 = 4;
 /// A stack may have a quota.
 pub const QUOTAS: u32 = 4;
 
+/// A task may reserve the same kind of generic resource more than once.
+pub const REPEATED_RESOURCES: u32 = 4;
+
+/// A webhook stores the form of its payload, and whether its deliveries fail.
+pub const WEBHOOK_DELIVERY: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

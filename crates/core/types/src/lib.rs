@@ -21,6 +21,7 @@ pub mod image;
 pub mod ingress;
 pub mod level;
 pub mod meta;
+pub mod mtu;
 pub mod naming;
 pub mod network;
 pub mod network_status;

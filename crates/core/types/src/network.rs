@@ -27,9 +27,6 @@ pub const ENCRYPTED_OPTION: &str = "encrypted";
 /// The default MTU: 1,500 bytes less 50 for VXLAN.
 pub const MTU_DEFAULT: u16 = 1_450;
 
-/// The default MTU for VXLAN over IPv6, whose header is 20 bytes longer.
-pub const MTU_OVER_IPV6: u16 = 1_430;
-
 /// The error with which a 0.1.0 leader rejects an attachable network.
 pub const ATTACHABLE_UNSUPPORTED_ERROR: &str = "only tasks of services can be attached";
 

@@ -14,6 +14,9 @@ pub const ROUTES_MAX: usize = 32;
 /// Present on nodes that answer probes of the UDP port between nodes.
 pub const PROBES_LABEL: &str = "swarm.network-probes";
 
+/// The MTU of the link that carries the traffic of the node's tasks. Absent before 0.4.0.
+pub const LINK_MTU_LABEL: &str = "swarm.link-mtu";
+
 fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     Some(node.description.as_ref()?.engine.labels.get(key)?)
 }
@@ -32,6 +35,11 @@ pub fn routes(node: &Node) -> impl Iterator<Item = Subnet> {
 /// See [`PROBES_LABEL`].
 pub fn answers_probes(node: &Node) -> bool {
     label(node, PROBES_LABEL).is_some()
+}
+
+/// See [`LINK_MTU_LABEL`].
+pub fn link_mtu(node: &Node) -> Option<u16> {
+    label(node, LINK_MTU_LABEL)?.parse().ok()
 }
 
 /// The only driver option of a task's network that has an effect: sysctls of its interface.

@@ -39,19 +39,35 @@ impl GenericResource {
             Self::Discrete { kind, .. } | Self::Named { kind, .. } => kind,
         }
     }
+
+    /// The number of units.
+    pub fn units(&self) -> i64 {
+        match self {
+            Self::Discrete { value, .. } => *value,
+            Self::Named { .. } => 1,
+        }
+    }
 }
 
 /// Counts the discrete and named units of each kind.
 pub fn count_by_kind(list: &[GenericResource]) -> BTreeMap<&str, i64> {
     let mut counts = BTreeMap::new();
     for resource in list {
-        let units = match resource {
-            GenericResource::Discrete { value, .. } => *value,
-            GenericResource::Named { .. } => 1,
-        };
-        *counts.entry(resource.kind()).or_insert(0) += units;
+        let count = counts.entry(resource.kind()).or_insert(0);
+        *count = resource.units().saturating_add(*count);
     }
     counts
+}
+
+/// Returns how many units of each kind must be free on a node for these reservations. As in
+/// SwarmKit, each reservation is checked on its own, so the largest one of a kind decides.
+pub fn required_by_kind(reservations: &[GenericResource]) -> BTreeMap<&str, i64> {
+    let mut required = BTreeMap::new();
+    for resource in reservations {
+        let largest = required.entry(resource.kind()).or_insert(0);
+        *largest = resource.units().max(*largest);
+    }
+    required
 }
 
 /// Limits and reservations of a task.

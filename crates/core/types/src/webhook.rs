@@ -22,4 +22,9 @@ pub struct Webhook {
     pub delay: Duration,
     /// The keys of the problems in the last delivered report, so that a new leader repeats none.
     pub reported: BTreeSet<String>,
+    /// Whether the payload has only the field `text`, for receivers that reject unknown fields.
+    pub is_text_only: bool,
+    /// Whether several deliveries in a row have failed. It is stored so that every manager lists
+    /// the problem.
+    pub is_failing: bool,
 }

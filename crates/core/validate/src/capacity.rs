@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use constraint::Constraint;
 use types::node::Membership;
-use types::resources::count_by_kind;
+use types::resources::{count_by_kind, required_by_kind};
 use types::service::{Protocol, PublishMode, UpdateConfig, UpdateOrder};
 use types::{
     Availability, Node, Resources, Service, ServiceId, ServiceMode, ServiceSpec, TaskState,
@@ -257,7 +257,7 @@ fn by_resources(has: &Resources, wanted: &Resources) -> Vec<(u64, String)> {
         limits.push((fits(has.memory_bytes, wanted.memory_bytes), text));
     }
     let units = count_by_kind(&has.generic);
-    for (kind, count) in count_by_kind(&wanted.generic) {
+    for (kind, count) in required_by_kind(&wanted.generic) {
         let here = units.get(kind).copied().unwrap_or(0);
         limits.push((fits(here, count), format!("each task reserves {kind}")));
     }

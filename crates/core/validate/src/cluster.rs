@@ -110,6 +110,10 @@ pub fn node(spec: &NodeSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
+/// Why a secret with a driver is refused.
+const SECRET_DRIVERS_UNSUPPORTED: &str = "secret drivers are not supported, so tasks would get an \
+                                          empty file; create the secret from its value";
+
 /// Checks a secret.
 ///
 /// # Errors
@@ -119,14 +123,7 @@ pub fn secret(spec: &SecretSpec) -> Result<(), Invalid> {
     check_file_name(&mut check, &spec.annotations);
     match &spec.driver {
         None => check_data(&mut check, spec.data.len(), SECRET_LEN_MAX),
-        Some(driver) => {
-            check.require(!driver.name.is_empty(), "driver.name", "a name is required");
-            check.require(
-                spec.data.is_empty(),
-                "data",
-                "the driver provides the content, leave it empty",
-            );
-        }
+        Some(_) => check.fail("driver", SECRET_DRIVERS_UNSUPPORTED),
     }
     check_templating(&mut check, spec.templating.as_ref());
     check.finish()

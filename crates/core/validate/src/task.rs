@@ -1,6 +1,6 @@
 //! Validates task specs: runtime, resources, restart policy and placement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use run_options::{GPU_KIND, RunOptions};
@@ -134,7 +134,6 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
         format_args!("{path}.memory_bytes"),
         format_args!("{memory_bytes} bytes: the least is 4 MiB"),
     );
-    let mut kinds = BTreeMap::new();
     for (at, resource) in generic.iter().enumerate() {
         let path = format!("{path}.generic[{at}]");
         let kind = resource.kind();
@@ -145,12 +144,6 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
                 "{kind:?} is not a kind of resource: 1 to {GENERIC_KIND_LEN_MAX} letters, digits, \
                  '-', '_', '.' or '/', such as gpu"
             ),
-        );
-        let seen: Option<usize> = kinds.insert(kind, at);
-        check.require(
-            seen.is_none(),
-            format_args!("{path}.kind"),
-            format_args!("{kind:?} is asked for twice, add the counts up"),
         );
         match resource {
             GenericResource::Discrete { value, .. } => check.require(

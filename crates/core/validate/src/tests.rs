@@ -372,7 +372,7 @@ fn rejects_invalid_generic_resources_unlike_swarmkit() {
         &path("generic[0].kind"),
     );
     let twice = vec![discrete("gpu", 1), discrete("gpu", 1)];
-    refused(&resources(0, 0, twice), &path("generic[1].kind"));
+    assert!(service(&resources(0, 0, twice)).is_ok());
     let named = GenericResource::Named {
         kind: "gpu".to_owned(),
         value: "UUID1".to_owned(),

@@ -12,10 +12,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use types::mtu::{ETHERNET, WIREGUARD_BYTES};
 
 use crate::family::Family;
 use crate::host;
-use crate::namespace::{CommandError, Tool, on_own_thread};
+use crate::namespace::{CommandError, Tool, on_own_thread, wireguard_namespace};
 use crate::probe::{PORT, VNI, inner_address};
 use crate::reserved::TUNNEL;
 use crate::script::Forwarding;
@@ -23,9 +24,6 @@ use crate::segment::{device_of, namespace_of};
 
 /// The IPv4 and UDP headers.
 const HEADER_BYTES: u16 = 28;
-
-/// The size of the largest probe. Networks send larger packets only if their MTU is raised.
-const ETHERNET_MTU: u16 = 1_500;
 
 /// How long to wait for each response. After a short burst, the kernel sends only one ICMP error
 /// per second to a host.
@@ -37,7 +35,7 @@ const ATTEMPTS: usize = 3;
 pub struct PathProbe {
     /// The node.
     pub peer: IpAddr,
-    /// Whether the probes went through VXLAN.
+    /// Whether the probes went through VXLAN or WireGuard.
     pub is_tunneled: bool,
     /// Whether a small packet was answered.
     pub small_passes: bool,
@@ -107,9 +105,45 @@ async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
     Forwarding::read(&shown, "").peers
 }
 
-async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
+/// Probes the peers of an encrypted data path, like [`probe_paths`]. Each peer is given by its
+/// own address and its address inside WireGuard.
+pub async fn probe_encrypted_paths(peers: &[(IpAddr, Ipv4Addr)]) -> Vec<PathProbe> {
+    let probe = |&(peer, inner): &(IpAddr, Ipv4Addr)| async move {
+        let large_bytes = large_bytes(peer).await?;
+        let overhead = HEADER_BYTES + WIREGUARD_BYTES;
+        let work = move || measure(peer, ((inner, PORT).into(), true), large_bytes, overhead);
+        wireguard_namespace().within(work).await
+    };
+    let probes: JoinSet<_> = peers.iter().map(probe).collect();
+    probes.join_all().await.into_iter().flatten().collect()
+}
+
+/// The size of the large probe. Networks send more than Ethernet's MTU only if theirs is raised.
+async fn large_bytes(peer: IpAddr) -> Result<u16, CommandError> {
     let link = on_own_thread(move || Ok(host::mtu_towards(peer))).await?;
-    let large_bytes = link.map_or(ETHERNET_MTU, |mtu| mtu.min(ETHERNET_MTU));
+    Ok(link.map_or(ETHERNET, |mtu| mtu.min(ETHERNET)))
+}
+
+/// Sends a small probe to `target`, and one that has `large_bytes` with its `overhead`.
+fn measure(
+    peer: IpAddr,
+    (target, is_tunneled): (SocketAddr, bool),
+    large_bytes: u16,
+    overhead: u16,
+) -> Result<PathProbe, CommandError> {
+    let small_passes = is_answered(target, 1)?;
+    let payload = large_bytes.saturating_sub(overhead);
+    Ok(PathProbe {
+        peer,
+        is_tunneled,
+        small_passes,
+        large_passes: small_passes && is_answered(target, payload)?,
+        large_bytes,
+    })
+}
+
+async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
+    let large_bytes = large_bytes(peer).await?;
     let vxlan_bytes = Family::of(peer).vxlan_bytes();
     let (target, overhead) = match is_tunneled {
         true => (
@@ -122,17 +156,7 @@ async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathPr
             HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes(),
         ),
     };
-    let work = move || {
-        let small_passes = is_answered(target, 1)?;
-        let payload = large_bytes.saturating_sub(overhead);
-        Ok(PathProbe {
-            peer,
-            is_tunneled,
-            small_passes,
-            large_passes: small_passes && is_answered(target, payload)?,
-            large_bytes,
-        })
-    };
+    let work = move || measure(peer, (target, is_tunneled), large_bytes, overhead);
     match is_tunneled {
         true => namespace_of(VNI).within(work).await,
         false => on_own_thread(work).await,

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use types::dual_stack::MESH_PREFIX;
+use types::mtu::Encapsulation;
 
 /// A version of IP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,8 +47,8 @@ impl Family {
     /// What VXLAN adds to a packet when it travels in this family.
     pub(crate) fn vxlan_bytes(self) -> u16 {
         match self {
-            Self::V4 => 50,
-            Self::V6 => 70,
+            Self::V4 => Encapsulation::Ipv4.overhead_bytes(),
+            Self::V6 => Encapsulation::Ipv6.overhead_bytes(),
         }
     }
 

@@ -68,6 +68,24 @@ pub(crate) fn mtu_of(device: &str) -> Option<u16> {
     word_after(&link, "mtu")?.parse().ok()
 }
 
+/// The MTU of an interface of the host. It runs no program, so it does not block.
+pub fn interface_mtu(name: &str) -> Option<u16> {
+    let text = fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?;
+    text.trim().parse().ok()
+}
+
+/// The MTU of the interface of the default IPv4 route.
+pub fn outbound_mtu() -> Option<u16> {
+    let table = fs::read_to_string("/proc/net/route").ok()?;
+    interface_mtu(default_interface(&table)?)
+}
+
+/// Returns the interface of the first default route, which is the one with the lowest metric.
+fn default_interface(table: &str) -> Option<&str> {
+    let is_default = |line: &&str| line.split_whitespace().nth(7) == Some("00000000");
+    table.lines().find(is_default)?.split_whitespace().next()
+}
+
 /// The other end of a container's veth device, given what `ip link show` prints of the device and
 /// what `bridge link show` prints on the machine.
 pub(crate) fn bridge_port_of<'a>(link: &str, ports: &'a str) -> Option<&'a str> {
@@ -162,6 +180,7 @@ mod tests {
                      docker0 000011AC 00000000 0001 0 0 0 0000FFFF 0\n";
         let found: Vec<_> = routes_in(table).iter().map(Subnet::to_string).collect();
         assert_eq!(found, ["172.17.0.0/16", "10.0.1.0/24"]);
+        assert_eq!(default_interface(table), Some("eth0"));
     }
 
     #[test]

@@ -12,6 +12,7 @@
 //! | `plugin` | Docker's network driver protocol |
 //! | `segment`, `return_path` | one network in the kernel |
 //! | `mesh` | the routing mesh |
+//! | `mtu` | fits packets to a small link |
 //! | `dns` | the DNS server of each network |
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `wireguard` | traffic encryption |
@@ -32,6 +33,7 @@ mod family;
 mod firewall;
 mod host;
 mod mesh;
+mod mtu;
 mod namespace;
 mod plane;
 mod plugin;
@@ -46,10 +48,10 @@ mod segment;
 mod uplink;
 mod wireguard;
 
-pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
+pub use diagnosis::{KernelSettings, PathProbe, probe_encrypted_paths, probe_paths};
 pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;
-pub use host::{address_of, is_own_interface, routes};
+pub use host::{address_of, interface_mtu, is_own_interface, outbound_mtu, routes};
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{

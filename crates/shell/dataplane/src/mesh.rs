@@ -9,11 +9,12 @@ mod tests;
 mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use overlay::{Mesh, MeshNode, NodeNetworks, Underlay};
-use types::{NodeId, Subnet, TaskId};
+use types::mtu::ETHERNET;
+use types::{NodeId, Subnet, TaskId, dual_stack};
 
 use self::targets::{Local, PortTargets};
 use self::tunnel::{BRIDGES, RULE_PRIORITY, Tunnels};
@@ -24,7 +25,7 @@ use crate::process::Running;
 use crate::reserved::{MARK, MARK_MASK, TUNNEL};
 use crate::script::{Changes, Forwarding, mac};
 use crate::segment::{add_vxlan, family_of};
-use crate::{conntrack, uplink, wireguard};
+use crate::{conntrack, mtu, uplink};
 
 /// Docker's chain for custom rules. Its other chains would drop mesh traffic.
 const USER_CHAIN: &str = "DOCKER-USER";
@@ -38,8 +39,6 @@ pub(crate) struct Gateway {
     /// Whether the mesh has been completely removed from the kernel.
     is_clean: bool,
     own: Option<Device>,
-    /// The address that the tunnels start from.
-    host: Option<IpAddr>,
     /// The device was set up since [`Self::take_opened`] was last called.
     was_opened: bool,
     tunnels: Tunnels,
@@ -62,29 +61,47 @@ pub(crate) struct DesiredMesh<'a> {
     /// The subnets of the node's overlay networks.
     pub(crate) subnets: Vec<Subnet>,
     pub(crate) underlay: Underlay,
+    /// The largest packet that a tunnel carries without fragmentation, which some links drop.
+    pub(crate) path_mtu: u16,
     /// The tasks of this node that IPv6 packets can be routed to.
     pub(crate) uplinks: BTreeSet<TaskId>,
 }
 
 impl<'a> DesiredMesh<'a> {
     /// `None` if the node takes no part in a mesh.
-    pub(crate) fn of(attached: &'a NodeNetworks, uplinks: BTreeSet<TaskId>) -> Option<Self> {
+    pub(crate) fn of(
+        attached: &'a NodeNetworks,
+        uplinks: BTreeSet<TaskId>,
+        link_mtu: Option<u16>,
+    ) -> Option<Self> {
         let mesh = attached.mesh.as_deref()?;
         let ipam = attached.networks.values().flat_map(|d| &d.network.ipam);
         let subnets = ipam.flat_map(|ipam| &ipam.configs);
+        let underlay = attached.underlay(&mesh.network);
+        // Peers may have smaller links, so the tunnels do not use jumbo frames inside WireGuard.
+        let link_mtu = match underlay.is_encrypted() {
+            true => Some(link_mtu.map_or(ETHERNET, |mtu| mtu.min(ETHERNET))),
+            false => link_mtu,
+        };
         Some(Self {
             node: attached.node,
             mesh,
             subnets: subnets.flat_map(|config| config.subnet.parse()).collect(),
-            underlay: attached.underlay(&mesh.network),
+            path_mtu: mtu::path_mtu(&mesh.network, &underlay, link_mtu),
+            underlay,
             uplinks,
         })
+    }
+
+    /// Whether some port is open to IPv6 clients.
+    fn has_ipv6(&self) -> bool {
+        self.mesh.backends.values().any(|backend| backend.has_ipv6) && has_ipv6()
     }
 
     /// Returns the forwarding table of each family. `mesh` is the result of [`Self::routed`].
     fn tables(&self, mesh: &Mesh, local: &Local) -> Vec<PortTargets> {
         let mut tables = vec![PortTargets::find(mesh, self.node, local, Family::V4)];
-        if mesh.backends.values().any(|backend| backend.has_ipv6) && has_ipv6() {
+        if self.has_ipv6() {
             let mut local = local.clone();
             local.retain(|task, _| self.uplinks.contains(task));
             tables.push(PortTargets::find(mesh, self.node, &local, Family::V6));
@@ -142,9 +159,9 @@ impl Gateway {
     ) -> Result<Self, CommandError> {
         let mesh = desired.routed();
         let wanted = tunnel::tunnels(&mesh, desired.node);
-        let own = Device::of(&mesh, mesh_node.address, &desired.underlay);
+        let own = Device::of(desired, mesh_node.address);
         if self.own != Some(own) {
-            open(own, mesh_node.host, wanted.clone()).await?;
+            open(own, wanted.clone()).await?;
             self.own = Some(own);
             self.was_opened = true;
             self.tunnels.clear();
@@ -152,7 +169,6 @@ impl Gateway {
             (self.ipv6, self.udp) = (None, None);
             self.is_clean = false;
         }
-        self.host = mesh_node.host;
         sync_tunnels(own.address, &self.tunnels, &wanted).await?;
         self.tunnels = wanted;
         self.find_local(desired, running).await;
@@ -236,13 +252,13 @@ impl Gateway {
     /// so, the next [`Self::apply`] restores them.
     pub(crate) async fn check(&mut self) {
         let Some(own) = self.own else { return };
-        let (tunnels, host, ipv6) = (self.tunnels.len(), self.host, self.ipv6.clone());
+        let (tunnels, ipv6) = (self.tunnels.len(), self.ipv6.clone());
         let check = move || {
             let return_rules = Tool::Ip.run(&["-4", "rule", "show"])?;
             let ours = format!("{RULE_PRIORITY}:");
             let return_rules = return_rules.lines().filter(|line| line.starts_with(&ours));
             Ok(own.is_there()
-                && own.tune(host).is_ok()
+                && own.tune().is_ok()
                 && return_rules.count() >= tunnels * BRIDGES.len()
                 && Tool::Nft
                     .run(&["list", "table", "ip", "swarmd_mesh"])
@@ -323,18 +339,18 @@ struct Device {
 }
 
 impl Device {
-    fn of(mesh: &Mesh, address: Ipv4Addr, underlay: &Underlay) -> Self {
-        let is_encrypted = underlay.is_encrypted();
+    fn of(desired: &DesiredMesh<'_>, address: Ipv4Addr) -> Self {
         Self {
-            family: family_of(underlay),
+            family: family_of(&desired.underlay),
             address,
-            vni: mesh.network.vni().unwrap_or_default(),
-            mtu: match is_encrypted {
-                true => mesh.network.mtu().min(types::data_path::ENCRYPTED_MTU),
-                false => mesh.network.mtu(),
+            vni: desired.mesh.network.vni().unwrap_or_default(),
+            // The kernel removes IPv6 from a device with a smaller MTU.
+            mtu: match desired.has_ipv6() {
+                true => desired.path_mtu.max(dual_stack::MTU_MIN),
+                false => desired.path_mtu,
             },
-            is_encrypted,
-            port: mesh.vxlan_port,
+            is_encrypted: desired.underlay.is_encrypted(),
+            port: desired.mesh.vxlan_port,
         }
     }
 
@@ -356,16 +372,10 @@ impl Device {
             })
     }
 
-    /// Corrects the MTU, which depends on the link, and `rp_filter`, which other programs change.
-    fn tune(&self, host: Option<IpAddr>) -> Result<(), CommandError> {
-        // Fit the MTU to the underlying link, because some links drop fragments.
-        if let Some(link) = host.and_then(host::mtu_at) {
-            let wireguard = u16::from(self.is_encrypted) * wireguard::OVERHEAD_BYTES;
-            let overhead = self.family.vxlan_bytes() + wireguard;
-            let mtu = self.mtu.min(link.saturating_sub(overhead));
-            if host::mtu_of(TUNNEL) != Some(mtu) {
-                Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
-            }
+    /// Corrects the MTU and `rp_filter`, which other programs change.
+    fn tune(&self) -> Result<(), CommandError> {
+        if host::mtu_of(TUNNEL) != Some(self.mtu) {
+            Tool::Ip.script(&format!("link set {TUNNEL} mtu {}\n", self.mtu))?;
         }
         // Use loose reverse-path filtering: packets from clients arrive through the tunnel,
         // although the route to those clients points elsewhere.
@@ -403,12 +413,12 @@ impl Device {
 }
 
 /// Creates or adopts the VXLAN device, and removes its obsolete tunnels.
-async fn open(own: Device, host: Option<IpAddr>, wanted: Tunnels) -> Result<(), CommandError> {
+async fn open(own: Device, wanted: Tunnels) -> Result<(), CommandError> {
     if !on_own_thread(move || Ok(own.is_there())).await? {
         own.create().await?;
     }
     on_own_thread(move || {
-        own.tune(host)?;
+        own.tune()?;
         if !is_accepted()? {
             accept_rule("-I")?;
         }

@@ -23,6 +23,7 @@ use types::{
 
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
+use crate::mtu::{self, Link};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
@@ -350,6 +351,7 @@ async fn reconcile(
     let (mut gateway, mut firewall) = (Gateway::default(), Firewall::default());
     let (mut uplinks, mut is_clean) = (Uplinks::default(), false);
     let (mut checks, mut has_checked) = (interval(CHECK_PERIOD), false);
+    let mut link = Link::default();
     loop {
         let attached = desired.borrow_and_update().clone();
         let mut is_done = true;
@@ -359,13 +361,15 @@ async fn reconcile(
                 is_clean =
                     segment::remove_others(&vnis.chain([probe::VNI]).collect::<Vec<_>>()).await;
             }
-            is_done = apply_networks(&attached, &mut open, &desired, &networks_tx, &problems).await;
+            let link_mtu = link.mtu(&attached).await;
+            let wanted = (&attached, link_mtu);
+            is_done = apply_networks(wanted, &mut open, &desired, &networks_tx, &problems).await;
             let running = running_rx.borrow_and_update().clone();
             let error = uplinks.apply(&attached, &running).await.err();
             is_done &= error.is_none();
             let text = error.map(|error| format!("tasks have no IPv6 uplink: {error}"));
             problems.set(Topic::Uplinks, text);
-            let mesh = DesiredMesh::of(&attached, uplinks.tasks());
+            let mesh = DesiredMesh::of(&attached, uplinks.tasks(), link_mtu);
             let error = gateway.apply(mesh, &running).await.err();
             is_done &= error.is_none();
             // Check a new device early, unless a check has just caused its setup. Otherwise a
@@ -391,6 +395,7 @@ async fn reconcile(
                 has_checked = true;
                 gateway.check().await;
                 uplinks.check();
+                link.check();
                 firewall = check_host_conflicts(&desired, problems.clone(), firewall).await;
                 true
             }
@@ -444,7 +449,7 @@ async fn probe_peers(
 
 /// Applies the changed networks, and returns whether no retry is needed.
 async fn apply_networks(
-    attached: &NodeNetworks,
+    (attached, link_mtu): (&NodeNetworks, Option<u16>),
     open: &mut BTreeMap<NetworkId, OpenNetwork>,
     desired: &watch::Receiver<Option<NodeNetworks>>,
     networks_tx: &watch::Sender<AppliedNetworks>,
@@ -477,12 +482,15 @@ async fn apply_networks(
             .borrow()
             .get(id)
             .is_some_and(|known| Arc::ptr_eq(known, directory));
-        if is_known && open.get(id).is_some_and(|it| it.segment.uses(&underlay)) {
+        let path_mtu = mtu::path_mtu(&directory.network, &underlay, link_mtu);
+        let is_current = |it: &OpenNetwork| it.segment.uses(&underlay, path_mtu);
+        if is_known && open.get(id).is_some_and(is_current) {
             continue;
         }
         let is_cut_off =
             underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
-        match apply_network(attached.node, directory, &underlay, open, desired).await {
+        let path = (&underlay, path_mtu);
+        match apply_network(attached.node, directory, path, open, desired).await {
             // Do not publish the network as applied yet, so that no container starts before the
             // peers know this node's WireGuard key.
             Ok(()) if is_cut_off => {}
@@ -501,16 +509,18 @@ async fn apply_networks(
 async fn apply_network(
     node: NodeId,
     directory: &Arc<Directory>,
-    underlay: &Underlay,
+    (underlay, path_mtu): (&Underlay, u16),
     open: &mut BTreeMap<NetworkId, OpenNetwork>,
     desired: &watch::Receiver<Option<NodeNetworks>>,
 ) -> Result<(), CommandError> {
     let id = directory.network.id;
     if let Some(open) = open.get_mut(&id) {
-        return open.segment.apply(directory, node, underlay).await;
+        open.segment.apply(directory, node, underlay).await?;
+        return open.segment.fit(&directory.network, path_mtu).await;
     }
     let mut segment = Segment::open(directory).await?;
     segment.apply(directory, node, underlay).await?;
+    segment.fit(&directory.network, path_mtu).await?;
     let sockets = segment::dns_sockets(&directory.network).await?;
     let resolver = tokio::spawn(dns::serve(sockets, id, desired.clone()));
     let resolver = AbortOnDropHandle::new(resolver);

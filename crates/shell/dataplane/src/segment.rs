@@ -15,7 +15,7 @@ use crate::family::Family;
 use crate::host::{DNS_PORT, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, ensure_wireguard_namespace, on_own_thread};
 use crate::script::{BRIDGE, Changes, Forwarding, Services, mac, rules};
-use crate::{conntrack, return_path};
+use crate::{conntrack, mtu, return_path};
 
 /// The prefix of swarmd's namespaces.
 const PREFIX: &str = "swarmd-";
@@ -59,6 +59,8 @@ pub(crate) struct Segment {
     device: String,
     /// The applied underlay, or `None` if unknown.
     underlay: Option<Underlay>,
+    /// The applied [`mtu::path_mtu`], or `None` if unknown.
+    path_mtu: Option<u16>,
     gateway: Ipv4Addr,
     /// The applied entries, or `None` if they must be read from the kernel.
     forwarding: Option<Forwarding>,
@@ -113,6 +115,7 @@ impl Segment {
             vni,
             device: device_of(vni),
             underlay: None,
+            path_mtu: None,
             gateway,
             forwarding: None,
             rules: String::new(),
@@ -206,9 +209,24 @@ impl Segment {
         self.namespace.within(connect).await
     }
 
-    /// Whether this underlay is the applied one.
-    pub(crate) fn uses(&self, underlay: &Underlay) -> bool {
-        self.underlay.as_ref() == Some(underlay)
+    /// Whether this underlay and path MTU are the applied ones.
+    pub(crate) fn uses(&self, underlay: &Underlay, path_mtu: u16) -> bool {
+        self.underlay.as_ref() == Some(underlay) && self.path_mtu == Some(path_mtu)
+    }
+
+    /// Fits the network's packets to the path between the nodes.
+    pub(crate) async fn fit(
+        &mut self,
+        network: &Arc<Network>,
+        path_mtu: u16,
+    ) -> Result<(), CommandError> {
+        if self.path_mtu.take() != Some(path_mtu) {
+            let network = network.clone();
+            let fit = move || mtu::fit(&network, path_mtu);
+            self.namespace.within(fit).await?;
+        }
+        self.path_mtu = Some(path_mtu);
+        Ok(())
     }
 
     /// Reconciles the segment with a directory. After a failure, the next call rereads the kernel.

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::data_path::{TrafficEncryption, TunnelReport};
 
-pub(crate) use self::device::{OVERHEAD_BYTES, remove_all};
+pub(crate) use self::device::remove_all;
 pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 use self::keys::KeyPair;
 use self::peers::Endpoints;

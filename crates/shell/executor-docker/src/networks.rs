@@ -278,11 +278,15 @@ async fn create_gateway(engine: &Engine) {
     ];
     let option =
         |(key, value): (_, &str)| (format!("com.docker.network.bridge.{key}"), value.into());
+    let mut options = HashMap::from(options.map(option));
+    // Otherwise containers invite servers to send larger packets than the machine can receive.
+    let small_link = dataplane::outbound_mtu().filter(|mtu| *mtu < types::mtu::ETHERNET);
+    options.extend(small_link.map(|mtu| (types::network::MTU_OPTION.to_owned(), mtu.to_string())));
     let request = NetworkCreateRequest {
         name: GATEWAY_BRIDGE.to_owned(),
         driver: Some("bridge".to_owned()),
         enable_ipv6: Some(false),
-        options: Some(options.map(option).into()),
+        options: Some(options),
         labels: Some([(LABEL_GATEWAY.to_owned(), String::new())].into()),
         ..NetworkCreateRequest::default()
     };

@@ -4,11 +4,12 @@
 //! retries. Callers set their own timeouts: dropping a request or a response closes the connection.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{HOST, RETRY_AFTER};
 use http::uri::Authority;
-use http::{Request, Response};
+use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -20,6 +21,9 @@ use tokio_rustls::TlsConnector;
 
 /// An I/O, TLS or HTTP error. Its message never contains the request's path, which may be secret.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// A response whose body has not been read yet.
+pub type Response = http::Response<Incoming>;
 
 /// The credentials for a server that requires mutual TLS.
 pub struct ClientCertificate {
@@ -79,7 +83,7 @@ impl Client {
         &self,
         server: &Authority,
         mut request: Request<Bytes>,
-    ) -> Result<Response<Incoming>, Error> {
+    ) -> Result<Response, Error> {
         request.headers_mut().insert(HOST, server.as_str().parse()?);
         let (host, port) = self.endpoint(server);
         let tcp = TcpStream::connect((host, port)).await?;
@@ -101,11 +105,19 @@ impl Client {
 async fn exchange(
     io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Bytes>,
-) -> Result<Response<Incoming>, Error> {
+) -> Result<Response, Error> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
     // The task exits when the sender and the response are dropped.
     tokio::spawn(connection);
     Ok(sender.send_request(request.map(Full::new)).await?)
+}
+
+/// Returns how long a response asks the client to wait. `Retry-After` holds seconds or a date.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    let until = || httpdate::parse_http_date(value).ok();
+    let seconds = value.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| until()?.duration_since(SystemTime::now()).ok())
 }
 
 /// Reads a whole response body.

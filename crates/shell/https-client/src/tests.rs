@@ -13,7 +13,7 @@ use super::*;
 
 const OK_HEADERS: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n";
 
-type PendingResponse = JoinHandle<Result<Response<Incoming>, Error>>;
+type PendingResponse = JoinHandle<Result<Response, Error>>;
 
 /// Spawns a request, and returns the server's end of its connection.
 async fn post(client: Client) -> (PendingResponse, TcpStream) {
@@ -128,4 +128,15 @@ async fn rejects_an_untrusted_root_and_a_wrong_name() {
         let error = response.await.unwrap().unwrap_err().to_string();
         assert!(error.contains("invalid peer certificate"), "{error}");
     }
+}
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let pause = |value: &str| {
+        let header = (http::header::RETRY_AFTER, value.parse().unwrap());
+        crate::retry_after(&http::HeaderMap::from_iter([header]))
+    };
+    assert_eq!(pause("120").map(|pause| pause.as_secs()), Some(120));
+    assert!(pause("Fri, 31 Dec 9999 23:59:59 GMT").is_some());
+    assert_eq!(pause("soon"), None);
 }

@@ -2,10 +2,9 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
@@ -77,8 +76,7 @@ impl Client {
         head.uri = uri.path_and_query().map_or("/", |p| p.as_str()).parse()?;
         let request = Request::from_parts(head, body);
         let (head, body) = self.https.send(authority, request).await?.into_parts();
-        let pause = head.headers.get(RETRY_AFTER);
-        let pause = pause.and_then(|value| retry_after(value.to_str().ok()?));
+        let pause = https_client::retry_after(&head.headers);
         *self
             .retry_after
             .lock()
@@ -86,12 +84,6 @@ impl Client {
         let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
         Ok(Response::from_parts(head, Full::new(body)).into())
     }
-}
-
-fn retry_after(value: &str) -> Option<Duration> {
-    let until = || httpdate::parse_http_date(value).ok();
-    let seconds = value.parse().ok().map(Duration::from_secs);
-    seconds.or_else(|| until()?.duration_since(SystemTime::now()).ok())
 }
 
 impl HttpClient for Client {
@@ -105,17 +97,5 @@ impl HttpClient for Client {
             let answer = answer.map_err(|late| instant_acme::Error::Other(Box::new(late)))?;
             answer.map_err(instant_acme::Error::Other)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        assert_eq!(retry_after("120"), Some(Duration::from_secs(120)));
-        assert!(retry_after("Fri, 31 Dec 9999 23:59:59 GMT").is_some());
-        assert_eq!(retry_after("soon"), None);
     }
 }

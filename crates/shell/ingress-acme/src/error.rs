@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use instant_acme::Problem;
 
-/// Longer error details from the CA are truncated.
-const DETAIL_CHARS_MAX: usize = 300;
+/// Longer error details from the CA are truncated. A detail may end with a signed link of several
+/// hundred characters, which is useless unless it is whole.
+const DETAIL_CHARS_MAX: usize = 2_000;
+
+/// Part of the link with which Let's Encrypt lets a subscriber lift the pause of a host.
+const UNPAUSE_PATH: &str = "/unpause?";
 
 /// A step of an order that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +53,13 @@ impl From<&Problem> for Error {
     fn from(problem: &Problem) -> Self {
         let kind = problem.r#type.as_deref().unwrap_or_default();
         let kind = kind.rsplit(':').next().unwrap_or_default();
+        let detail = printable(problem.detail.as_deref().unwrap_or(kind));
+        let is_paused = detail.contains(UNPAUSE_PATH);
         let cause = match kind {
+            _ if is_paused => {
+                "the CA has paused this host after many failures; correct its DNS record, and open \
+                 the link"
+            }
             "dns" => "the CA finds no DNS record for the host",
             "connection" => "the CA cannot reach port 80; check the DNS record and the firewall",
             "unauthorized" | "incorrectResponse" => {
@@ -60,11 +70,12 @@ impl From<&Problem> for Error {
             "rejectedIdentifier" => "the CA does not sign this name",
             _ => "the CA refused the request",
         };
-        let detail = printable(problem.detail.as_deref().unwrap_or(kind));
+        // The space keeps terminals and chat services from taking the parenthesis for the link.
+        let end = if is_paused { " )" } else { ")" };
         Self {
             is_transient: matches!(kind, "rateLimited" | "serverInternal" | "badNonce"),
             is_account_lost: kind == "accountDoesNotExist",
-            ..Self::fatal(format!("{cause} ({detail})"))
+            ..Self::fatal(format!("{cause} ({detail}{end}"))
         }
     }
 }
@@ -97,5 +108,17 @@ mod tests {
         let error = Error::from(&serde_json::from_str::<Problem>(problem).unwrap());
         assert_eq!(error.message, "the CA's rate limit is reached (a b)");
         assert!(error.is_transient);
+    }
+
+    #[test]
+    fn a_pause_is_named_and_keeps_its_whole_link() {
+        let link = format!("https://ca.example/sfe/v1/unpause?jwt={}", "x".repeat(600));
+        let problem = serde_json::json!({
+            "type": "urn:ietf:params:acme:error:rateLimited",
+            "detail": format!("No certificates for a.example for now. See: {link}"),
+        });
+        let error = Error::from(&serde_json::from_value::<Problem>(problem).unwrap());
+        assert!(error.message.starts_with("the CA has paused this host"));
+        assert!(error.message.split(' ').any(|word| word == link));
     }
 }

@@ -55,6 +55,18 @@ fn links() -> Links {
     }
 }
 
+/// Returns the MTU of the link that carries the traffic of tasks. `addr` is the data path address
+/// or its interface, if the node has one.
+pub(crate) fn link_mtu(addr: Option<&str>, addresses: &Addresses) -> Option<u16> {
+    let advertised = addresses.advertise.parse().map(|at: SocketAddr| at.ip());
+    let ip = addr.map_or(advertised.ok(), local_address);
+    let mut all = if_addrs::get_if_addrs().ok()?.into_iter();
+    let own = all.find(|it| Some(it.ip()) == ip && !it.is_loopback());
+    // The name of an address may have a label, as in `eth0:1`.
+    let own = own.and_then(|it| dataplane::interface_mtu(it.name.split(':').next()?));
+    own.or_else(dataplane::outbound_mtu)
+}
+
 /// The advertised address, if the operator chose it and VXLAN can use it.
 pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
     let chosen = Some(&addresses.advertise).filter(|_| !addresses.is_detected)?;

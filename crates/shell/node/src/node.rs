@@ -353,6 +353,7 @@ fn forget_token(start: &mut Start) {
 /// Adds what the executor cannot know to the node's description.
 fn amend(
     config: &Arc<NodeConfig>,
+    (data_path, addresses): (Option<String>, Addresses),
     stored_tls: watch::Receiver<Option<TlsInfo>>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
     let config = config.clone();
@@ -362,6 +363,14 @@ fn amend(
         }
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(k, v)| (k.clone(), v.clone())));
+        if config.plane.get().is_some()
+            && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
+        {
+            labels.insert(
+                types::network_status::LINK_MTU_LABEL.into(),
+                mtu.to_string(),
+            );
+        }
         if config.executor.is_local() {
             description.engine.plugins.push(types::ingress::plugin());
         }
@@ -433,7 +442,11 @@ impl Node {
             database,
             connect: connect.clone(),
             managers: startup.managers,
-            amend: amend(&config, supervisor.stored_tls()),
+            amend: amend(
+                &config,
+                (data_path.clone(), addresses.clone()),
+                supervisor.stored_tls(),
+            ),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };

@@ -56,15 +56,30 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
         0 => return,
         port => format!("{port}/udp"),
     };
+    let names = |holds: fn(&SurveyedNode) -> bool| -> Vec<_> {
+        let nodes = survey.nodes.iter().filter(|node| holds(node));
+        nodes.map(|node| name_of(evidence, &node.id)).collect()
+    };
     if survey.prepares_encryption {
         let problem =
             "traffic is not encrypted yet: not all nodes reach each other through WireGuard";
-        let fix = format!("open {port} between the nodes");
+        let fix = match names(|node| node.is_disconnected)[..] {
+            [] => format!("open {port} between the nodes"),
+            ref stopped => format!("start swarmd on {}", listed(stopped)),
+        };
         report.check(Check::Network, "").warn(problem.into(), &fix);
+    }
+    let unconfirmed = names(|node| node.may_send_cleartext);
+    for name in &unconfirmed {
+        let problem = "the node has not confirmed that traffic is encrypted, so its containers may \
+                       still send cleartext";
+        let fix = "start swarmd there, or turn the machine off and remove the node";
+        report.check(Check::Network, name).fail(problem.into(), fix);
     }
     let count = |kind| up().filter(|node| node.wireguard == kind).count();
     let scope = match survey.encrypts_traffic {
-        true => "all networks and the routing mesh",
+        true if unconfirmed.is_empty() => "all networks and the routing mesh",
+        true => "traffic only on the nodes that are up",
         false => "the networks with the option \"encrypted\"",
     };
     report.notes.push(format!(
@@ -143,8 +158,7 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
 }
 
 fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
-    let (mut silent, mut narrow) = (Vec::new(), Vec::new());
-    let (mut severity, mut bytes) = (Severity::Warning, 0);
+    let (mut silent, mut severity) = (Vec::new(), Severity::Warning);
     for probe in &node.peers {
         let peer = evidence.survey.nodes.iter().find(|n| n.ip == probe.ip);
         let Some(peer) = peer.filter(|peer| is_conclusive(evidence, peer, probe)) else {
@@ -157,12 +171,6 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
             if probe.is_tunneled {
                 severity = Severity::Error;
             }
-            continue;
-        }
-        report.ran.insert(Check::Mtu);
-        if !probe.large_passes {
-            narrow.push(name_of(evidence, &peer.id));
-            bytes = probe.large_bytes;
         }
     }
     if !silent.is_empty() {
@@ -174,13 +182,6 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
         report
             .check(Check::Ports, name)
             .add(severity, problem, &fix);
-    }
-    if !narrow.is_empty() {
-        let names = listed(&narrow);
-        let problem = format!("small packets reach {names}, but those of {bytes} bytes are lost");
-        let fix = "lower the MTU of the nodes' interfaces to that of the path, and create networks \
-                   with a com.docker.network.driver.mtu that is 50 lower still";
-        report.check(Check::Mtu, name).fail(problem, fix);
     }
 }
 

@@ -202,3 +202,44 @@ fn reports_proxy_port_encryption_and_advertised_address_problems() {
         (e.survey.wireguard_port, e.survey.prepares_encryption) = (4790, true);
     });
 }
+
+#[test]
+fn reports_nodes_that_encryption_waits_for_or_has_missed() {
+    finds("start swarmd on b", |e| {
+        (e.survey.wireguard_port, e.survey.prepares_encryption) = (4790, true);
+        e.survey.nodes[1].is_disconnected = true;
+    });
+    finds("may still send cleartext", |e| {
+        (e.survey.wireguard_port, e.survey.encrypts_traffic) = (4790, true);
+        e.survey.nodes[1].may_send_cleartext = true;
+        assert!(!evaluate(e).notes.concat().contains("all networks"));
+    });
+}
+
+#[test]
+fn reports_networks_that_are_too_large_for_a_link_and_narrow_encrypted_paths() {
+    let with_network = |e: &mut Evidence, mtu, link_mtu, is_dual_stack| {
+        e.survey.nodes[1].link_mtu = link_mtu;
+        e.survey.networks = vec![wire::swarm::v1::SurveyedNetwork {
+            name: "front".into(),
+            mtu,
+            overhead_bytes: 50,
+            is_dual_stack,
+        }];
+    };
+    finds("link of 1450 bytes: front; TCP adapts", |e| {
+        with_network(e, 1450, 1450, false);
+    });
+    finds("", |e| with_network(e, 1400, 1450, false));
+    finds("", |e| with_network(e, 1280, 1280, true));
+    finds("another node hang", |e| {
+        with_network(e, 1450, 0, false);
+        node(e, "b").version = "0.3.0".into();
+        node(e, "b").peers[0].large_bytes = 1450;
+    });
+    finds("small packets reach b, but", |e| {
+        let node = node(e, "a");
+        node.encrypted_peers = std::mem::take(&mut node.peers);
+        node.encrypted_peers[0].large_passes = false;
+    });
+}

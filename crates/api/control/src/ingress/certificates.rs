@@ -19,6 +19,13 @@ use crate::error::ControlError;
 /// Pauses after failures, in minutes. Let's Encrypt allows five failures for a host in an hour.
 const BACKOFF_MINUTES: [u64; 4] = [1, 4, 16, 60];
 
+/// After this many failures, which take about a day, the pause is [`SLOW_PAUSE`].
+const HOURLY_FAILURES_MAX: u32 = 27;
+
+/// Let's Encrypt pauses a host after 1,152 consecutive failures, and forgives one a day. With two
+/// attempts a day, that takes three years.
+const SLOW_PAUSE: Duration = Duration::from_secs(12 * 60 * 60);
+
 /// Pause after a failure that was not the host's fault, such as a CA that could not be reached.
 const TRANSIENT_PAUSE: Duration = Duration::from_secs(15);
 
@@ -178,6 +185,7 @@ pub fn failed(
         true => TRANSIENT_PAUSE
             .saturating_mul(1 << before.failures.min(8))
             .min(backoff),
+        false if before.failures >= HOURLY_FAILURES_MAX => SLOW_PAUSE,
         false => backoff,
     };
     let keeps_order = is_transient && before.failures % RESUMPTIONS_MAX != RESUMPTIONS_MAX - 1;

@@ -23,6 +23,20 @@ fn a_host_fails_at_most_four_times_in_an_hour_and_retry_after_is_honoured() {
 }
 
 #[test]
+fn a_host_that_fails_for_two_years_is_not_paused_by_lets_encrypt() {
+    let (mut attempts, days) = (Attempts::default(), 730);
+    while attempts.next < Timestamp::from_secs(days * 86_400) {
+        let now = attempts.next;
+        attempts = failed(&attempts, String::new(), (false, None), now);
+        let hours_max = if now.secs() < 86_400 { 1 } else { 12 };
+        assert!(attempts.next.since(now) <= Duration::from_secs(hours_max * 3_600));
+    }
+    assert!(u64::from(attempts.failures) - days < 1_152);
+    let outage = failed(&attempts, String::new(), (true, None), Timestamp::ZERO);
+    assert_eq!(outage.next, Timestamp::from_secs(3_600));
+}
+
+#[test]
 fn an_order_is_resumed_after_temporary_failures_but_not_for_ever() {
     let mut attempts = Attempts {
         order_url: "order".to_owned(),

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use cluster_state::State;
+use types::data_path::TrafficEncryption;
 use types::service::{CanaryPhase, UpdateState};
 use types::{NodeId, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
+use crate::network::data_path::may_send_cleartext;
 use crate::service::TaskCounts;
 use crate::{Member, hint};
 
@@ -65,6 +67,9 @@ fn problem(kind: &str, critical: bool, (object_kind, name): (&str, &str), text: 
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
     let mut all = of_managers(state, managers);
     all.extend(of_nodes(state));
+    all.extend(of_encryption(state));
+    all.extend(of_secrets(state));
+    all.extend(of_webhooks(state));
     for tasks in Census::of(state).services.values() {
         all.extend(of_service(tasks, now));
     }
@@ -132,6 +137,53 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         all.push(problem("node-disk-full", false, ("node", &name), &text));
     }
     all
+}
+
+fn of_encryption(state: &State) -> Vec<Problem> {
+    let mut all = Vec::new();
+    let mode = state.cluster().map(|cluster| cluster.traffic_encryption);
+    if mode == Some(TrafficEncryption::Preparing) {
+        let text = format!(
+            "traffic is not encrypted yet: not all nodes reach each other through WireGuard\n\
+             hint: {DOCTOR}"
+        );
+        all.push(problem("encryption-pending", false, ("cluster", ""), &text));
+    }
+    let nodes = state.nodes().iter();
+    for node in nodes.filter(|node| may_send_cleartext(state, node)) {
+        let name = state.node_name(node.id);
+        let text = format!(
+            "node {name} has not confirmed that traffic is encrypted, so its containers may still \
+             send cleartext\nhint: start swarmd on {name}, or turn the machine off and remove the \
+             node"
+        );
+        all.push(problem("node-unencrypted", false, ("node", &name), &text));
+    }
+    all
+}
+
+/// Reports the secrets with a driver that earlier releases accepted.
+fn of_secrets(state: &State) -> impl Iterator<Item = Problem> {
+    let secrets = state.secrets().iter();
+    secrets.filter(|s| s.spec.driver.is_some()).map(|secret| {
+        let name = &secret.spec.annotations.name;
+        let text = format!(
+            "secret {name} has a driver, which is not supported, so tasks get an empty file\n\
+             hint: create a secret from a file, move the services to it, and remove {name}"
+        );
+        problem("secret-driver", false, ("secret", name), &text)
+    })
+}
+
+fn of_webhooks(state: &State) -> impl Iterator<Item = Problem> {
+    let webhooks = state.webhooks().iter();
+    webhooks.filter(|webhook| webhook.is_failing).map(|webhook| {
+        let name = &webhook.annotations.name;
+        let text = format!(
+            "deliveries to webhook {name} fail\nhint: `swarmctl alert webhook ls` shows the cause"
+        );
+        problem("webhook-failing", false, ("webhook", name), &text)
+    })
 }
 
 fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {

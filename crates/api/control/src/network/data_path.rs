@@ -61,6 +61,17 @@ pub fn must_encrypt(state: &State) -> bool {
     cluster.is_some_and(|cluster| cluster.traffic_encryption == TrafficEncryption::On)
 }
 
+/// Whether encryption is on, but a node that is away may not know that yet.
+pub fn may_send_cleartext(state: &State, node: &Node) -> bool {
+    must_encrypt(state) && node.may_have_missed_encryption()
+}
+
+/// Whether a node with overlay networks has no session, and is not down yet. Encryption waits for
+/// such a node.
+pub fn is_disconnected(node: &Node) -> bool {
+    node.carries_networks() && !matches!(node.status.state, NodeState::Ready | NodeState::Down)
+}
+
 /// Rejects `what`, a feature that needs WireGuard, if the feature level is too low or a service
 /// publishes WireGuard's port.
 pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
@@ -266,7 +277,8 @@ fn set_mode(draft: &mut Draft, mode: TrafficEncryption) -> Result<()> {
     crud::update(draft, cluster, State::clusters)?;
     for known in state.nodes().iter() {
         let mut node = Node::clone(known);
-        node.data_path.must_encrypt = mode == TrafficEncryption::On;
+        // A node that can encrypt sets this with its next report, which confirms the switch.
+        node.data_path.must_encrypt = mode == TrafficEncryption::On && !node.can_encrypt();
         if let Some(tunnel) = &mut node.data_path.tunnel {
             tunnel.is_ready = false;
         }
@@ -299,6 +311,8 @@ pub fn status(state: &State) -> pb::EncryptionStatus {
         hostname: state.node_name(node.id),
         is_down: node.status.state == NodeState::Down,
         can_encrypt: node.can_encrypt(),
+        may_send_cleartext: may_send_cleartext(state, node),
+        is_disconnected: is_disconnected(node),
         tunnel: node.data_path.tunnel.as_deref().map(Into::into),
         is_key_due: Peer::of(node, state).is_some_and(|peer| peer.is_key_due),
         data_path_addr: node

@@ -162,12 +162,27 @@ fn generic(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
         .get_or_insert_default()
         .reservations
         .get_or_insert_default();
-    edit.items(
-        &mut reservations.generic,
-        |r, name| resource::generic_kind(r) == name,
-        |r| resource::generic_kind(r).to_owned(),
-        |text| resource::generic(text).map(|r| vec![r]),
-    )
+    let kind = resource::generic_kind;
+    let removed = edit.edits.removed(edit.list);
+    let reserved = &mut reservations.generic;
+    reserved.retain(|old| !removed.iter().any(|name| name == kind(old)));
+    let mut added = Vec::new();
+    for text in edit.edits.added(edit.list) {
+        let refuse = |why| SpecError::flag(&edit.edits.flag(edit.list), text, why);
+        added.push(resource::generic(text).map_err(refuse)?);
+    }
+    // A kind may be repeated. Its new reservations replace the old ones in place, so that an
+    // update with the same values replaces no task.
+    let replaced: BTreeSet<_> = added.iter().map(|new| kind(new).to_owned()).collect();
+    for old in std::mem::take(reserved) {
+        match added.iter().position(|new| kind(new) == kind(&old)) {
+            Some(at) => reserved.push(added.remove(at)),
+            None if replaced.contains(kind(&old)) => {}
+            None => reserved.push(old),
+        }
+    }
+    reserved.append(&mut added);
+    Ok(())
 }
 
 fn networks(networks: &mut Vec<NetworkAttachmentConfig>, edit: &Edit<'_>, ids: &Ids) -> Result<()> {

@@ -16,7 +16,7 @@ pub struct Problem {
     pub kind: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub critical: bool,
-    /// `cluster`, `node`, `service`, `volume`, `route` or `backup`.
+    /// `cluster`, `node`, `service`, `volume`, `route`, `backup`, `secret` or `webhook`.
     #[prost(string, tag = "3")]
     pub object_kind: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
@@ -34,6 +34,9 @@ pub struct AddWebhookRequest {
     pub url: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub delay_secs: u64,
+    /// The payload has only the field `text`. It needs feature level 4.
+    #[prost(bool, tag = "270")]
+    pub is_text_only: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WebhookRequest {
@@ -61,6 +64,8 @@ pub struct WebhookSummary {
     /// Why the last delivery of this leader failed; empty if it did not.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "270")]
+    pub is_text_only: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ComeBackRequest {
@@ -818,6 +823,10 @@ pub struct WebhookRecord {
     pub delay_secs: u64,
     #[prost(string, repeated, tag = "6")]
     pub reported: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "270")]
+    pub is_text_only: bool,
+    #[prost(bool, tag = "271")]
+    pub is_failing: bool,
 }
 /// How far the canaries of an update are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2556,6 +2565,12 @@ pub struct NodeEncryption {
     /// Where other nodes send the traffic of its tasks.
     #[prost(string, tag = "7")]
     pub data_path_addr: ::prost::alloc::string::String,
+    /// Encryption is on, but the node has been away since before it could confirm that.
+    #[prost(bool, tag = "270")]
+    pub may_send_cleartext: bool,
+    /// It has no session, and is not down yet.
+    #[prost(bool, tag = "271")]
+    pub is_disconnected: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetEncryptionRequest {
@@ -2636,6 +2651,21 @@ pub struct SurveyResponse {
     /// 0 unless the nodes run WireGuard.
     #[prost(uint32, tag = "112")]
     pub wireguard_port: u32,
+    /// The overlay networks with the largest packets, at most 100.
+    #[prost(message, repeated, tag = "270")]
+    pub networks: ::prost::alloc::vec::Vec<SurveyedNetwork>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyedNetwork {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub mtu: u32,
+    /// What VXLAN and WireGuard add to its packets.
+    #[prost(uint32, tag = "3")]
+    pub overhead_bytes: u32,
+    #[prost(bool, tag = "4")]
+    pub is_dual_stack: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyedNode {
@@ -2674,6 +2704,14 @@ pub struct SurveyedNode {
     /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none.
     #[prost(string, tag = "112")]
     pub proxy_addr: ::prost::alloc::string::String,
+    /// The MTU of the link that carries its tasks' traffic; 0 if unknown.
+    #[prost(uint32, tag = "270")]
+    pub link_mtu: u32,
+    /// As in `NodeEncryption`.
+    #[prost(bool, tag = "271")]
+    pub may_send_cleartext: bool,
+    #[prost(bool, tag = "272")]
+    pub is_disconnected: bool,
 }
 /// No error text: that can quote the output of the task.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2755,6 +2793,9 @@ pub struct Examination {
     /// Those of `proxy_addrs` that accepted no connection.
     #[prost(string, repeated, tag = "111")]
     pub silent_proxy_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Probes through WireGuard, to at most 64 of the peers that are up and not behind NAT.
+    #[prost(message, repeated, tag = "270")]
+    pub encrypted_peers: ::prost::alloc::vec::Vec<PeerProbe>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FileSystemFacts {

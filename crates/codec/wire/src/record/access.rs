@@ -138,6 +138,8 @@ pub(crate) fn webhook(webhook: &Webhook) -> v1::WebhookRecord {
         url: Bytes::copy_from_slice(webhook.url.expose()),
         delay_secs: webhook.delay.as_secs(),
         reported: webhook.reported.iter().cloned().collect(),
+        is_text_only: webhook.is_text_only,
+        is_failing: webhook.is_failing,
     }
 }
 
@@ -149,5 +151,7 @@ pub(crate) fn read_webhook(record: v1::WebhookRecord) -> Result<Webhook> {
         url: SecretBytes::new(&record.url[..]),
         delay: Duration::from_secs(record.delay_secs),
         reported: record.reported.into_iter().collect(),
+        is_text_only: record.is_text_only,
+        is_failing: record.is_failing,
     })
 }

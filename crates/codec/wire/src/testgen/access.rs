@@ -77,6 +77,8 @@ impl Gen {
             url: self.secret_bytes(),
             delay: Duration::from_secs(self.pick(&[0, 30, 3_600])),
             reported: self.ordered(|g| g.text()),
+            is_text_only: self.pick(&[false, true]),
+            is_failing: self.pick(&[false, true]),
         }
     }
 }

@@ -253,6 +253,42 @@ fn prefers_subnets_outside_node_routes() {
     }
 }
 
+#[test]
+fn the_mtu_of_a_new_network_fits_the_smallest_link() {
+    let mtu_option = types::network::MTU_OPTION;
+    for (links, option, ipv6_enabled, expected) in [
+        (["1500", "9000"], None, false, 1450),
+        (["1500", "1450"], None, false, 1400),
+        (["nonsense", "1280"], None, false, 1230),
+        (["1500", "1280"], None, true, 1280),
+        (["1500", "0"], None, false, 576),
+        (["9000", "9000"], Some(("encrypted", "")), false, 1370),
+        (["1500", "1450"], Some(("encrypted", "")), false, 1320),
+        (["1280", "1280"], Some((mtu_option, "1440")), false, 1440),
+    ] {
+        let mut harness = Harness::new();
+        for (n, link) in (1..).zip(links) {
+            let mut description = NodeDescription::default();
+            let label = types::network_status::LINK_MTU_LABEL;
+            description.engine.labels.insert(label.into(), link.into());
+            let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
+            node.description = Some(Arc::new(description));
+            harness.apply(vec![Action::Create(Object::from(node))]);
+        }
+        let driver = option.map(|(key, value)| types::Driver {
+            name: String::new(),
+            options: [(key.to_owned(), value.to_owned())].into(),
+        });
+        let spec = NetworkSpec {
+            driver,
+            ipv6_enabled,
+            ..wanted("a", "")
+        };
+        let network = allocate_network(&harness.state, spec, &mut harness.entropy).unwrap();
+        assert_eq!(network.mtu(), expected, "{links:?} {option:?}");
+    }
+}
+
 impl Harness {
     /// Creates the attachment task of a standalone container.
     fn attach(&mut self, network: &Network, address: &str) -> TaskId {

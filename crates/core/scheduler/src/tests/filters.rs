@@ -150,6 +150,40 @@ fn counted_units_are_never_exceeded() {
     );
 }
 
+/// The expected results are those of Docker 28 in swarm mode, which also repeats shared units.
+#[test]
+fn repeated_reservations_must_each_fit_and_add_up_only_if_they_are_counted() {
+    let counted = |value| GenericResource::Discrete {
+        kind: "gpu".into(),
+        value,
+    };
+    let three = || node_with(1, |d| d.resources.generic = vec![counted(3)]);
+    let named = || gpus(1, &["a", "b", "c"]);
+    for (node, reserved, held, left) in [
+        (three(), [1, 1], vec![1, 1], 1),
+        (three(), [2, 2], vec![2, 2], 0),
+        (three(), [1, 4], vec![], 3),
+        (named(), [1, 2], vec![1, 1], 1),
+        (named(), [3, 2], vec![1, 1, 1], 0),
+    ] {
+        let mut world = World::with([node]);
+        world.create(service(1, |s| {
+            reserve(s, 0, 0);
+            let reservations = s.task.resources.reservations.as_mut().unwrap();
+            reservations.generic = reserved.map(counted).into();
+        }));
+        let first = world.pending(1, 1)[0];
+        world.settle();
+        let assigned = world.task(first).assigned_generic_resources.iter();
+        assert_eq!(assigned.map(|r| r.units()).collect::<Vec<_>>(), held);
+        world.create(service(2, |s| ask_generic(s, "gpu", 1)));
+        let others = world.pending(2, 4);
+        world.settle();
+        let placed = others.iter().filter(|t| world.task(**t).node_id.is_some());
+        assert_eq!(placed.count(), left, "{reserved:?}");
+    }
+}
+
 fn with_plugins(n: u64, plugins: &[(&str, &str)]) -> Node {
     node_with(n, |d| {
         d.engine = EngineDescription {

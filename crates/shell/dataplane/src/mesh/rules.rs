@@ -12,6 +12,7 @@ use super::targets::{Local, Port, PortTargets, Target};
 use super::tunnel::{BRIDGES, FAR_ENDS, mark, tunnels};
 use crate::family::Family;
 use crate::host::DNS_PORT;
+use crate::mtu::clamp_mss;
 use crate::reserved::{MARK, MARK_MASK, TUNNEL, UPLINK_PREFIX};
 use crate::script::{line, list, mac};
 
@@ -29,6 +30,7 @@ pub(crate) fn rules(
         format_args!("table {} swarmd_mesh {{", family.nft()),
     );
     guard_chains(&mut text);
+    mss_chains(&mut text, family, desired.path_mtu);
     if desired.underlay.is_encrypted() {
         confinement_chain(&mut text, family);
     }
@@ -316,7 +318,7 @@ fn between_containers(local: &Local) -> String {
     own + &same.join(" ")
 }
 
-/// Restricts the tunnels to published ports, and clamps the TCP segment size.
+/// Restricts the tunnels to published ports.
 fn guard_chains(text: &mut String) {
     for hook in ["input", "forward"] {
         line(
@@ -337,11 +339,20 @@ fn guard_chains(text: &mut String) {
              oifname \"{TUNNEL}\" ct state new ct status & dnat == 0 drop; }}"
         ),
     );
+}
+
+/// Clamps the TCP segment size to the tunnels and to the client's link, in both directions. Many
+/// clients never receive the ICMP errors that would tell them to send smaller packets.
+fn mss_chains(text: &mut String, family: Family, path_mtu: u16) {
+    let clamp = clamp_mss(family, path_mtu);
     line(
         text,
         format_args!(
-            "chain fitting {{ type filter hook postrouting priority -150; \
-             oifname \"{TUNNEL}\" tcp flags syn tcp option maxseg size set rt mtu; }}"
+            "chain fitting_in {{ type filter hook prerouting priority -150; \
+             iifname \"{TUNNEL}\" {clamp} }}\n\
+             chain fitting {{ type filter hook postrouting priority -150; \
+             oifname \"{TUNNEL}\" {clamp} ct mark and {MARK_MASK} == {MARK} \
+             tcp flags syn tcp option maxseg size set rt mtu; }}"
         ),
     );
 }

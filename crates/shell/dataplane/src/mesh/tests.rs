@@ -87,6 +87,7 @@ fn rules(mesh: &Mesh) -> String {
         mesh,
         subnets: Vec::new(),
         underlay: overlay::Underlay::Plain,
+        path_mtu: 1450,
         uplinks: BTreeSet::new(),
     };
     let table = PortTargets::find(mesh, node(1), &Local::new(), Family::V4);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use overlay::Peer;
+use types::mtu::{ETHERNET, WIREGUARD_BYTES};
 
 use super::keys::{self, KeyPair};
 use super::peers::{self, Configured};
@@ -23,12 +24,6 @@ const SOCKET: &str = "/var/run/wireguard/swarmd-wg.sock";
 
 /// The hidden command under which this program must call [`run_userspace_wireguard`].
 pub const USERSPACE_LAUNCHER: &str = "userspace-wireguard";
-
-/// What WireGuard adds to a packet over IPv6. Over IPv4 it is 20 bytes less.
-pub(crate) const OVERHEAD_BYTES: u16 = 80;
-
-/// The MTU that is assumed while the node has no peer.
-const ETHERNET_MTU: u16 = 1_500;
 
 /// Peers in one call of `wg`, which takes them as arguments.
 const PEERS_PER_CALL: usize = 500;
@@ -193,7 +188,7 @@ pub(super) async fn tune(
     peer: Option<IpAddr>,
 ) -> Result<(), CommandError> {
     let link = on_own_thread(move || Ok(peer.and_then(host::mtu_towards))).await?;
-    let mtu = link.unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD_BYTES);
+    let mtu = link.unwrap_or(ETHERNET).saturating_sub(WIREGUARD_BYTES);
     let tune = move || {
         let shown = Tool::Ip.run(&["addr", "show", "dev", NAME])?;
         let mut script = String::new();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_state::State;
 use control::monitoring::counters::Counters;
 use control::monitoring::problems::{self, Managers};
-use control::monitoring::webhook::{self, PendingNotifications};
+use control::monitoring::webhook::{self, DeliveryError, Failures, PendingNotifications};
 use futures_util::future::join_all;
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
@@ -23,11 +23,11 @@ use types::id::WebhookId;
 use types::webhook::Webhook;
 use wire::swarm::v1 as pb;
 
-use self::webhook_url::Url;
+use self::webhook_url::{Url, unanswered};
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrStatus;
 
-/// How often the leader checks for problems and retries failed deliveries.
+/// How often the leader checks for problems and for retries that are due.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The most problems in a response or a notification.
@@ -45,8 +45,8 @@ pub struct Alerts {
     store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     own: NodeId,
-    /// Why the last delivery to a webhook failed.
-    errors: Arc<Mutex<BTreeMap<WebhookId, String>>>,
+    /// The webhooks whose last delivery failed.
+    failures: Arc<Mutex<BTreeMap<WebhookId, Failures>>>,
     counters: Arc<Mutex<Counters>>,
 }
 
@@ -58,7 +58,7 @@ impl Alerts {
             store,
             quorum,
             own,
-            errors: Arc::default(),
+            failures: Arc::default(),
             counters: Arc::default(),
         }
     }
@@ -117,8 +117,8 @@ impl Alerts {
         }
     }
 
-    fn errors(&self) -> MutexGuard<'_, BTreeMap<WebhookId, String>> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<WebhookId, Failures>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notifies the webhooks while this manager is the leader, until the future is dropped.
@@ -131,7 +131,7 @@ impl Alerts {
                 self.store.leadership().is_some(),
             );
             pending.retain(|id, _| leads && webhooks.contains(*id));
-            self.errors()
+            self.failures()
                 .retain(|id, _| leads && webhooks.contains(*id));
             if !leads || webhooks.is_empty() {
                 continue;
@@ -145,6 +145,8 @@ impl Alerts {
                     .entry(webhook.id)
                     .or_default()
                     .due(webhook, &keys, now);
+                let next = self.failures().get(&webhook.id).map(|failed| failed.next);
+                let due = due.filter(|_| next.is_none_or(|next| next <= now));
                 deliveries.extend(due.map(|due| self.deliver(webhook, &current, due)));
             }
             join_all(deliveries).await;
@@ -153,17 +155,32 @@ impl Alerts {
 
     async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
         let body = report(&self.store.state(), &webhook.reported, current, &due);
-        if let Err(error) = Box::pin(send(webhook, &body)).await {
-            if self.errors().insert(webhook.id, error.clone()).is_none() {
-                let webhook = &webhook.annotations.name;
-                tracing::warn!(webhook, error, "cannot deliver a webhook; retrying");
+        // If a write fails, the report is sent again, which is better than losing one.
+        match Box::pin(send(webhook, &body)).await {
+            Ok(()) => {
+                self.failures().remove(&webhook.id);
+                let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
+                let _repeated = self.store.write(record).await;
             }
-            return;
+            Err(error) => {
+                if self.count_failure(webhook, error) && !webhook.is_failing {
+                    let record = |draft: &mut _| webhook::set_failing(draft, webhook.id, true);
+                    let _repeated = self.store.write(record).await;
+                }
+            }
         }
-        self.errors().remove(&webhook.id);
-        // If this fails the report is sent again, which is better than losing one.
-        let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
-        let _repeated = self.store.write(record).await;
+    }
+
+    /// Schedules the next attempt, and returns whether the webhook's failures are now a problem.
+    fn count_failure(&self, webhook: &Webhook, error: DeliveryError) -> bool {
+        let (mut all, now) = (self.failures(), clock::now());
+        let failures = all.entry(webhook.id).or_insert_with(|| {
+            let (webhook, error) = (&webhook.annotations.name, &error.message);
+            tracing::warn!(webhook, error, "cannot deliver a webhook; retrying");
+            Failures::default()
+        });
+        failures.add(error, now);
+        failures.is_problem(now)
     }
 }
 
@@ -171,8 +188,24 @@ fn url_of(webhook: &Webhook) -> Result<Url, String> {
     String::from_utf8_lossy(webhook.url.expose()).parse()
 }
 
-async fn send(webhook: &Webhook, body: &Value) -> Result<(), String> {
-    url_of(webhook)?.post(body.to_string()).await
+async fn send(webhook: &Webhook, report: &Value) -> Result<(), DeliveryError> {
+    let body = match webhook.is_text_only {
+        true => json!({"text": report["text"]}).to_string(),
+        false => report.to_string(),
+    };
+    url_of(webhook).map_err(unanswered)?.post(body).await
+}
+
+/// Returns the message of a failed test, with the usual fix for a rejected payload.
+fn with_hint(webhook: &Webhook, error: DeliveryError) -> String {
+    match error.status {
+        Some(400 | 422) if !webhook.is_text_only => format!(
+            "{}\nhint: if the receiver rejects unknown fields, remove the webhook and add it with \
+             --payload text",
+            error.message
+        ),
+        _ => error.message,
+    }
 }
 
 /// Neutralizes markup and mentions, which chat services would interpret in user-chosen names.
@@ -285,9 +318,14 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         current.truncate(PROBLEMS_MAX);
         let keys = current.iter().map(problems::key).collect();
         let body = report(&state, &BTreeSet::new(), &current, &keys);
-        Box::pin(send(webhook, &body))
-            .await
-            .map_err(Status::failed_precondition)?;
+        let sent = Box::pin(send(webhook, &body)).await;
+        sent.map_err(|error| Status::failed_precondition(with_hint(webhook, error)))?;
+        // The receiver works again, so a waiting report need not wait for its retry.
+        self.failures().remove(&webhook.id);
+        if webhook.is_failing {
+            let record = |draft: &mut _| webhook::set_failing(draft, webhook.id, false);
+            self.control.edit(record).await?;
+        }
         Ok(Response::new(pb::WebhookResponse {}))
     }
 
@@ -300,7 +338,10 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
             name: webhook.annotations.name.clone(),
             origin: url_of(webhook).map(|url| url.origin()).unwrap_or_default(),
             delay_secs: webhook.delay.as_secs(),
-            error: self.errors().get(&webhook.id).cloned().unwrap_or_default(),
+            error: (self.failures().get(&webhook.id))
+                .map(|failed| failed.message.clone())
+                .unwrap_or_default(),
+            is_text_only: webhook.is_text_only,
         };
         let webhooks = state.webhooks().by_name_prefix("").map(summary).collect();
         Ok(Response::new(pb::ListWebhooksResponse { webhooks }))

@@ -44,15 +44,17 @@ impl Doctor {
         request.manager_addrs.truncate(TARGETS_MAX);
         request.peer_ips.truncate(TARGETS_MAX);
         let (executor, dir) = (self.config.executor.as_ref(), &self.config.state_dir);
-        let (described, engine, state_disk, sync, (kernel, peers), managers, silent) = tokio::join!(
+        let paths = async { tokio::join!(self.data_path(&request), self.encrypted_paths()) };
+        let (described, engine, state_disk, sync, paths, managers, silent) = tokio::join!(
             self.describe(),
             Box::pin(engine::facts(executor)),
             machine::file_system(dir),
             machine::sync_time(dir),
-            self.data_path(&request),
+            Box::pin(paths),
             managers::probe(&request.manager_addrs),
             silent_proxies(&request.proxy_addrs),
         );
+        let ((kernel, peers), encrypted_peers) = paths;
         let executor_error = described.as_ref().err().cloned().unwrap_or_default();
         let mut described = described.unwrap_or_default();
         let (identity, current) = (self.credentials.identity(), self.credentials.current());
@@ -75,6 +77,7 @@ impl Doctor {
             firewall: machine::firewall().to_owned(),
             managers,
             peers,
+            encrypted_peers,
             advertised_ip: self.advertised.map(|ip| ip.to_string()).unwrap_or_default(),
             silent_proxy_addrs: silent,
         }
@@ -106,14 +109,30 @@ impl Doctor {
         };
         let peers = request.peer_ips.iter().filter_map(|ip| ip.parse().ok());
         let probes = dataplane::probe_paths(&peers.collect::<Vec<_>>(), port).await;
-        let probes = probes.into_iter().map(|probe| pb::PeerProbe {
-            ip: probe.peer.to_string(),
-            is_tunneled: probe.is_tunneled,
-            small_passes: probe.small_passes,
-            large_passes: probe.large_passes,
-            large_bytes: probe.large_bytes.into(),
-        });
-        (Some(kernel), probes.collect())
+        (Some(kernel), probes.iter().map(peer_probe).collect())
+    }
+
+    /// Probes the WireGuard peers, if the node has any.
+    async fn encrypted_paths(&self) -> Vec<pb::PeerProbe> {
+        let own = self.credentials.identity().node_id;
+        let encryption = self.config.plane.attached().and_then(|it| it.encryption);
+        let peers: Vec<_> = (encryption.iter().flat_map(|it| &it.peers))
+            .filter(|(id, peer)| **id != own && peer.is_up)
+            .filter_map(|(_, peer)| Some((peer.endpoint?, peer.address)))
+            .take(TARGETS_MAX)
+            .collect();
+        let probes = dataplane::probe_encrypted_paths(&peers).await;
+        probes.iter().map(peer_probe).collect()
+    }
+}
+
+fn peer_probe(probe: &dataplane::PathProbe) -> pb::PeerProbe {
+    pb::PeerProbe {
+        ip: probe.peer.to_string(),
+        is_tunneled: probe.is_tunneled,
+        small_passes: probe.small_passes,
+        large_passes: probe.large_passes,
+        large_bytes: probe.large_bytes.into(),
     }
 }
 

@@ -112,6 +112,9 @@ fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
     world.mark(3, NodeState::Down);
     world.report(2, 2, None, &[1]).unwrap();
     assert!(must_encrypt(&world.state));
+    for n in 1..=3 {
+        world.report(n, n, None, &[]).unwrap();
+    }
     assert!(world.state.nodes().iter().all(|n| n.data_path.must_encrypt));
     assert!(!world.set(true, false).unwrap());
     world.set(false, false).unwrap();
@@ -122,6 +125,59 @@ fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
             .iter()
             .all(|n| !n.data_path.must_encrypt)
     );
+}
+
+impl World {
+    /// The kinds of the encryption problems, and the nodes that may send cleartext.
+    fn doubts(&self) -> (Vec<String>, Vec<String>) {
+        let all = crate::monitoring::problems::list(&self.state, &<_>::default(), self.now);
+        let kinds = all.into_iter().map(|problem| problem.kind);
+        let nodes = status(&self.state).nodes.into_iter();
+        let nodes = nodes.filter(|node| node.may_send_cleartext);
+        (
+            kinds.filter(|kind| kind.contains("encrypt")).collect(),
+            nodes.map(|node| node.node_id).collect(),
+        )
+    }
+}
+
+#[test]
+fn a_node_that_was_away_at_the_switch_may_send_cleartext_until_it_reports() {
+    let third = (vec!["node-unencrypted".into()], vec![id(3).to_string()]);
+    for (before, force) in [
+        (NodeState::Down, false),
+        (NodeState::Disconnected, true),
+        // The node has failed, but the leader has not noticed yet.
+        (NodeState::Ready, true),
+    ] {
+        let mut world = World::new(3, &[true; 3]);
+        world.mark(3, before);
+        world.set(true, force).unwrap();
+        if !force {
+            assert_eq!(world.doubts().0, ["encryption-pending"]);
+        }
+        for n in [1, 2, 1, 2] {
+            world.report(n, n, None, &[1, 2]).unwrap();
+        }
+        world.mark(3, NodeState::Down);
+        world.mark(2, NodeState::Down);
+        assert_eq!(world.doubts(), third, "{before:?}");
+        world.mark(3, NodeState::Ready);
+        world.report(3, 3, None, &[]).unwrap();
+        world.mark(3, NodeState::Down);
+        assert_eq!(world.doubts(), <_>::default(), "{before:?}");
+    }
+}
+
+#[test]
+fn a_node_that_cannot_encrypt_is_excluded_at_once_and_in_doubt_while_it_is_down() {
+    let mut world = World::new(3, &[true, false]);
+    world.mark(2, NodeState::Down);
+    assert_eq!(world.doubts(), <_>::default());
+    world.set(true, true).unwrap();
+    let node = world.state.nodes().get(id(2)).unwrap();
+    assert!(node.data_path.must_encrypt);
+    assert_eq!(world.doubts().1, [id(2).to_string()]);
 }
 
 #[test]

@@ -1,16 +1,27 @@
-//! Posts JSON to a URL. It follows no redirect and reads no body.
+//! Posts JSON to a URL. It follows no redirect.
 
 use std::str::FromStr;
 use std::time::Duration;
 
-use http::header::CONTENT_TYPE;
+use control::monitoring::webhook::DeliveryError;
+use http::Request;
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::uri::{Authority, Uri};
-use http::{Request, StatusCode};
 use https_client::Client;
+use tokio::time::{Instant, timeout_at};
 
 /// The timeout of a delivery. It is shorter than the timeout of `swarmctl`, so that a webhook test
 /// can report the error.
 const POST_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A longer error response is not quoted.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
+
+/// How much of an error response is quoted.
+const EXPLANATION_CHARS_MAX: usize = 200;
+
+/// Shorter parts of a path, such as `api`, are common words and no credentials.
+const SECRET_CHARS_MIN: usize = 6;
 
 /// An HTTP or HTTPS URL. No error quotes its path, which may be secret.
 pub(super) struct Url {
@@ -49,24 +60,81 @@ impl Url {
     }
 
     /// Posts `json`. Fails unless the receiver returns a success status in time.
-    pub(super) async fn post(&self, json: String) -> Result<(), String> {
-        let origin = self.origin();
-        match tokio::time::timeout(POST_TIMEOUT, Box::pin(self.send(json))).await {
-            Ok(Ok(status)) if status.is_success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("{origin} answered {status}")),
-            Ok(Err(error)) => Err(format!("cannot reach {origin}: {error}")),
-            Err(_) => Err(format!("{origin} did not answer in time")),
+    pub(super) async fn post(&self, json: String) -> Result<(), DeliveryError> {
+        let (origin, deadline) = (self.origin(), Instant::now() + POST_TIMEOUT);
+        let response = timeout_at(deadline, Box::pin(self.send(json))).await;
+        let (head, body) = response
+            .map_err(|_| unanswered(format!("{origin} did not answer in time")))?
+            .map_err(|error| unanswered(format!("cannot reach {origin}: {error}")))?
+            .into_parts();
+        if head.status.is_success() {
+            return Ok(());
         }
+        let mut message = format!("{origin} answered {}", head.status);
+        let body = https_client::read_body(body, RESPONSE_BYTES_MAX);
+        if let Ok(Ok(body)) = timeout_at(deadline, body).await
+            && let Some(text) = self.explanation(&String::from_utf8_lossy(&body))
+        {
+            message = format!("{message}: {text}");
+        }
+        Err(DeliveryError {
+            message,
+            status: Some(head.status.as_u16()),
+            retry_after: https_client::retry_after(&head.headers),
+        })
     }
 
-    async fn send(&self, json: String) -> Result<StatusCode, https_client::Error> {
+    /// Shortens a response to one line. Many servers quote the path, so every word is hidden that
+    /// has a part of it which is long enough to be a credential.
+    fn explanation(&self, body: &str) -> Option<String> {
+        let parts = self.path.split(|c: char| !c.is_ascii_alphanumeric());
+        let secrets: Vec<_> = parts
+            .filter(|part| part.len() >= SECRET_CHARS_MIN)
+            .chain(Some(self.path.as_str()).filter(|path| *path != "/"))
+            .collect();
+        let words = body.split(|c: char| c.is_whitespace() || c.is_control());
+        let words = words.filter(|word| !word.is_empty()).map(|word| {
+            let is_secret = secrets.iter().any(|secret| word.contains(secret));
+            if is_secret { "(hidden)" } else { word }
+        });
+        let line = words.collect::<Vec<_>>().join(" ");
+        (!line.is_empty()).then(|| line.chars().take(EXPLANATION_CHARS_MAX).collect())
+    }
+
+    async fn send(&self, json: String) -> Result<https_client::Response, https_client::Error> {
         let request = Request::post(&self.path)
             .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))
             .body(json.into())?;
         let client = match self.is_tls {
             true => Client::https(https_client::system_roots(), None)?,
             false => Client::plaintext(),
         };
-        Ok(client.send(&self.authority, request).await?.status())
+        client.send(&self.authority, request).await
+    }
+}
+
+/// The error of a delivery that got no response.
+pub(super) fn unanswered(message: String) -> DeliveryError {
+    DeliveryError {
+        message,
+        ..DeliveryError::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_explanation_is_one_short_line_without_the_secret_of_the_url() {
+        let explain = |url: &str, body: &str| url.parse::<Url>().unwrap().explanation(body);
+        let url = "https://chat.example/in/T0k3nT0k3n?key=s3cr3t-x";
+        let body = "Cannot POST %2Fin%2FT0k3nT0k3n\r\n\u{1b}bad key \"s3cr3t-x\" in request";
+        let line = "Cannot POST (hidden) bad key (hidden) in request";
+        assert_eq!(explain(url, body).unwrap(), line);
+        assert_eq!(explain("http://a/b/c", "no /b/c").unwrap(), "no (hidden)");
+        assert_eq!(explain(url, &"é".repeat(999)).unwrap().chars().count(), 200);
+        assert_eq!(explain(url, " \n"), None);
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use cluster_state::State;
+use control::network::data_path::{is_disconnected, may_send_cleartext};
 use pki::NodeChain;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
@@ -27,6 +28,7 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
             .iter()
             .map(|found| node(state, found))
             .collect(),
+        networks: control::network::survey(state),
         data_path_port: overlay::data_path_port(state).into(),
         encrypts_traffic: mode == Some(TrafficEncryption::On),
         prepares_encryption: mode == Some(TrafficEncryption::Preparing),
@@ -67,6 +69,9 @@ fn node(state: &State, node: &Node) -> pb::SurveyedNode {
             Some(_) => "kernel".to_owned(),
             None => String::new(),
         },
+        link_mtu: network_status::link_mtu(node).map_or(0, u32::from),
+        may_send_cleartext: may_send_cleartext(state, node),
+        is_disconnected: is_disconnected(node),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
         is_stock_engine: described.is_some_and(|d| !d.runs_swarmd()),
         answers_probes: network_status::answers_probes(node),

@@ -1,0 +1,89 @@
+//! Checks that the largest packets of a node reach its peers, and that networks fit its link.
+
+use types::dual_stack;
+use wire::swarm::v1::{Examination, SurveyedNetwork};
+
+use super::{listed, name_of};
+use crate::doctor::collect::Evidence;
+use crate::doctor::report::{Check, DoctorReport};
+
+pub(super) fn evaluate(
+    evidence: &Evidence,
+    id: &str,
+    node: &Examination,
+    report: &mut DoctorReport,
+) {
+    let name = name_of(evidence, id);
+    paths(evidence, name, node, report);
+    // The packets of a single node cross no link.
+    if let Some(link_mtu) = link_mtu(evidence, id, node).filter(|_| evidence.survey.nodes.len() > 1)
+    {
+        networks(evidence, (name, link_mtu), node, report);
+    }
+}
+
+/// Reports the peers that answer small probes but not large ones, with or without WireGuard.
+fn paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
+    let (mut narrow, mut bytes) = (Vec::new(), 0);
+    let probes = node.peers.iter().chain(&node.encrypted_peers);
+    for probe in probes.filter(|probe| probe.small_passes) {
+        let Some(peer) = evidence.survey.nodes.iter().find(|n| n.ip == probe.ip) else {
+            continue;
+        };
+        report.ran.insert(Check::Mtu);
+        let peer = name_of(evidence, &peer.id);
+        if !probe.large_passes && !narrow.contains(&peer) {
+            narrow.push(peer);
+            bytes = probe.large_bytes;
+        }
+    }
+    if !narrow.is_empty() {
+        let names = listed(&narrow);
+        let problem = format!("small packets reach {names}, but those of {bytes} bytes are lost");
+        let fix = "lower the MTU of the nodes' interfaces to that of the path";
+        report.check(Check::Mtu, name).fail(problem, fix);
+    }
+}
+
+/// Returns the MTU of a node's link. Nodes of 0.3.0 show a small one only in their probes.
+fn link_mtu(evidence: &Evidence, id: &str, node: &Examination) -> Option<u32> {
+    let surveyed = evidence.survey.nodes.iter().find(|it| it.id == id)?;
+    let probed = node.peers.iter().map(|probe| probe.large_bytes).min();
+    let probed = probed.filter(|bytes| *bytes < u32::from(types::mtu::ETHERNET));
+    Some(surveyed.link_mtu).filter(|mtu| *mtu > 0).or(probed)
+}
+
+/// Reports the networks whose packets are too large for a node's link.
+fn networks(
+    evidence: &Evidence,
+    (name, link_mtu): (&str, u32),
+    node: &Examination,
+    report: &mut DoctorReport,
+) {
+    let fitting = |network: &SurveyedNetwork| {
+        let floor = u32::from(network.is_dual_stack) * u32::from(dual_stack::MTU_MIN);
+        link_mtu.saturating_sub(network.overhead_bytes).max(floor)
+    };
+    let networks = evidence.survey.networks.iter();
+    let too_large: Vec<_> = networks.filter(|it| it.mtu > fitting(it)).collect();
+    let mut found = report.check(Check::Mtu, name);
+    if too_large.is_empty() {
+        return;
+    }
+    let names: Vec<_> = too_large.iter().map(|it| it.name.as_str()).collect();
+    let problem = format!(
+        "the MTU of these networks is too large for the node's link of {link_mtu} bytes: {}",
+        listed(&names)
+    );
+    let recreate = "create the networks again without com.docker.network.driver.mtu";
+    match node.version.starts_with("0.3.") {
+        true => found.fail(
+            format!("{problem}; large requests to a service on another node hang"),
+            "upgrade swarmd on the node",
+        ),
+        false => found.warn(
+            format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
+            &format!("if your services send such datagrams, {recreate}"),
+        ),
+    }
+}

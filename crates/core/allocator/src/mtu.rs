@@ -1,0 +1,36 @@
+//! Chooses the MTU of a new network.
+
+use cluster_state::State;
+use types::data_path::TrafficEncryption;
+use types::mtu::{self, Encapsulation};
+use types::network::MTU_DEFAULT;
+use types::{NetworkSpec, dual_stack, network_status};
+
+/// Returns how the packets of a network travel between the nodes of this cluster.
+pub fn encapsulation(view: &State, spec: &NetworkSpec) -> Encapsulation {
+    let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
+    let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
+    if spec.is_encrypted() || mode == Some(TrafficEncryption::On) {
+        Encapsulation::WireGuard
+    } else if hosts.any(|ip| ip.is_ipv6() && !ip.is_loopback()) {
+        Encapsulation::Ipv6
+    } else {
+        Encapsulation::Ipv4
+    }
+}
+
+/// Returns the MTU that fits the smallest link of any node, or `None` if the default MTU fits.
+pub(crate) fn reduced(view: &State, spec: &NetworkSpec) -> Option<u16> {
+    // The ingress network outlives nodes and settings, so each node adjusts its MTU at run time.
+    if spec.ingress {
+        return None;
+    }
+    let nodes = view.nodes().iter();
+    let links = nodes.filter_map(|node| network_status::link_mtu(node));
+    let fitting = encapsulation(view, spec).path_mtu(links.fold(mtu::ETHERNET, u16::min));
+    let usable = match spec.ipv6_enabled {
+        true => fitting.max(dual_stack::MTU_MIN),
+        false => fitting,
+    };
+    (usable < MTU_DEFAULT).then_some(usable)
+}

@@ -1,0 +1,128 @@
+//! Images of a machine whose platform differs from that of the nodes, which is linux/amd64.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use image_archive::Hasher;
+use integration::Cluster;
+use serde_json::{Value, json};
+
+use crate::commands::{assert_has, ctl};
+use crate::support::SOON;
+
+/// Writes an archive of `web:latest`. With `is_saved`, it is what `docker save` writes with the
+/// containerd image store: `manifest.json` names only the first platform.
+fn archive(cluster: &Cluster, architectures: &[&str], is_saved: bool) -> Result<String> {
+    let name = format!("{}-{is_saved}", architectures.join("-"));
+    let dir = cluster.dir().join(&name);
+    fs::create_dir_all(dir.join("blobs/sha256"))?;
+    let blob = |text: String| -> Result<(Value, String)> {
+        let digest = Hasher::digest(text.as_bytes());
+        let path = format!("blobs/sha256/{}", digest.hex());
+        fs::write(dir.join(&path), text)?;
+        Ok((json!({"digest": digest.to_string()}), path))
+    };
+    let (mut manifests, mut saved) = (Vec::new(), Vec::new());
+    for architecture in architectures {
+        let (layer, layer_path) = blob(format!("files for {architecture}"))?;
+        let rootfs = json!({"diff_ids": [layer["digest"]]});
+        let config = json!({"os": "linux", "architecture": architecture, "rootfs": rootfs});
+        let (config, path) = blob(config.to_string())?;
+        manifests.push(blob(json!({"config": config, "layers": [layer]}).to_string())?.0);
+        saved.push(json!({"Config": path, "RepoTags": ["web:latest"], "Layers": [layer_path]}));
+    }
+    let (mut index, _) = blob(json!({"manifests": manifests}).to_string())?;
+    index["annotations"] = json!({"io.containerd.image.name": "docker.io/library/web:latest"});
+    let index = json!({"manifests": [index]});
+    fs::write(dir.join("index.json"), index.to_string())?;
+    if is_saved {
+        fs::write(dir.join("manifest.json"), json!([saved[0]]).to_string())?;
+    }
+    let (file, mut tar) = (format!("{}.tar", dir.display()), Command::new("tar"));
+    ensure!(
+        tar.args(["-cf", &file, "."])
+            .current_dir(dir)
+            .status()?
+            .success()
+    );
+    Ok(file)
+}
+
+fn cluster() -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    Ok(cluster)
+}
+
+fn stored(cluster: &Cluster) -> Result<String> {
+    ctl(cluster, "image ls --format={{.Platform}}")?.ok()
+}
+
+#[test]
+fn a_push_takes_the_platform_of_the_nodes_and_warns_if_there_is_none() -> Result<()> {
+    let cluster = cluster()?;
+    let push = |words: &str| ctl(&cluster, &format!("image push --file {words}"));
+    for (is_saved, name) in [(true, ""), (true, "web"), (false, "")] {
+        let file = archive(&cluster, &["arm64", "amd64"], is_saved)?;
+        let notes = push(&format!("{file} {name}"))?.err;
+        assert_has(&notes, "pushing linux/amd64 of linux/amd64, linux/arm64");
+        ensure!(!notes.contains("warning"), "{notes}");
+        assert_eq!(stored(&cluster)?.trim(), "linux/amd64");
+    }
+    let both = archive(&cluster, &["amd64", "arm64"], true)?;
+    assert_has(push(&format!("{both} other"))?.ok()?, "other");
+    let missing = push(&format!("{both} --platform linux/s390x"))?.refused(1)?;
+    assert_has(missing, "only for linux/amd64, linux/arm64");
+
+    let arm = archive(&cluster, &["arm64"], true)?;
+    for words in [arm, format!("{both} --platform linux/arm64")] {
+        let pushed = push(&words)?;
+        assert_has(&pushed.err, "is for linux/arm64, which no node has");
+        assert_has(&pushed.err, "--platform linux/amd64");
+        pushed.ok()?;
+    }
+    ctl(&cluster, "service create -d --name web web")?.ok()?;
+    cluster.wait("the explanation", SOON, |cluster| {
+        let output = ctl(cluster, "task explain web")?;
+        let output = output.out + &output.err;
+        ensure!(output.contains("the task needs linux/arm64"), "{output}");
+        Ok(Some(()))
+    })
+}
+
+/// The `docker` of an arm64 machine. It saves the archive of the platform that it last built.
+const DOCKER: &str = r#"#!/bin/sh
+cd "$(dirname "$0")"
+case "$*" in
+version*) echo linux/arm64 ;;
+build*--platform=linux/amd64*) cp amd64-true.tar built ;;
+build*) cp arm64-true.tar built ;;
+*) cat built ;;
+esac
+"#;
+
+#[test]
+fn compose_builds_for_the_nodes_unless_the_file_names_a_platform() -> Result<()> {
+    let cluster = cluster()?;
+    let (docker, file) = (cluster.dir().join("docker"), cluster.dir().join("c.yml"));
+    fs::write(&docker, DOCKER)?;
+    fs::set_permissions(&docker, fs::Permissions::from_mode(0o755))?;
+    let path = format!("{}:{}", cluster.dir().display(), std::env::var("PATH")?);
+    for (key, architecture, note) in [
+        ("", "amd64", "for linux/amd64, the platform of the nodes"),
+        (", platform: linux/arm64", "arm64", "which no node has"),
+    ] {
+        archive(&cluster, &[architecture], true)?;
+        let service = format!("{{image: web, build: ., network_mode: host{key}}}");
+        fs::write(&file, format!("services: {{web: {service}}}"))?;
+        let file = file.display().to_string();
+        let line = ["compose", "-p=shop", "-f", &file, "up", "-d", "--build"];
+        let mut up = cluster.ctl_command(0, &line);
+        let up = up.env("PATH", &path).env_remove("DOCKER_DEFAULT_PLATFORM");
+        assert_has(String::from_utf8(up.output()?.stderr)?, note);
+        assert_has(stored(&cluster)?, architecture);
+    }
+    Ok(())
+}
