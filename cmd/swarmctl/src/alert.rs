@@ -33,7 +33,7 @@ pub(crate) enum Webhook {
         #[arg(long, value_name = "DURATION", default_value = "1m")]
         #[arg(value_parser = crate::parse::scalar::duration)]
         delay: Duration,
-        /// The fields to post; "text" is for receivers that reject unknown ones, such as Google Chat
+        /// The fields to post; "text" is for receivers that reject others, such as Google Chat
         #[arg(long, value_parser = ["full", "text"], default_value = "full")]
         payload: String,
         /// Name of the webhook

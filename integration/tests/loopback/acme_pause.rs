@@ -22,7 +22,7 @@ class Ca(http.server.BaseHTTPRequestHandler):
             "/newAccount": (201, {"status": "valid"}),
             "/newOrder": (429, {"type": "urn:ietf:params:acme:error:rateLimited",
                                 "detail": "This account may not order for now: " + sys.argv[2]}),
-        }.get(self.path, (200, {name: url + name for name in ["newNonce", "newAccount", "newOrder"]}))
+        }.get(self.path, (200, {key: url + key for key in ["newNonce", "newAccount", "newOrder"]}))
         body = json.dumps(body).encode()
         self.send_response_only(status)
         for header in ("Replay-Nonce", "a"), ("Location", url + "1"), ("Content-Length", len(body)):

@@ -202,7 +202,7 @@ impl Site {
         Ok(failures)
     }
 
-    /// Sends datagrams through the routing mesh, from a client whose link is as small as the hosts'.
+    /// Sends datagrams through the routing mesh, from a client with the hosts' MTU.
     fn mesh_udp_failures(&self) -> Result<String> {
         self.outside(&format!("ip link set br0 mtu {}", self.links[0]))?;
         let hosts = self.hosts()?.join(" ");

@@ -262,8 +262,8 @@ fn take(left: &mut Resources, task: &Task) -> bool {
     fits
 }
 
-/// Returns a task's named units, and its largest count of each other kind. The scheduler requires no
-/// more than that, so the sum of repeated reservations may exceed what the node has.
+/// Returns a task's named units, and its largest count of each other kind. The scheduler requires
+/// no more than that, so the sum of repeated reservations may exceed what the node has.
 fn required_units(task: &Task) -> impl Iterator<Item = GenericResource> {
     let held = task.assigned_generic_resources.iter().cloned();
     let (named, counted): (Vec<_>, Vec<_>) =
