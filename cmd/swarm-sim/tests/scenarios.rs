@@ -1,7 +1,7 @@
 //! Regression scenarios for known orchestrator outages and for failures that the simulator found.
 //! Each must keep all invariants and converge.
 
-use sim::{Marks, Options, Scenario, run_scenario};
+use sim::{Bug, Marks, Options, Scenario, run_scenario};
 
 /// The scenarios in which an operator request is expected to be rejected.
 const REFUSED: &[&str] = &[
@@ -48,6 +48,26 @@ fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
     for (text, tasks) in placed {
         assert_eq!(run(text, text).get("task assigned"), Some(&tasks));
     }
+}
+
+#[test]
+fn a_restored_claim_follows_its_data_only_because_the_nodes_remember() {
+    let text = scenario!(a_cluster_state_from_before_a_move_is_restored);
+    let marks = run(text, text);
+    assert!(
+        marks.contains_key("a claim follows a newer copy"),
+        "{marks:?}"
+    );
+    assert!(
+        !marks.contains_key("an operator accepts a copy"),
+        "{marks:?}"
+    );
+    let options = Options {
+        bug: Some(Bug::ForgetGenerations),
+        ..Options::default()
+    };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("V4"));
 }
 
 #[test]
@@ -252,6 +272,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
+    a_cluster_state_from_before_a_move_is_restored,
     a_demoted_manager_and_a_removed_worker_come_back,
     a_drain_is_reverted_long_after_the_last_fault,
     a_full_disk_stops_writes_and_nothing_else,

@@ -1,6 +1,7 @@
 //! `volume …` and `backup …`: named volumes, their backups, and moves between nodes.
 
 pub(crate) mod backup;
+mod engine;
 mod host_paths;
 pub(crate) mod moves;
 pub(crate) mod operation;
@@ -120,6 +121,9 @@ async fn pin(client: &Client, args: PinArgs) -> Result<()> {
     };
     let attempt = format!("pin volume {}", args.volume);
     let answer = call(&attempt, client.volumes().pin(request)).await?;
+    if !answer.warning.is_empty() {
+        out::note(&format!("warning: {}", answer.warning));
+    }
     for task in answer.replaced_tasks {
         out::note(&format!("task {task} will restart on node {}", args.node));
     }

@@ -17,6 +17,7 @@ mod ends;
 mod engine_api;
 mod engines;
 mod exec;
+mod generations;
 mod host_paths;
 mod hosts;
 mod images;

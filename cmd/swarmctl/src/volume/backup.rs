@@ -85,7 +85,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                     "These are snapshots of the cluster state. Name a volume to see its own.",
                 );
             }
-            show::snapshots(&listed.outcome.unwrap_or_default().snapshots, &list)
+            let snapshots = listed.outcome.unwrap_or_default().snapshots;
+            show::snapshots(&snapshots, &listed.origin, &list)
         }
         Command::Ps(list) => show::operations(client, &list).await,
         Command::Cancel { id } => {

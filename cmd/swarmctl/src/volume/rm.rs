@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use manager_client::node_engine;
 use tokio::time::{Instant, sleep};
-use tonic::{Response, Status};
+use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
 
+use super::engine::{self, Refusal};
 use super::host_paths;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
@@ -20,9 +20,6 @@ use crate::out::inspect::combine_errors;
 const IN_USE_TIME_MAX: Duration = Duration::from_secs(15);
 
 const IN_USE_PAUSE: Duration = Duration::from_millis(250);
-
-/// The engine's status for a volume that a container mounts.
-const IN_USE: u32 = 409;
 
 /// Flags of `volume rm`.
 #[derive(Debug, Default, Args)]
@@ -88,8 +85,11 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         };
         match delete_when_unused(client, &attempt, name, at).await {
             Ok(Ok(())) => {}
-            Ok(Err(Refusal { why, .. })) => {
+            Ok(Err(Refusal { is_in_use, mut why })) => {
                 let node = &at.hostname;
+                if is_in_use {
+                    why.push_str("\nhint: remove these containers on that node first");
+                }
                 return Err(CliError::Failed(format!(
                     "cannot {attempt} on node {node}: {why}"
                 )));
@@ -117,24 +117,30 @@ fn select_locations(
     if let Some(node) = &args.node {
         all.retain(|at| at.hostname == *node || at.node_id == *node);
     }
+    let is_claimed = all.iter().any(|at| !at.slots.is_empty());
+    let current = (all.iter()).find(|at| is_claimed && at.status() == Status::Current);
     match (all.len(), &args.node) {
         (0, Some(node)) => Err(format!("node {node} does not have it")),
         (0, None) => Err("no node has it".to_owned()),
         (2.., Some(node)) => Err(format!(
             "several nodes are named {node}\nhint: use the node ID"
         )),
+        (2.., None)
+            if !args.all_nodes
+                && let Some(at) = current =>
+        {
+            Err(format!(
+                "node {} ({}) has the current data, although no claim names it\nhint: pin it \
+                 to that node, or select the copy to delete with --node",
+                at.hostname, at.node_id
+            ))
+        }
         (nodes @ 2.., None) if !args.all_nodes => Err(format!(
             "{nodes} nodes have a volume of this name\nhint: select one with --node, or all with \
              --all-nodes"
         )),
         _ => Ok(all),
     }
-}
-
-/// Why an engine did not delete a volume.
-struct Refusal {
-    is_in_use: bool,
-    why: String,
 }
 
 async fn delete_when_unused(
@@ -145,31 +151,14 @@ async fn delete_when_unused(
 ) -> Result<Result<(), Refusal>> {
     let until = Instant::now() + IN_USE_TIME_MAX;
     loop {
-        match call(attempt, delete(client, name, at)).await? {
+        match call(attempt, engine::delete(client, name, at)).await? {
             Err(refusal) if refusal.is_in_use && Instant::now() < until => {
+                // If this fails or is not allowed, the next refusal names the containers.
+                let _best_effort =
+                    call(attempt, engine::remove_ended_tasks(client, name, at)).await;
                 sleep(IN_USE_PAUSE).await;
             }
             answer => return Ok(answer),
         }
     }
-}
-
-/// Asks the engine of a node to delete a volume.
-async fn delete(
-    client: &Client,
-    name: &str,
-    at: &VolumeLocation,
-) -> Result<Response<Result<(), Refusal>>, Status> {
-    if !at.node_is_up {
-        return Err(Status::unavailable("its node is unavailable"));
-    }
-    let request = node_engine::request(&at.node_id, "DELETE", format!("volumes/{name}"));
-    let answer = node_engine::send(client, request, None).await?.into_inner();
-    Ok(Response::new(match answer.status {
-        204 | 404 => Ok(()),
-        status => Err(Refusal {
-            is_in_use: status == IN_USE,
-            why: answer.message(),
-        }),
-    }))
 }

@@ -46,7 +46,7 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             ("Services", "SERVICES"),
             ("LastBackup", "LAST BACKUP"),
         ],
-        extra: &[("ID", "ID")],
+        extra: &[("ID", "ID"), ("NodeID", "NODE ID")],
         table: None,
         rows,
     };
@@ -67,6 +67,7 @@ fn row(volume: &LocalVolume, location: &VolumeLocation, backups: &[BackupHealth]
         ("ID".to_owned(), json!(volume.name)),
         ("Name".to_owned(), json!(volume.name)),
         ("Node".to_owned(), json!(location.hostname)),
+        ("NodeID".to_owned(), json!(location.node_id)),
         ("Status".to_owned(), json!(status)),
         ("Services".to_owned(), json!(volume.services.join(","))),
         ("LastBackup".to_owned(), json!(last_backup)),

@@ -2,6 +2,7 @@
 
 pub mod backup;
 mod check;
+pub mod generations;
 mod list;
 mod problems;
 
@@ -73,6 +74,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         local: request.local.into_iter().collect(),
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
+        generations: generations::reported(state, node, request.copies, request.in_use),
     };
     match known {
         Some(known) if **known == inventory => Ok(()),
@@ -121,7 +123,7 @@ pub fn pin(
         );
     }
     let was_created = stays.is_some_and(|claim| claim.created);
-    let claim = Claim {
+    let mut claim = Claim {
         meta: known.map_or_else(Meta::default, |claim| claim.meta),
         pinned: true,
         created: !request.allow_empty && (was_created || has_it == Some(true)),
@@ -132,6 +134,10 @@ pub fn pin(
             node,
         )
     };
+    let before = known.map_or(&claim, |known| &**known);
+    let warning = generations::pin_warning(&state, before, node);
+    let is_empty = request.allow_empty && has_it != Some(true);
+    claim.generation = volume_claims::pinned_generation(&state, before, node, is_empty);
     let action = match known {
         Some(_) => Action::Update(claim.into()),
         None => Action::Create(claim.into()),
@@ -146,7 +152,10 @@ pub fn pin(
         .map(|user| user.task);
     let misplaced = users.filter(|t| t.is_active() && (t.node_id != Some(node) || waits(t)));
     let replaced_tasks = evict(draft, misplaced)?;
-    Ok(pb::PinVolumeResponse { replaced_tasks })
+    Ok(pb::PinVolumeResponse {
+        replaced_tasks,
+        warning,
+    })
 }
 
 fn slot_to_pin(state: &State, request: &pb::PinVolumeRequest) -> Result<u64> {
@@ -230,6 +239,7 @@ fn forget(state: &State, name: &str, nodes: &BTreeSet<NodeId>) -> Vec<Action> {
     });
     let inventories = nodes.iter().filter_map(|node| {
         let mut next = Inventory::clone(state.inventories().get(*node)?);
+        (next.generations.records).retain(|(volume, _), _| volume != name);
         (next.local.remove(name) | next.shared.remove(name)).then(|| Action::Update(next.into()))
     });
     claims.chain(inventories).collect()

@@ -212,8 +212,10 @@ fn is_only_copy(volume: &LocalVolume, node: &str, leaving: &[String]) -> bool {
     let mut here = volume.locations.iter().filter(|at| at.node_id == node);
     here.any(|at| match at.status() {
         Status::Missing | Status::Shared => false,
-        Status::Unclaimed | Status::Preferred => !volume.locations.iter().any(stays),
-        Status::Pinned | Status::Unprotected | Status::Unspecified => true,
+        Status::Unclaimed | Status::Preferred | Status::Superseded => {
+            !volume.locations.iter().any(stays)
+        }
+        Status::Pinned | Status::Current | Status::Unprotected | Status::Unspecified => true,
     })
 }
 

@@ -16,6 +16,7 @@ use crate::action::{Action, Object};
 use crate::error::ApplyError;
 use crate::plan::Step;
 use crate::state::State;
+use crate::volumes::has_generations;
 
 impl State {
     /// The feature level of the cluster.
@@ -68,6 +69,9 @@ impl State {
                 if let Some(level) = types::settings::storage_level(&service.spec) =>
             {
                 level..=NEWEST
+            }
+            Action::Create(object) | Action::Update(object) if has_generations(object) => {
+                types::level::COPY_GENERATIONS..=NEWEST
             }
             Action::Create(object) | Action::Update(object) if has_data_path(object) => {
                 types::level::DATA_PATHS..=NEWEST

@@ -5,7 +5,7 @@ use cluster_state::{Change, Plan, State};
 use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
 use scheduler::Scheduler;
 use types::{Entropy, Timestamp};
-use volume_claims::ClaimKeeper;
+use volume_claims::{ClaimKeeper, GenerationKeeper};
 use volume_operations::BackupController;
 
 use crate::reserved_names::NameEscaper;
@@ -17,6 +17,8 @@ pub enum StageKind {
     NameEscaper,
     /// Updates volume claims.
     ClaimKeeper,
+    /// Keeps claims on the current copies of their volumes.
+    GenerationKeeper,
     /// Starts scheduled backups, and advances operations on volumes.
     BackupController,
     /// Evicts tasks whose node no longer fits.
@@ -54,6 +56,7 @@ impl StageKind {
         match self {
             Self::NameEscaper => "name escaper",
             Self::ClaimKeeper => "claim keeper",
+            Self::GenerationKeeper => "generation keeper",
             Self::BackupController => "backup controller",
             Self::Enforcer => "constraint enforcer",
             Self::Orchestrator => "orchestrator",
@@ -86,6 +89,7 @@ macro_rules! stage {
 
 stage!(NameEscaper);
 stage!(ClaimKeeper, entropy);
+stage!(GenerationKeeper);
 stage!(BackupController, entropy);
 stage!(Enforcer);
 stage!(Orchestrator, entropy);
@@ -99,6 +103,7 @@ pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(NameEscaper::new(view)),
         Box::new(ClaimKeeper::new(view, now)),
+        Box::new(GenerationKeeper::new(view, now)),
         Box::new(BackupController::new(view, now)),
         Box::new(Enforcer::new(view, now)),
         Box::new(Orchestrator::new(view, now)),

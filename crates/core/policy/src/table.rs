@@ -203,7 +203,7 @@ pub const TABLE: &[Row] = rows! {
         DEPLOYERS Leader: Release;
         OPERATORS Leader: Pin SetPolicy;
         // A node reports only its own volumes: the service takes the node from the certificate.
-        MEMBERS Leader: Report;
+        MEMBERS Leader: Report CheckStart;
     }
     "swarm.v1.ImageStore" {
         DEPLOYERS Leader: Prepare Upload Commit Remove;

@@ -112,6 +112,8 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Whether tasks wait for the nodes of their volumes.
     pub volume_policy: VolumePolicy,
+    /// How often the cluster state was restored or forced, and so may have lost changes.
+    pub recoveries: u64,
     /// Whether managers keep a copy of the registry images of services.
     pub keep_images: bool,
     /// After how long a worker that is down and holds no data is removed; `None` for never.
@@ -138,6 +140,7 @@ impl Cluster {
             traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: VolumePolicy::default(),
+            recoveries: 0,
             keep_images: false,
             remove_down_nodes_after: None,
         }

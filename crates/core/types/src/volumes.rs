@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod claim;
+pub mod generation;
 pub mod host_path;
 pub mod operation;
 pub mod seed;

@@ -3,6 +3,7 @@
 use cluster_state::{Action, Guard, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
+use crate::generations::{Data, next_generation};
 use crate::mounts::{VolumeUse, uses};
 
 /// The maximum length of `Claim::left_on`, the nodes on which a claim left data when it moved. The
@@ -73,6 +74,7 @@ fn after_assignment(
         node,
         created: false,
         pinned: one.waits,
+        generation: next_generation(view, claim, Data::Other),
         ..next
     }
 }

@@ -9,18 +9,24 @@
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
+//! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
 //!
 //! Nothing here copies or deletes data.
 
 mod assignment;
 mod binding;
 mod fence;
+mod generations;
 mod keeper;
 mod mounts;
 
 pub use assignment::claim_step;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use fence::{blocks_successor, must_exist, pinned_volume};
+pub use generations::{
+    Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,
+    pinned_generation, record_updates, start_obstacle,
+};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
     VolumeUse, has_claims, is_exclusive, named_volumes, needs_review, uses, uses_under,

@@ -256,6 +256,9 @@ fn start_due(
         else {
             continue;
         };
+        if (schedule.claim).is_some_and(|claim| volume_claims::obstacle(view, claim).is_some()) {
+            continue;
+        }
         let latest = history.latest(&subject, &target);
         let is_due = next_run(&schedule, latest).is_some_and(|at| has_passed(at, now, plan));
         let failed = latest.failure.map(|failure| failure.node);

@@ -141,5 +141,10 @@ fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item 
 /// volume. Its copy is probably newer than any backup.
 pub fn rejoined_holder(view: &State, lost: NodeId, volume: &str) -> Option<NodeId> {
     let name = view.node_name(lost);
-    unclaimed_copies(view, volume).find(|node| *node != lost && view.node_name(*node) == name)
+    let claim = view.claims_of(volume).find(|claim| claim.node == lost);
+    unclaimed_copies(view, volume).find(|node| {
+        // The name decides only for a copy without a generation.
+        let known = claim.and_then(|claim| volume_claims::is_current_copy(view, claim, *node));
+        *node != lost && known.unwrap_or_else(|| view.node_name(*node) == name)
+    })
 }

@@ -17,6 +17,7 @@
 
 mod controller;
 mod copies;
+mod generations;
 mod health;
 mod history;
 pub mod host_paths;

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, State};
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
+use volume_claims::{Data, next_generation};
 
+use crate::generations::check_current;
 use crate::history::History;
 use crate::progress::fail;
 use crate::request::{Refusal, Result, busy, check_capacity, check_node, slot_of};
@@ -115,6 +117,9 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
     if let Some(other) = moved.claims.iter().find_map(|c| history.active.get(c)) {
         return Err(busy(other));
     }
+    let claims = moved.claims.iter();
+    let mut claims = claims.filter_map(|(volume, slot)| view.claim(volume, *slot));
+    claims.try_for_each(|claim| check_current(view, claim))?;
     let source = view.nodes().get(moved.from);
     if source.is_some_and(|node| node.spec.availability == Availability::Pause) {
         let name = view.node_name(moved.from);
@@ -271,6 +276,7 @@ fn commit(view: &State, done: Operation, moved: &Move) -> Vec<Action> {
     let updates = claims.map(|known| {
         let mut next = Claim::clone(known);
         (next.node, next.created) = (done.node, true);
+        next.generation = next_generation(view, known, Data::Same);
         next.left_on.retain(|node| *node != done.node);
         Action::Update(next.into())
     });

@@ -4,6 +4,7 @@ use cluster_state::{Action, State};
 use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation};
 
+use crate::generations::after_restore;
 use crate::request::Refusal;
 
 /// The action that ends an operation with a failure.
@@ -40,7 +41,7 @@ pub fn report(
         outcome,
         ..operation.clone()
     };
-    let commit = (replaces && phase == Phase::Done).then(|| claim(view, operation, entropy));
+    let commit = (replaces && phase == Phase::Done).then(|| claim(view, &next, entropy));
     let advance = Action::Update(next.into());
     commit.into_iter().chain([advance]).collect()
 }
@@ -54,16 +55,18 @@ fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Acti
                 node,
                 created: true,
                 left_on: Vec::new(),
+                generation: after_restore(view, known, &operation.outcome),
                 ..Claim::clone(known)
             };
             Action::Update(moved.into())
         }
         None => {
-            let new = Claim {
+            let mut new = Claim {
                 pinned: true,
                 created: true,
                 ..Claim::new(ClaimId::random(entropy), volume, slot, node)
             };
+            new.generation = after_restore(view, &new, &operation.outcome);
             Action::Create(new.into())
         }
     }

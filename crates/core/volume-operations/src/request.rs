@@ -212,6 +212,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
         )
     })?;
     crate::host_paths::check_node(view, volume, claim.node)?;
+    crate::generations::check_current(view, claim)?;
     check_node(view, claim.node, "bring the node back")
 }
 

@@ -110,6 +110,7 @@ impl World {
                 local: <_>::default(),
                 shared: <_>::default(),
                 is_disk_full: false,
+                generations: <_>::default(),
             };
             objects.push(new.into());
             objects.push(inventory.into());

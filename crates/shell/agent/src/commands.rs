@@ -15,6 +15,7 @@ use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use crate::drain;
 use crate::ingress::{self, Traffic};
 use crate::networks::NetworkSink;
+use crate::start_check;
 
 /// How long a task may finish its requests if it got its routes after it had started. The worker
 /// computes its stop deadline from the task's own spec, which has no drain time in that case. This
@@ -128,6 +129,8 @@ impl CommandRunner {
 
     async fn start(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
+        let session = self.session.borrow().clone();
+        Box::pin(start_check::check(&*self.executor, session, &run)).await?;
         let started = self.executor.start(&run).await?;
         if let Some(traffic) = &self.traffic {
             ingress::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;

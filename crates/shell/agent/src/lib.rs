@@ -14,6 +14,7 @@ mod clock;
 mod commands;
 mod connect;
 mod convert;
+mod copy_records;
 mod database;
 mod departure;
 mod description;
@@ -30,6 +31,7 @@ mod removals;
 mod reopen;
 mod session;
 mod session_loop;
+mod start_check;
 mod stream_pool;
 mod volume_inventory;
 

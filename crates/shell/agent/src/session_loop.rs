@@ -26,7 +26,7 @@ use crate::limits::{
 use crate::peers::{OBSERVATION, Peer, Peers};
 use crate::session::{OpenSession, Session, SessionError, report_unavailable};
 use crate::stream_pool::StreamPool;
-use crate::{exec, logs, networks};
+use crate::{exec, logs, networks, volume_inventory};
 
 /// The connection state of an agent.
 #[derive(Debug, Clone)]
@@ -272,11 +272,14 @@ impl SessionLoop {
     ) -> SessionError {
         let channel = dialled.channel.clone();
         let present = cache.description.borrow().clone();
-        let opened =
-            match OpenSession::open(dialled.channel, &present, self.connect.machine()).await {
-                Ok(opened) => opened,
-                Err(error) => return error,
-            };
+        let (opened, in_use) = tokio::join!(
+            OpenSession::open(dialled.channel, &present, self.connect.machine()),
+            Box::pin(volume_inventory::in_use(self.executor.as_ref())),
+        );
+        let opened = match opened {
+            Ok(opened) => opened,
+            Err(error) => return error,
+        };
         *is_up = true;
         if let Some(peer) = &dialled.peer {
             self.peers.observe(&peer.addr, OBSERVATION);
@@ -316,7 +319,7 @@ impl SessionLoop {
         };
         let (executor, sink) = (self.executor.as_ref(), self.networks.as_deref());
         let networks = networks::follow(logs.session.clone(), self.node, executor, sink);
-        let volumes = crate::volume_inventory::report(logs.session.clone(), self.executor.as_ref());
+        let volumes = volume_inventory::report(logs.session.clone(), executor, in_use);
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);
         let error = tokio::select! {

@@ -1,5 +1,5 @@
-//! Reports the node's named volumes, so that tasks are placed where their data is, and whether the
-//! disk that holds them is full.
+//! Reports the node's named volumes, so that tasks are placed where their data is, their
+//! generations, and whether the disk that holds them is full.
 
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use tonic::Code;
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
+
+use crate::copy_records::Homes;
 
 /// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
@@ -22,28 +24,63 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 /// hang.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long the engine may delay a session with the question of which volumes are in use.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the current copies on which tasks run, or none if the engine does not answer. Call it
+/// before the session's assignments arrive: a restored leader stops the tasks that it lacks.
+pub(crate) async fn in_use(executor: &dyn Executor) -> Vec<String> {
+    let find = async {
+        let (volumes, mut found) = (executor.volumes()?, Vec::new());
+        for stored in Homes::of(&volumes.list().await.ok()?).read().await {
+            let Some(record) = stored.records.into_iter().find(|record| record.current) else {
+                continue;
+            };
+            let users = volumes.users(&record.volume).await.ok()?;
+            let is_used = users.iter().any(|user| user.task.is_some());
+            found.extend(is_used.then_some(record.volume));
+        }
+        Some(found)
+    };
+    let found = timeout(IN_USE_TIMEOUT, find).await;
+    found.ok().flatten().unwrap_or_default()
+}
+
 /// Reports the node's volumes to the manager of a session. Never returns, so that a failure does
 /// not end the session.
-pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
+pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Vec<String>) {
     let Some(volumes) = executor.volumes() else {
         return std::future::pending().await;
     };
     let mut client = VolumesClient::new(session);
     let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
     loop {
-        let inventory = match timeout(LIST_TIMEOUT, volumes.list()).await {
-            Ok(Ok(list)) => Some(ReportVolumesRequest {
-                disk_full: executor.is_disk_full(),
-                ..inventory(list)
-            }),
-            Ok(Err(_)) | Err(_) => None,
+        let Ok(Ok(list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
+            sleep(POLL_PERIOD).await;
+            continue;
+        };
+        let homes = Homes::of(&list);
+        let inventory = ReportVolumesRequest {
+            disk_full: executor.is_disk_full(),
+            copies: homes.read().await,
+            in_use: in_use.clone(),
+            ..inventory(list)
         };
         let is_known = |new: &ReportVolumesRequest| {
             (sent.as_ref()).is_some_and(|(old, at)| old == new && at.elapsed() < REFRESH_PERIOD)
         };
-        if let Some(inventory) = inventory.filter(|new| !is_known(new)) {
+        // A node with local volumes always reports, because the answer has their generations.
+        if !homes.is_empty() || !is_known(&inventory) {
             match client.report(inventory.clone()).await {
-                Ok(_) => sent = Some((inventory, Instant::now())),
+                Ok(answer) => {
+                    sent = Some((inventory, Instant::now()));
+                    let updates = answer.into_inner().copies.unwrap_or_default();
+                    match homes.store(updates).await {
+                        Ok(true) => continue,
+                        Ok(false) => {}
+                        Err(error) => tracing::debug!(%error, "cannot store generations"),
+                    }
+                }
                 // The leader runs an older version. A leader change starts a new session.
                 Err(status) if status.code() == Code::Unimplemented => {
                     return std::future::pending().await;

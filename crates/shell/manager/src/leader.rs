@@ -14,6 +14,7 @@ mod roles;
 mod root_rotation;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use consensus::{Membership, Role};
@@ -75,6 +76,8 @@ pub struct Leader {
     pub moved: watch::Receiver<Addresses>,
     /// The initial objects of a new cluster.
     pub seed: Option<Seed>,
+    /// Whether this manager has forced a new cluster, and has yet to record that.
+    pub is_forced: AtomicBool,
     /// Publishes whether this manager is the leader and ready to serve.
     pub ready: watch::Sender<bool>,
 }
@@ -128,6 +131,9 @@ impl Leader {
         if let Err(why) = seed::bootstrap(&self.store, self.seed.as_ref(), self.own).await {
             return Some(EndReason::Refused(why));
         }
+        if let Err(why) = self.record_forced_cluster().await {
+            return Some(EndReason::Refused(why));
+        }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut components = JoinSet::new();
         self.spawn_threads(&mut components, leadership, proposals);
@@ -153,6 +159,16 @@ impl Leader {
         self.store.step_down();
         components.shutdown().await;
         end
+    }
+
+    /// Begins a new epoch before any task can start, because a forced log may lack changes.
+    async fn record_forced_cluster(&self) -> Result<(), String> {
+        if self.is_forced.load(Ordering::Relaxed) {
+            let written = self.store.write(control::volume::generations::begin_epoch);
+            written.await.map_err(|error| error.to_string())?;
+            self.is_forced.store(false, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {

@@ -380,6 +380,7 @@ impl Manager {
             own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),
             moved,
+            is_forced: matches!(config.origin, Origin::ForceNewCluster(_)).into(),
             seed: seed_of(config.origin),
             ready,
         };

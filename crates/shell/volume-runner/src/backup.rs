@@ -15,6 +15,7 @@ use types::backup::{Method, Retention, Snapshot};
 use types::operation::OperationOutcome;
 use wire::swarm::v1::BackupRequest;
 
+use crate::choice::apply_retention;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
 use crate::job::Job;
@@ -60,10 +61,11 @@ pub(crate) async fn run(
         host: job.order.hostname.clone(),
         is_dump: tags.is_dump,
         is_scheduled: tags.is_scheduled,
+        origin: job.order.origin.clone(),
     });
     job.clean_up(journal).await;
     if let Some(retention) = retention
-        && let Err(why) = restic.apply(retention).await
+        && let Err(why) = apply_retention(job, &restic, retention, bytes).await
     {
         outcome.message = format!("old backups were not removed: {why}");
     }

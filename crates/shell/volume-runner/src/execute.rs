@@ -51,7 +51,13 @@ async fn run_journaled(job: &Job) -> Result<OperationOutcome> {
 async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
     let mut outcome = OperationOutcome::default();
     match &job.operation.work {
-        OperationKind::Check => job.restic(journal)?.create(true).await?,
+        OperationKind::Check => {
+            let restic = job.restic(journal)?;
+            match restic.probe(true).await? {
+                true => outcome.message = "the location already holds backups".to_owned(),
+                false => restic.create(true).await?,
+            }
+        }
         OperationKind::List => {
             let restic = job.restic(journal)?;
             let mut all = restic.snapshots(&job.operation.volume).await?;

@@ -7,6 +7,7 @@
 //! may have to be undone is recorded in a journal first.
 
 mod backup;
+mod choice;
 mod disk;
 mod error;
 mod execute;

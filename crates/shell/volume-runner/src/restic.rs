@@ -34,6 +34,7 @@ const WRONG_PASSWORD: i32 = 12;
 
 const TAG_SCHEDULED: &str = "scheduled";
 const TAG_DUMP: &str = "dump";
+const TAG_ORIGIN: &str = "origin=";
 
 /// The maximum number of retries while opening a repository. By itself, restic would retry for 15
 /// minutes.
@@ -197,7 +198,7 @@ impl Restic<'_> {
     }
 
     fn origin(&self) -> String {
-        format!("origin={}", self.order.origin)
+        format!("{TAG_ORIGIN}{}", self.order.origin)
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -389,6 +390,8 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
         let time = one.time.parse::<prost_types::Timestamp>();
         let time = time.cannot("read the time of a snapshot")?;
         let has = |wanted: &str| one.tags.iter().flatten().any(|tag| tag == wanted);
+        let mut tags = one.tags.iter().flatten();
+        let origin = tags.find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
         all.push(Snapshot {
             time: Timestamp::from_parts(time.seconds, time.nanos),
             bytes: one
@@ -396,6 +399,7 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
                 .map_or(0, |summary| summary.total_bytes_processed),
             is_dump: has(TAG_DUMP),
             is_scheduled: has(TAG_SCHEDULED),
+            origin: origin.unwrap_or_default().to_owned(),
             host: one.hostname,
             id: one.id,
         });

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use types::Operation;
-use types::backup::Snapshot;
 use types::operation::{OperationOutcome, Phase, Restore};
 
+use crate::choice::choose;
 use crate::disk::{self, DATA};
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
@@ -50,7 +50,8 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     volumes.directory(&job.operation.volume).await?;
     let host_paths = job.host_paths();
     host_paths.check_restore(&job.operation.volume).await?;
-    let snapshot = choose(restic.snapshots(&restore.source).await?, &restore.snapshot)?;
+    let all = restic.snapshots(&restore.source).await?;
+    let snapshot = choose(all, &restore.snapshot, &job.order.origin)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
             "snapshot {:.8} holds the output of a command, not the files of the volume\nhint: \
@@ -94,17 +95,6 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
         snapshots: vec![snapshot],
         ..OperationOutcome::default()
     })
-}
-
-/// The snapshot whose ID begins with a prefix, or the newest one for an empty prefix.
-fn choose(mut all: Vec<Snapshot>, prefix: &str) -> Result<Snapshot> {
-    all.retain(|snapshot| snapshot.id.starts_with(prefix));
-    match (all.pop(), prefix) {
-        (None, "") => Err("the repository has no snapshot".to_owned()),
-        (None, _) => Err(format!("the repository has no snapshot {prefix}")),
-        (Some(only), _) if prefix.is_empty() || all.is_empty() => Ok(only),
-        (Some(_), _) => Err(format!("several snapshots begin with {prefix}")),
-    }
 }
 
 /// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns

@@ -75,6 +75,14 @@ fn has_arrived((before, after): (&State, &State), claim: &Claim) -> bool {
     })
 }
 
+/// Whether a node has reported the generation that a claim has taken.
+fn was_reported(state: &State, claim: &Claim) -> bool {
+    let all = state.inventories().iter();
+    let mut records = all.filter_map(|i| i.generations.get(&claim.volume, claim.slot));
+    records
+        .any(|record| (record.generation, record.holder) == (claim.generation.number, claim.node))
+}
+
 /// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = required_claims(state, task)
@@ -103,7 +111,9 @@ pub(crate) fn check_claim(around: (&State, &State), diff: &Diff<Claim>) -> Verdi
         return Ok(());
     };
     let stays = |new: &Claim| {
-        (new.node == old.node || has_arrived(around, new)) && new.pinned && new.created
+        let has_data =
+            new.node == old.node || has_arrived(around, new) || was_reported(before, new);
+        has_data && new.pinned && new.created
     };
     must!(
         diff.new.as_deref().is_some_and(stays),

@@ -1,6 +1,7 @@
 //! A simulated agent: the real task lifecycle, its database and its connection to a manager.
 
 pub(crate) mod assignments;
+pub(crate) mod copies;
 pub(crate) mod engine;
 pub(crate) mod volume_work;
 
@@ -563,6 +564,7 @@ impl World {
         self.agents[at].chain = None;
         self.note(("a", at), 16, || format!("has a session with m{manager}"));
         self.mark("session");
+        self.note_volumes_in_use(at);
         self.feed_worker(at, Input::Connected);
         self.open_assignments_stream(at);
         self.heartbeat(at, id);

@@ -188,6 +188,8 @@ bugs! {
     AskOneManager,
     /// Nodes stop their tasks when the cluster is restored.
     ForgetOnRestore,
+    /// Nodes do not store the generations of their copies.
+    ForgetGenerations,
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ impl World {
                 self.mark_if(old.role != new.role, "role of a node changes");
             }
             Change::Operation(diff) => self.operation_changed(diff),
+            Change::Claim(diff) => self.claim_changed(diff),
             _ => {}
         }
     }

@@ -7,6 +7,7 @@ use cluster_state::State;
 use invariants::{Verdict, Violation};
 use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
+use crate::agent::copies::Copies;
 use crate::agent::volume_work::Operations;
 use crate::agent::{Agent, ToAgent, ToManager};
 use crate::bugs::Bug;
@@ -144,6 +145,7 @@ pub(crate) struct World {
     pub(crate) oracle: Oracle,
     pub(crate) operator: Operator,
     pub(crate) operations: Operations,
+    pub(crate) copies: Copies,
     pub(crate) traffic_keys: TrafficKeys,
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
@@ -190,6 +192,7 @@ impl World {
             oracle: Oracle::default(),
             operator: Operator::default(),
             operations: Operations::default(),
+            copies: Copies::default(),
             traffic_keys: TrafficKeys::default(),
             clients: Clients::default(),
             identities: Identities::new(ClusterId::MAX, None),
@@ -223,6 +226,8 @@ impl World {
         let is_signed = scenario.steps.iter().any(signs);
         let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
         self.traffic_keys.is_enabled = scenario.steps.iter().any(encrypts);
+        let operations = [Act::MoveVolume, Act::BackUpVolume, Act::RestoreVolume];
+        self.copies.is_enabled = (scenario.steps.iter()).any(|s| operations.contains(&s.act));
         let trust = is_signed.then(|| Trust::new(self.seed, self.bug));
         self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
         let (life, cluster_state) = (self.certificate_life(), State::default());
@@ -397,6 +402,7 @@ impl World {
                 self.retry_storing_credentials();
                 self.reconcile_nodes_after_restore();
                 self.work_on_operations();
+                self.report_copies();
                 self.work_on_traffic_keys();
                 self.check_files();
                 self.check_copies();

@@ -173,11 +173,13 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     let add = format!("backup target add again {store}");
     assert_has(ctl(cluster, &add)?.refused(1)?, "--password-file");
     std::fs::write(&file, format!("\u{feff}{}\r\n", password.trim()))?;
-    ctl(
+    let added = ctl(
         cluster,
         &format!("{add} --password-file {}", file.display()),
-    )?
-    .ok()?;
+    )?;
+    advice("still does, run `swarmctl backup target update {name} --read-only`")
+        .printed_in(&added.err)?
+        .run(cluster, 0)?;
     assert_eq!(ctl(cluster, "backup ls -q")?.ok()?, kept);
     Ok(())
 }

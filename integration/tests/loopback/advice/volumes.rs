@@ -156,3 +156,16 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
         .run(cluster, 0)?;
     wait_output(cluster, "volume ls", "pinned").map(drop)
 }
+
+/// Generations need an engine, so `rig/generations.rs` triggers these messages.
+#[test]
+fn the_commands_for_a_superseded_copy_work() -> Result<()> {
+    let cluster = &mut with_database()?;
+    advice("`swarmctl volume pin {volume} {node}`")
+        .with(&["data", "n1"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n1")?;
+    let copies = advice("`swarmctl volume ls` shows the copies").run(cluster, 0)?;
+    assert_has(&copies, "pinned");
+    Ok(())
+}

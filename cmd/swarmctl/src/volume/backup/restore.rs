@@ -19,7 +19,7 @@ use crate::{listing, out, resolve};
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// ID of the snapshot, or a prefix of it (default: the newest)
+    /// ID of the snapshot, or a prefix of it (default: the newest that has the volume's data)
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
     /// Restore into a new volume of this name, and leave the volume as it is

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use types::Timestamp;
+use types::generation::is_same_claim;
 use wire::swarm::v1::{BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus};
 
 use crate::client::{Client, call};
@@ -40,7 +41,17 @@ fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
     id.chars().take(length).collect()
 }
 
-pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
+/// Says how a snapshot's data relates to the data that the volume has now, whose origin is `own`.
+fn origin(snapshot: &BackupSnapshot, own: &str) -> &'static str {
+    match snapshot.origin.as_str() {
+        origin if origin.is_empty() || own.is_empty() => "unknown",
+        origin if origin == own => "current",
+        origin if is_same_claim(origin, own) => "earlier copy",
+        _ => "other",
+    }
+}
+
+pub(super) fn snapshots(all: &[BackupSnapshot], own: &str, args: &ListArgs) -> Result<()> {
     let row = |snapshot: &BackupSnapshot| {
         json!({
             "ID": shortened(&snapshot.id, 8, args),
@@ -49,6 +60,7 @@ pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
             "Content": if snapshot.dump { "dump" } else { "files" },
             "Taken": if snapshot.scheduled { "on schedule" } else { "on demand" },
             "Node": snapshot.host,
+            "Origin": origin(snapshot, own),
         })
     };
     let columns = &[
@@ -58,6 +70,7 @@ pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
         ("Content", "CONTENT"),
         ("Taken", "TAKEN"),
         ("Node", "NODE"),
+        ("Origin", "ORIGIN"),
     ];
     table(columns, all.iter().rev().map(row), args)
 }

@@ -190,8 +190,19 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
 async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     let (name, is_generated) = (request.name.clone(), request.password.is_empty());
     let attempt = format!("add backup target {name}");
+    let is_read_only = request.settings.as_ref().is_some_and(|s| s.read_only());
     call(&attempt, client.backups().add_target(request)).await?;
-    check(client, &name, &attempt).await?;
+    let found = check(client, &name, &attempt).await?;
+    // With a generated password, the repository is that of an earlier attempt.
+    if !found.is_empty() && !is_generated && !is_read_only {
+        out::note(&format!(
+            "warning: {found}, and only one cluster may write to it"
+        ));
+        out::note(&format!(
+            "hint: if another cluster still does, run `swarmctl backup target update {name} \
+             --read-only`"
+        ));
+    }
     let mut result = name.clone();
     if is_generated {
         result = repository(client, &name, String::new(), 1).await?.password;
@@ -202,10 +213,12 @@ async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     update(client, &name, TargetChanges::default(), true).await
 }
 
-async fn check(client: &Client, name: &str, attempt: &str) -> Result<()> {
+/// Tests a target. Returns a message if its location already holds backups.
+async fn check(client: &Client, name: &str, attempt: &str) -> Result<String> {
     let (target, slot) = (Some(name.to_owned()), None);
     let request = RepositoryArgs { target, slot }.request(Kind::Check, "");
-    operation::perform(client, attempt, request).await.map(drop)
+    let done = operation::perform(client, attempt, request).await?;
+    Ok(done.outcome.unwrap_or_default().message)
 }
 
 async fn update(client: &Client, name: &str, changes: TargetChanges, confirm: bool) -> Result<()> {

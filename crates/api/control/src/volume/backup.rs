@@ -199,7 +199,10 @@ pub fn report(
         return Err(ControlError::Forbidden(text.to_owned()));
     }
     let phase = request.phase().into();
-    let outcome = truncate_outcome(request.outcome.unwrap_or_default().into());
+    let mut outcome = truncate_outcome(request.outcome.unwrap_or_default().into());
+    if draft.state().feature_level() < types::level::COPY_GENERATIONS {
+        outcome.snapshots.iter_mut().for_each(|s| s.origin.clear());
+    }
     let actions =
         volume_operations::report(draft.state(), (operation, node), (phase, outcome), entropy);
     actions.into_iter().try_for_each(|a| crud::run(draft, a))
@@ -228,6 +231,7 @@ fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
     for snapshot in &mut outcome.snapshots {
         cut(&mut snapshot.id, SNAPSHOT_ID_LEN);
         cut(&mut snapshot.host, SNAPSHOT_ID_LEN);
+        cut(&mut snapshot.origin, SNAPSHOT_ID_LEN);
     }
     outcome
 }
@@ -241,7 +245,9 @@ pub(crate) fn status_of(state: &State, id: OperationId) -> Result<pb::OperationS
 fn status(state: &State, operation: &Operation) -> pb::OperationStatus {
     let moved = operation.as_move();
     let volumes = moved.into_iter().flat_map(|moved| moved.volumes());
+    let claim = state.claim(&operation.volume, operation.slot);
     pb::OperationStatus {
+        origin: claim.map(|claim| claim.origin()).unwrap_or_default(),
         source_hostname: moved.map(|m| state.node_name(m.from)).unwrap_or_default(),
         moved_volumes: volumes.map(str::to_owned).collect(),
         id: operation.id.to_string(),
@@ -360,7 +366,7 @@ fn order(state: &State, operation: &Operation, node: NodeId) -> Option<pb::Opera
         _ => (&operation.volume, operation.slot),
     };
     let origin = match state.claim(volume, slot) {
-        Some(claim) => claim.id.to_string(),
+        Some(claim) => claim.origin(),
         None => state.cluster()?.id.to_string(),
     };
     Some(pb::OperationOrder {

@@ -144,6 +144,9 @@ fn volume(state: &State, name: String, nodes: &BTreeSet<NodeId>, users: &Users) 
 }
 
 fn status(state: &State, name: &str, node: NodeId, claims: &[&Claim]) -> Status {
+    if let Some(status) = super::generations::status(state, name, node) {
+        return status;
+    }
     let is_pinned = claims.iter().any(|claim| claim.pinned);
     let inventory = state.inventories().get(node);
     match claims {

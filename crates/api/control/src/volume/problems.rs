@@ -5,6 +5,7 @@ use types::{Availability, Claim, NodeId, Task, TaskState};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
+use super::generations;
 use super::list::{User, Users, short_name};
 use crate::hint::{self, activate};
 
@@ -30,7 +31,10 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
         waiting(state, volume, user.task).or_else(|| divergence(state, volume, user))
     });
     let claims = state.claims_of(volume).filter(|claim| claim.pinned);
-    let of_claims = claims.filter_map(|c| missing(state, c).or_else(|| left_behind(state, c)));
+    let of_claims = claims.filter_map(|c| {
+        let found = generations::problem(state, c).or_else(|| missing(state, c));
+        found.or_else(|| left_behind(state, c))
+    });
     of_tasks.chain(of_claims).take(PROBLEMS_MAX).collect()
 }
 

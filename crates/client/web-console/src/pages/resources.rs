@@ -43,7 +43,7 @@ fn volume_rows(snapshot: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> 
         let tone = match at.status() {
             Status::Pinned | Status::Preferred if at.node_is_up => tone::GOOD,
             Status::Pinned | Status::Missing => tone::BAD,
-            Status::Unprotected => tone::WARN,
+            Status::Unprotected | Status::Current => tone::WARN,
             _ => tone::IDLE,
         };
         let backup = |slot: &u64| {

@@ -11483,6 +11483,31 @@ pub mod volumes_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "Report"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says whether a task of the calling node may start on the node's copies of its volumes.
+        pub async fn check_start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckStartRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckStartResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Volumes/CheckStart",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Volumes", "CheckStart"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -11539,6 +11564,14 @@ pub mod volumes_server {
             request: tonic::Request<super::ReportVolumesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportVolumesResponse>,
+            tonic::Status,
+        >;
+        /// Says whether a task of the calling node may start on the node's copies of its volumes.
+        async fn check_start(
+            &self,
+            request: tonic::Request<super::CheckStartRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckStartResponse>,
             tonic::Status,
         >;
     }
@@ -11828,6 +11861,51 @@ pub mod volumes_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/CheckStart" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckStartSvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::UnaryService<super::CheckStartRequest>
+                    for CheckStartSvc<T> {
+                        type Response = super::CheckStartResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckStartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::check_start(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckStartSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

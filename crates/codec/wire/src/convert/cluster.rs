@@ -255,6 +255,7 @@ impl TryFrom<api::Cluster> for Cluster {
             traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),
+            recoveries: 0,
             keep_images: false,
             remove_down_nodes_after: None,
         })

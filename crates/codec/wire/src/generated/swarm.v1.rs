@@ -235,6 +235,9 @@ pub struct BackupSnapshot {
     pub dump: bool,
     #[prost(bool, tag = "6")]
     pub scheduled: bool,
+    /// Snapshots of the same data have the same origin. Empty if it is unknown.
+    #[prost(string, tag = "230")]
+    pub origin: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -369,6 +372,9 @@ pub struct ClusterRecord {
     pub feature_level: u32,
     #[prost(enumeration = "VolumePolicy", tag = "3")]
     pub volume_policy: i32,
+    /// How often the cluster state was restored or forced.
+    #[prost(uint64, tag = "230")]
+    pub recoveries: u64,
     /// Whether managers keep a copy of the registry images of services.
     #[prost(bool, tag = "45")]
     pub keep_images: bool,
@@ -410,9 +416,17 @@ pub struct ClaimRecord {
     /// Nodes that hold earlier data, one ID after the other.
     #[prost(bytes = "bytes", tag = "8")]
     pub left_on_ids: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "230")]
+    pub generation: u64,
+    /// The tag of the backups of its data; empty for the claim's ID.
+    #[prost(string, tag = "231")]
+    pub origin: ::prost::alloc::string::String,
+    /// The epoch in which the claim was last known to name the current copy.
+    #[prost(uint64, tag = "232")]
+    pub epoch: u64,
 }
 /// The named volumes of a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InventoryRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub node_id: ::prost::bytes::Bytes,
@@ -424,6 +438,32 @@ pub struct InventoryRecord {
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
+    #[prost(message, repeated, tag = "230")]
+    pub copies: ::prost::alloc::vec::Vec<CopyRecord>,
+    /// The epoch of the report.
+    #[prost(uint64, tag = "231")]
+    pub epoch: u64,
+    /// The volumes on which tasks ran when the node first connected after the last recovery.
+    #[prost(string, repeated, tag = "232")]
+    pub in_use: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The newest claim that a node has seen for its copy of a volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyRecord {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// The node that the claim named.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub holder_id: ::prost::bytes::Bytes,
+    /// Whether that was this copy.
+    #[prost(bool, tag = "5")]
+    pub current: bool,
+    #[prost(string, tag = "6")]
+    pub origin: ::prost::alloc::string::String,
 }
 /// A place that holds backups.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1329,6 +1369,9 @@ pub struct OperationStatus {
     pub source_hostname: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "101")]
     pub moved_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The origin of the data that the volume has now; empty if it has no claim.
+    #[prost(string, tag = "230")]
+    pub origin: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupHealthRequest {}
@@ -1374,7 +1417,7 @@ pub struct OperationOrder {
     /// The name of the node, for its snapshots.
     #[prost(string, tag = "5")]
     pub hostname: ::prost::alloc::string::String,
-    /// ID of the volume's claim, or of the cluster. Retention leaves snapshots of other origins alone.
+    /// The origin of the volume's data, or the ID of the cluster. Retention leaves other origins alone.
     #[prost(string, tag = "6")]
     pub origin: ::prost::alloc::string::String,
     /// Of a move: whether this node sends the data.
@@ -4909,6 +4952,10 @@ pub mod volume_location {
         Missing = 5,
         /// The volume belongs to a plugin or has options, and needs no claim.
         Shared = 6,
+        /// Another copy has replaced this one.
+        Superseded = 230,
+        /// The node has the current data, but no claim names the node.
+        Current = 231,
     }
     impl Status {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -4924,6 +4971,8 @@ pub mod volume_location {
                 Self::Unprotected => "UNPROTECTED",
                 Self::Missing => "MISSING",
                 Self::Shared => "SHARED",
+                Self::Superseded => "SUPERSEDED",
+                Self::Current => "CURRENT",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4936,6 +4985,8 @@ pub mod volume_location {
                 "UNPROTECTED" => Some(Self::Unprotected),
                 "MISSING" => Some(Self::Missing),
                 "SHARED" => Some(Self::Shared),
+                "SUPERSEDED" => Some(Self::Superseded),
+                "CURRENT" => Some(Self::Current),
                 _ => None,
             }
         }
@@ -4943,7 +4994,7 @@ pub mod volume_location {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeProblem {
-    /// For programs: waiting, missing, left-behind, diverged.
+    /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -4969,6 +5020,9 @@ pub struct PinVolumeResponse {
     /// Tasks that are replaced because of it.
     #[prost(string, repeated, tag = "1")]
     pub replaced_tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set if the node has older data than another one.
+    #[prost(string, tag = "230")]
+    pub warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseVolumeRequest {
@@ -4994,7 +5048,7 @@ pub struct SetVolumePolicyRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetVolumePolicyResponse {}
 /// At most 4,096 names in all.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportVolumesRequest {
     /// Named volumes whose data is on the node. A host path or a tmpfs is in both lists.
     #[prost(string, repeated, tag = "1")]
@@ -5005,6 +5059,41 @@ pub struct ReportVolumesRequest {
     /// The disk that holds the engine's images and volumes is almost full.
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
+    /// At most 1,024 records in all.
+    #[prost(message, repeated, tag = "230")]
+    pub copies: ::prost::alloc::vec::Vec<CopyRecords>,
+    /// The volumes with records on which tasks ran when the session began.
+    #[prost(string, repeated, tag = "231")]
+    pub in_use: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportVolumesResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportVolumesResponse {
+    /// The records that the node must store.
+    #[prost(message, optional, tag = "230")]
+    pub copies: ::core::option::Option<CopyRecords>,
+}
+/// Records of one cluster. A node stores this message beside the data of each volume.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyRecords {
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<CopyRecord>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckStartRequest {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    /// What the node has stored for the volumes of the task.
+    #[prost(message, repeated, tag = "2")]
+    pub copies: ::prost::alloc::vec::Vec<CopyRecords>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckStartResponse {
+    /// Why the task must wait; empty if it may start.
+    #[prost(string, tag = "1")]
+    pub wait_reason: ::prost::alloc::string::String,
+    /// The records that the node must store first.
+    #[prost(message, optional, tag = "2")]
+    pub copies: ::core::option::Option<CopyRecords>,
+}

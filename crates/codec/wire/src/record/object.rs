@@ -131,6 +131,7 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         cluster: Some(cluster.into()),
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
+        recoveries: cluster.recoveries,
         keep_images: cluster.keep_images,
         remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
         traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
@@ -149,6 +150,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
         traffic_key_generation: record.traffic_key_generation,
         feature_level: record.feature_level,
         volume_policy: policy.into(),
+        recoveries: record.recoveries,
         keep_images: record.keep_images,
         remove_down_nodes_after: Some(record.remove_down_nodes_after_secs)
             .filter(|secs| *secs > 0)

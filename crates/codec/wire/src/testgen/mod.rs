@@ -201,6 +201,7 @@ impl Gen {
             vxlan_udp_port: self.number_u32(),
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
+            recoveries: 0,
             keep_images: false,
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
@@ -321,6 +322,11 @@ impl Gen {
             pinned: self.flip(),
             created: self.flip(),
             left_on: self.list(|g| NodeId::random(&mut g.0)),
+            generation: types::generation::Generation {
+                number: self.number(),
+                origin: self.text(),
+                epoch: self.number(),
+            },
         }
     }
 
@@ -332,6 +338,24 @@ impl Gen {
             local: self.texts().into_iter().collect(),
             shared: self.texts().into_iter().collect(),
             is_disk_full: self.pick(&[false, true]),
+            generations: self.generations(),
+        }
+    }
+
+    fn generations(&mut self) -> types::generation::ReportedGenerations {
+        let records = self.list(|g| {
+            let record = types::generation::CopyRecord {
+                generation: g.number(),
+                holder: NodeId::random(&mut g.0),
+                is_current: g.flip(),
+                origin: g.text(),
+            };
+            ((g.text(), g.number()), record)
+        });
+        types::generation::ReportedGenerations {
+            epoch: self.number(),
+            records: records.into_iter().collect(),
+            in_use: self.texts().into_iter().collect(),
         }
     }
 

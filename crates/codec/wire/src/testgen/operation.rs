@@ -38,6 +38,7 @@ impl Gen {
             host: g.text(),
             is_dump: g.flip(),
             is_scheduled: g.flip(),
+            origin: g.text(),
         };
         Operation {
             id: OperationId::random(self.entropy()),

@@ -23,6 +23,7 @@ fn object(g: &mut Gen) -> Object {
         0 => {
             let mut cluster = g.cluster();
             cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
+            cluster.recoveries = g.number();
             cluster.keep_images = g.pick(&[false, true]);
             let week = std::time::Duration::from_secs(604_800);
             cluster.remove_down_nodes_after = g.pick(&[None, Some(week)]);

@@ -1,6 +1,8 @@
 //! Queries on local volumes: their claims, backups, restores and moves.
 
 mod claims;
+mod generations;
 mod operations;
 
 pub(crate) use claims::ClaimIndex;
+pub(crate) use generations::has_generations;

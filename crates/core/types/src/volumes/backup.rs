@@ -110,6 +110,8 @@ pub struct Snapshot {
     pub is_dump: bool,
     /// Whether a schedule took it, so that retention applies to it.
     pub is_scheduled: bool,
+    /// The [origin](crate::Claim::origin) of its data; empty if that is unknown.
+    pub origin: String,
 }
 
 /// How many backups are kept for each period. It always keeps at least one.

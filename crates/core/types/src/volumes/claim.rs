@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::container::Mount;
+use crate::generation::{Generation, ReportedGenerations};
 use crate::id::{ClaimId, NodeId};
 use crate::meta::Meta;
 
@@ -44,6 +45,8 @@ pub struct Claim {
     pub created: bool,
     /// Nodes that still hold earlier data, because the task failed over while pinning was off.
     pub left_on: Vec<NodeId>,
+    /// Tells the claimed copy from older and newer ones.
+    pub generation: Generation,
 }
 
 /// The named volumes that a node has reported.
@@ -60,6 +63,8 @@ pub struct Inventory {
     pub shared: BTreeSet<String>,
     /// Whether the disk that holds the node's images and volumes is almost full.
     pub is_disk_full: bool,
+    /// The generations of the node's copies.
+    pub generations: ReportedGenerations,
 }
 
 impl Inventory {
@@ -91,6 +96,7 @@ impl Claim {
             pinned: false,
             created: false,
             left_on: Vec::new(),
+            generation: Generation::default(),
         }
     }
 }

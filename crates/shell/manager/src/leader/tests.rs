@@ -166,6 +166,7 @@ impl SingleManager {
             advertise_addr: first_member.addr,
             moved: addresses,
             seed: None,
+            is_forced: false.into(),
             ready,
         };
         let stop = CancellationToken::new();

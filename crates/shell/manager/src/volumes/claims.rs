@@ -1,6 +1,6 @@
 //! Serves `swarm.v1.Volumes`. The rules are in `control::volume`.
 
-use control::volume;
+use control::volume::{self, generations};
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;
 use tonic::codegen::BoxStream;
@@ -9,6 +9,7 @@ use transport::Caller;
 use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::OrStatus;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -60,6 +61,17 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
         let report = |draft: &mut _| volume::report(draft, node, request);
         self.0.edit(report).await?;
-        Ok(Response::new(pb::ReportVolumesResponse {}))
+        let committed = self.0.read().await?;
+        Ok(Response::new(generations::record_updates(&committed, node)))
+    }
+
+    async fn check_start(
+        &self,
+        request: Request<pb::CheckStartRequest>,
+    ) -> Reply<pb::CheckStartResponse> {
+        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let state = self.0.read().await?;
+        let answer = generations::check_start(&state, node, request).or_status()?;
+        Ok(Response::new(answer))
     }
 }

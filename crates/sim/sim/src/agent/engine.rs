@@ -155,6 +155,9 @@ impl World {
                         "it is not healthy".into(),
                     )));
                 }
+                if let Err(why) = self.check_start(at, &run.task) {
+                    return Some(CommandOutcome::Failed(Failure::Retry(why)));
+                }
                 self.start(at, id);
                 started(id)
             }

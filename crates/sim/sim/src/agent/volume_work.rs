@@ -38,9 +38,8 @@ pub(crate) struct Operations {
     copied: BTreeMap<OperationId, Vec<TaskId>>,
 }
 
-/// Adds what operations require: a volume inventory for each node, and a backup target.
-fn add_prerequisites(draft: &mut Draft) -> crate::script::edits::Edited {
-    crate::script::edits::report_inventories(draft)?;
+/// Adds the backup target that operations require.
+fn add_target(draft: &mut Draft) -> crate::script::edits::Edited {
     if !draft.state().targets().is_empty() {
         return Ok(());
     }
@@ -88,7 +87,7 @@ impl World {
         let mut rng = Rng::new(step.at);
         if let Some(request) = request(&self.head(at), step.act, &mut rng) {
             self.edit(at, |draft| {
-                add_prerequisites(draft)?;
+                add_target(draft)?;
                 control::volume::backup::start(draft, &request, &mut rng).map(drop)
             });
         }

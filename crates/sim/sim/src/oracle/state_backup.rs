@@ -66,7 +66,8 @@ impl Backup {
     /// Returns the cluster state of a manager that is restored from this backup.
     ///
     /// # Errors
-    /// Fails if the restore does more than add the manager and remove active operations.
+    /// Fails if the restore does more than add the manager, remove active operations and begin an
+    /// epoch.
     pub(crate) fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
         let key = Key::Node(manager.id);
         let restored =
@@ -83,6 +84,7 @@ impl Backup {
         {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
         }
+        control::volume::generations::begin_epoch(&mut expected).map_err(broken)?;
         match without.state().digest() == expected.state().digest() {
             true => Ok(restored),
             false => Err(broken("a restore changes more than it adds its manager")),

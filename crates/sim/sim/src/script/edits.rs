@@ -379,9 +379,11 @@ pub(crate) fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited 
     })
 }
 
-/// Reports an empty volume inventory for every node, because simulated agents send none.
+/// Reports an empty volume inventory for every node that has none. Simulated agents send one only
+/// in scenarios with operations on volumes.
 pub(crate) fn report_inventories(draft: &mut Draft) -> Edited {
-    for node in draft.state().clone().nodes().iter() {
+    let state = draft.state().clone();
+    for node in (state.nodes().iter()).filter(|node| !state.inventories().contains(node.id)) {
         control::volume::report(draft, node.id, <_>::default())?;
     }
     Ok(())

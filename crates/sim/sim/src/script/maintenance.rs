@@ -51,6 +51,16 @@ const VOLUMES: &[Part] = &[
     (Act::MoveVolume, 9_000, 10_000, 0),
 ];
 
+/// A cluster state from before some moves is restored, while a node may be away.
+const LOST_MOVES: &[Part] = &[
+    (Act::BackUp, 10_000, 0, 0),
+    (Act::MoveVolume, 10_000, 2_000, 0),
+    (Act::MoveVolume, 8_000, 10_000, 0),
+    (Act::RestoreVolume, 6_000, 10_000, 0),
+    (Act::RebootNode, 4_000, 30_000, 60_000),
+    (Act::Restore, 10_000, 20_000, 20_000),
+];
+
 const TRAFFIC_KEYS: &[Part] = &[
     (Act::RotateTrafficKeys, 10_000, 0, 0),
     (Act::CutAgent, 3_000, 4_000, 20_000),
@@ -72,7 +82,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = Vec::new();
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
-    for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS] {
+    for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES] {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

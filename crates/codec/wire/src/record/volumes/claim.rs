@@ -1,8 +1,10 @@
 //! The stored form of volume claims and inventories.
 
 use types::claim::VolumePolicy;
+use types::generation::{Generation, ReportedGenerations};
 use types::{Claim, ClaimId, Inventory, NodeId};
 
+use super::generation::{read_records, records};
 use crate::record::field::{Result, column, id, id_bytes, ids, meta, read_meta};
 use crate::swarm::v1;
 
@@ -16,6 +18,9 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         pinned: claim.pinned,
         created: claim.created,
         left_on_ids: column(claim.left_on.iter().map(|node| node.to_bytes())),
+        generation: claim.generation.number,
+        origin: claim.generation.origin.clone(),
+        epoch: claim.generation.epoch,
     }
 }
 
@@ -29,6 +34,11 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
         pinned: record.pinned,
         created: record.created,
         left_on: ids("left_on_ids", &record.left_on_ids, NodeId::from_bytes)?,
+        generation: Generation {
+            number: record.generation,
+            origin: record.origin,
+            epoch: record.epoch,
+        },
     })
 }
 
@@ -39,6 +49,9 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         local: inventory.local.iter().cloned().collect(),
         shared: inventory.shared.iter().cloned().collect(),
         disk_full: inventory.is_disk_full,
+        copies: records(&inventory.generations.records),
+        epoch: inventory.generations.epoch,
+        in_use: inventory.generations.in_use.iter().cloned().collect(),
     }
 }
 
@@ -49,6 +62,11 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         local: record.local.into_iter().collect(),
         shared: record.shared.into_iter().collect(),
         is_disk_full: record.disk_full,
+        generations: ReportedGenerations {
+            epoch: record.epoch,
+            records: read_records(record.copies)?,
+            in_use: record.in_use.into_iter().collect(),
+        },
     })
 }
 

@@ -1,4 +1,5 @@
 //! The stored form of local volumes: their claims, backups, restores and moves.
 
 pub(super) mod claim;
+pub mod generation;
 pub mod operation;

@@ -225,6 +225,7 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
             host: snapshot.host.clone(),
             dump: snapshot.is_dump,
             scheduled: snapshot.is_scheduled,
+            origin: snapshot.origin.clone(),
         };
         Self {
             message: outcome.message.clone(),
@@ -246,6 +247,7 @@ impl From<v1::OperationOutcome> for OperationOutcome {
             host: snapshot.host,
             is_dump: snapshot.dump,
             is_scheduled: snapshot.scheduled,
+            origin: snapshot.origin,
         };
         Self {
             message: outcome.message,

@@ -1,0 +1,92 @@
+//! Deletes a volume through the Docker Engine of its node.
+
+use std::fmt::Write;
+
+use manager_client::node_engine::{request, send};
+use serde_json::{Value, json};
+use tonic::{Response, Status};
+use types::naming::LABEL_SERVICE_ID;
+use wire::swarm::v1::VolumeLocation;
+
+use crate::client::Client;
+
+/// The engine's status for a volume that a container mounts.
+const IN_USE: u32 = 409;
+
+/// Why an engine did not delete a volume.
+pub(super) struct Refusal {
+    pub(super) is_in_use: bool,
+    pub(super) why: String,
+}
+
+/// Asks the engine of a node to delete a volume.
+pub(super) async fn delete(
+    client: &Client,
+    name: &str,
+    at: &VolumeLocation,
+) -> Result<Response<Result<(), Refusal>>, Status> {
+    if !at.node_is_up {
+        return Err(Status::unavailable("its node is unavailable"));
+    }
+    let delete = request(&at.node_id, "DELETE", format!("volumes/{name}"));
+    let answer = send(client, delete, None).await?.into_inner();
+    Ok(Response::new(match answer.status {
+        204 | 404 => Ok(()),
+        status => Err(Refusal {
+            is_in_use: status == IN_USE,
+            why: answer.message(),
+        }),
+    }))
+}
+
+/// Removes the containers of ended tasks that mount a volume. The task history keeps them for their
+/// logs, and the engine deletes no volume that a container refers to.
+pub(super) async fn remove_ended_tasks(
+    client: &Client,
+    name: &str,
+    at: &VolumeLocation,
+) -> Result<Response<()>, Status> {
+    let filters = json!({"volume": [name], "status": ["created", "exited", "dead"]});
+    let mut list = request(&at.node_id, "GET", "containers/json");
+    list.query = format!("all=1&filters={}", percent_encoded(&filters.to_string()));
+    let listed = send(client, list, None).await?.into_inner().json();
+    for id in task_containers(&listed) {
+        // Without `force` and `v`, the engine keeps a running container and anonymous volumes.
+        let delete = request(&at.node_id, "DELETE", format!("containers/{id}"));
+        send(client, delete, None).await?;
+    }
+    Ok(Response::new(()))
+}
+
+/// Returns the IDs of the listed containers that belong to services.
+fn task_containers(listed: &Value) -> Vec<&str> {
+    let has_service = |container: &&Value| {
+        let service = container["Labels"][LABEL_SERVICE_ID].as_str();
+        service.is_some_and(|id| !id.is_empty())
+    };
+    let tasks = listed.as_array().into_iter().flatten().filter(has_service);
+    tasks.filter_map(|one| one["Id"].as_str()).collect()
+}
+
+fn percent_encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        let _infallible = write!(encoded, "%{byte:02X}");
+        encoded
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_containers_of_services_are_removed() {
+        let listed = json!([
+            {"Id": "task", "Labels": {LABEL_SERVICE_ID: "abc"}},
+            {"Id": "standalone", "Labels": {LABEL_SERVICE_ID: ""}},
+            {"Id": "foreign", "Labels": null},
+        ]);
+        assert_eq!(task_containers(&listed), ["task"]);
+        assert!(task_containers(&json!({"message": "refused"})).is_empty());
+    }
+}

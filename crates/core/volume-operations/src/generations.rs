@@ -1,0 +1,29 @@
+//! Keeps backups and moves away from superseded copies, and numbers restored ones.
+
+use cluster_state::State;
+use types::Claim;
+use types::generation::Generation;
+use types::operation::OperationOutcome;
+use volume_claims::{Data, next_generation, obstacle};
+
+use crate::request::{Refusal, Result};
+
+/// Refuses to read a copy that may be superseded. Its backup or its move would look like the newest
+/// data.
+pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
+    let hint = "`swarmctl volume ls` shows the copies, and how to continue";
+    match obstacle(view, claim) {
+        Some(found) => Err(Refusal::new(found.describe(view, claim), hint)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the generation of a claim whose data a restore has replaced.
+pub(crate) fn after_restore(view: &State, claim: &Claim, outcome: &OperationOutcome) -> Generation {
+    // A node that runs 0.3.0 reports no origin.
+    let mut origins = outcome.snapshots.iter().map(|snapshot| &snapshot.origin);
+    match origins.all(|origin| origin.is_empty() || *origin == claim.origin()) {
+        true => next_generation(view, claim, Data::Same),
+        false => next_generation(view, claim, Data::Restored),
+    }
+}

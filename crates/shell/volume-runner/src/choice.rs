@@ -1,0 +1,169 @@
+//! Chooses the snapshot to restore, and keeps empty snapshots from displacing those with data.
+//!
+//! One repository can hold snapshots of several origins: of the volume's present data, of copies
+//! that it had before, and of other clusters.
+
+use types::backup::{Retention, Snapshot};
+use types::generation::{is_restored, is_same_claim};
+
+use crate::error::Result;
+use crate::job::Job;
+use crate::restic::Restic;
+
+/// Returns the snapshot whose ID begins with a prefix. For an empty prefix, returns the newest one
+/// that has the data of the origin `own`. `all` is ordered by time.
+pub(crate) fn choose(all: Vec<Snapshot>, prefix: &str, own: &str) -> Result<Snapshot> {
+    if prefix.is_empty() {
+        return newest(&all, own).cloned();
+    }
+    let mut found = all.into_iter().filter(|one| one.id.starts_with(prefix));
+    match (found.next(), found.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err(format!("the repository has no snapshot {prefix}")),
+        _ => Err(format!("several snapshots begin with {prefix}")),
+    }
+}
+
+fn newest<'a>(all: &'a [Snapshot], own: &str) -> Result<&'a Snapshot> {
+    // Of equal snapshots, `max_by_key` returns the last.
+    let rank = |one: &&Snapshot| {
+        let is_related = is_same_claim(&one.origin, own);
+        (is_related, one.bytes > 0, one.origin == own)
+    };
+    let best = all.iter().max_by_key(rank);
+    let best = best.ok_or("the repository has no snapshot")?;
+    match rival(all, best, own) {
+        None => Ok(best),
+        Some(rival) => Err(format!(
+            "snapshot {:.8} ({} bytes) may not have the data, because snapshot {:.8} ({} bytes) is \
+             of another copy of the volume\nhint: select one with --snapshot",
+            best.id, best.bytes, rival.id, rival.bytes
+        )),
+    }
+}
+
+/// Returns the last snapshot of another origin that may have the data instead of `best`.
+fn rival<'a>(all: &'a [Snapshot], best: &Snapshot, own: &str) -> Option<&'a Snapshot> {
+    let began = all.iter().find(|one| one.origin == best.origin)?.time;
+    let mut origins = std::collections::BTreeSet::from([best.origin.as_str()]);
+    let with_data = all.iter().rev().filter(|one| one.bytes > 0);
+    let mut last_of_each = with_data.filter(|one| origins.insert(one.origin.as_str()));
+    last_of_each.find(|other| match other.time < began {
+        _ if best.bytes == 0 => true,
+        // A program fills an empty volume with its initial files, so only growth beyond the earlier
+        // data shows that a new copy has data of its own.
+        true => !is_restored(&best.origin) && other.bytes >= best.bytes,
+        // Two clusters have written at the same time, and neither is this one.
+        false => !is_same_claim(&best.origin, own) && !is_same_claim(&best.origin, &other.origin),
+    })
+}
+
+/// Applies the retention after a backup of this size, unless the volume has become empty.
+pub(crate) async fn apply_retention(
+    job: &Job,
+    restic: &Restic<'_>,
+    retention: Retention,
+    bytes: u64,
+) -> Result<()> {
+    if bytes == 0 {
+        let all = restic.snapshots(&job.operation.volume).await?;
+        check_not_emptied(&all, &job.order.origin)?;
+    }
+    restic.apply(retention).await
+}
+
+/// Fails if the retention could delete a snapshot with data in favor of empty ones.
+fn check_not_emptied(all: &[Snapshot], own: &str) -> Result<()> {
+    let has_data = |one: &&Snapshot| one.origin == own && one.is_scheduled && one.bytes > 0;
+    match all.iter().rfind(has_data) {
+        Some(last) => Err(format!(
+            "the volume is empty, but snapshot {:.8} has {} bytes",
+            last.id, last.bytes
+        )),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Timestamp;
+
+    use super::*;
+
+    /// Snapshots from their origins and sizes. Their IDs are their positions.
+    fn snapshots(all: &[(&str, u64)]) -> Vec<Snapshot> {
+        let one = |(&(origin, bytes), at): (&(&str, u64), u64)| Snapshot {
+            id: at.to_string(),
+            time: Timestamp::from_secs(at),
+            bytes,
+            origin: origin.to_owned(),
+            is_scheduled: true,
+            ..Snapshot::default()
+        };
+        all.iter().zip(0..).map(one).collect()
+    }
+
+    fn chosen(all: &[(&str, u64)], own: &str) -> Result<String> {
+        choose(snapshots(all), "", own).map(|snapshot| snapshot.id)
+    }
+
+    fn is_refused(all: &[(&str, u64)], own: &str) -> bool {
+        chosen(all, own).is_err_and(|why| why.contains("select one with --snapshot"))
+    }
+
+    #[test]
+    fn the_newest_snapshot_of_the_volume_is_chosen_even_if_it_has_shrunk() {
+        assert_eq!(chosen(&[("a", 9), ("a", 5)], "a").unwrap(), "1");
+        assert_eq!(chosen(&[("a", 0), ("a", 0)], "a").unwrap(), "1");
+        assert!(chosen(&[], "a").unwrap_err().contains("no snapshot"));
+    }
+
+    #[test]
+    fn an_empty_snapshot_is_not_chosen_over_one_with_data() {
+        assert_eq!(chosen(&[("a", 9), ("a", 0)], "a").unwrap(), "0");
+        assert_eq!(chosen(&[("a", 9), ("a.7", 0)], "a.7").unwrap(), "0");
+        assert!(is_refused(&[("old", 9), ("a", 0)], "a"));
+        assert!(is_refused(&[("a", 0), ("other", 9)], "a"));
+    }
+
+    #[test]
+    fn another_clusters_snapshot_is_chosen_only_if_the_volume_has_none() {
+        assert_eq!(chosen(&[("a", 9), ("other", 90)], "a").unwrap(), "0");
+        assert_eq!(chosen(&[("a", 9), ("other", 90)], "a.7").unwrap(), "0");
+        assert_eq!(chosen(&[("other", 9), ("other", 8)], "a").unwrap(), "1");
+        assert!(is_refused(&[("x", 9), ("y", 9), ("x", 9)], "a"));
+    }
+
+    #[test]
+    fn a_copy_that_began_empty_is_chosen_once_it_has_outgrown_the_earlier_data() {
+        assert!(is_refused(&[("a", 90), ("a.7", 40)], "a.7"));
+        assert!(is_refused(&[("a", 90), ("a.7", 30), ("a.8", 40)], "a.8"));
+        assert!(is_refused(&[("old", 40), ("a", 40)], "a"));
+        assert_eq!(chosen(&[("a", 90), ("a.7", 91)], "a.7").unwrap(), "1");
+        let restored = [("a", 90), ("a.7.restored", 80)];
+        assert_eq!(chosen(&restored, "a.7.restored").unwrap(), "1");
+    }
+
+    #[test]
+    fn a_prefix_selects_any_snapshot() {
+        let all = || snapshots(&[("a", 9); 12]);
+        assert_eq!(choose(all(), "11", "other").unwrap().id, "11");
+        assert!(choose(all(), "1", "a").unwrap_err().contains("several"));
+        assert!(
+            choose(all(), "f", "a")
+                .unwrap_err()
+                .contains("no snapshot f")
+        );
+    }
+
+    #[test]
+    fn retention_is_skipped_only_if_it_could_delete_data() {
+        let check = |all: &[(&str, u64)]| check_not_emptied(&snapshots(all), "a");
+        assert!(
+            check(&[("a", 9), ("a", 0)])
+                .unwrap_err()
+                .contains("9 bytes")
+        );
+        assert_eq!(check(&[("old", 9), ("a", 0), ("a", 0)]), Ok(()));
+    }
+}
