@@ -56,6 +56,9 @@ pub(crate) struct PinArgs {
     /// Slot of the replica whose copy to pin, if each replica has one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     slot: Option<u64>,
+    /// Use the node's copy for all replicas; the other copies stay on their nodes
+    #[arg(long, conflicts_with = "slot")]
+    all_slots: bool,
     /// Allow a node that does not have the volume; tasks start with an empty one
     #[arg(long)]
     allow_empty: bool,
@@ -118,6 +121,7 @@ async fn pin(client: &Client, args: PinArgs) -> Result<()> {
         node_id: resolve::node(client, &args.node).await?.id,
         slot: args.slot.unwrap_or_default(),
         allow_empty: args.allow_empty,
+        all_slots: args.all_slots,
     };
     let attempt = format!("pin volume {}", args.volume);
     let answer = call(&attempt, client.volumes().pin(request)).await?;

@@ -49,6 +49,7 @@ mod services;
 mod settings;
 mod shortages;
 mod shutdown;
+mod single_copy;
 mod stacks;
 mod stalls;
 mod stored_state;

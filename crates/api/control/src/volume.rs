@@ -2,7 +2,9 @@
 
 pub mod backup;
 mod check;
+mod copies;
 pub mod generations;
+mod groups;
 mod list;
 mod problems;
 
@@ -17,6 +19,8 @@ use types::{Claim, ClaimId, Cluster, Entropy, Inventory, Meta, NodeId, Task, Tas
 use wire::swarm::v1 as pb;
 
 pub(crate) use self::check::{check, check_node_removal, warnings};
+pub(crate) use self::copies::path_problems;
+pub(crate) use self::groups::first_nodes;
 pub use self::list::list;
 use self::list::{Users, short_name};
 pub(crate) use self::problems::hint;
@@ -100,6 +104,9 @@ pub fn pin(
     request: &pb::PinVolumeRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::PinVolumeResponse> {
+    if request.all_slots {
+        return copies::pin_all_slots(draft, request, entropy);
+    }
     let (state, name) = (draft.state().clone(), request.name.as_str());
     crud::require_level(&state, VOLUME_CLAIMS, "volume pinning")?;
     if !is_volume_name(name) {
@@ -112,7 +119,9 @@ pub fn pin(
     let known = state.claim(name, slot);
     let has_it = state.inventories().get(node).map(|i| i.contains(name));
     let stays = known.filter(|claim| claim.node == node);
-    if has_it == Some(false) && stays.is_none() && !request.allow_empty {
+    // A host path is in no inventory before its first claim.
+    let has_path = || volume_claims::earlier_writers(&state, name).contains(&node);
+    if has_it == Some(false) && stays.is_none() && !request.allow_empty && !has_path() {
         return refuse(
             &format!(
                 "node {} does not have volume {name:?}",
@@ -164,7 +173,7 @@ fn slot_to_pin(state: &State, request: &pb::PinVolumeRequest) -> Result<u64> {
         (0, only, None) => Ok(only.unwrap_or(1)),
         (0, ..) => refuse(
             &format!("volume {:?} has a copy for each replica", request.name),
-            "select the replica with --slot",
+            "select the replica with --slot, or all of them with --all-slots",
         ),
         (slot, ..) => Ok(slot),
     }

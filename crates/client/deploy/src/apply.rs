@@ -23,6 +23,9 @@ impl Plan {
     /// If the cluster refuses a change, or a service does not converge.
     pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<()> {
         Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
+        if !self.host_paths.is_empty() {
+            Box::pin(self.choose_nodes_again(client)).await?;
+        }
         let orphans: Vec<_> = self
             .orphans()
             .filter(|_| self.options.prune)

@@ -3,7 +3,6 @@
 
 use cluster_state::{Action, Draft, State};
 use control::service::check::{Checker, ListedObjects};
-use manager_client::check::check;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::secret_config::NewEntry;
@@ -20,7 +19,7 @@ use crate::plan::{PLACEHOLDER_ID, Plan, container};
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
     require_seeding(client, plan).await?;
-    match check(client, plan.changes()?).await {
+    match plan.ask_leader(client).await {
         Err(error) if error.is_unimplemented() => {}
         answer => return report_result(&answer?),
     }
@@ -134,7 +133,7 @@ fn name_log_drivers(plan: &mut Plan) {
     }
 }
 
-fn report_result(answer: &CheckChangesResponse) -> Result<()> {
+pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     for warning in &answer.warnings {
         out::note(&format!("warning: {warning}"));
     }

@@ -10,6 +10,7 @@ mod diff;
 mod files;
 mod host_paths;
 mod order;
+mod places;
 mod plan;
 mod preserve;
 mod remove;

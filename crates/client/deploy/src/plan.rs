@@ -69,6 +69,10 @@ pub struct Plan {
     pub(crate) networks: BTreeMap<String, Network>,
     /// The secrets and configs that exist.
     pub(crate) file_ids: FileIds,
+    /// Whether the leader chooses nodes for services that share volumes.
+    pub(crate) has_groups: bool,
+    /// The IDs of those nodes, by service.
+    pub(crate) first_nodes: BTreeMap<String, String>,
     /// The resolved image of each service.
     images: Vec<Pinned>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
@@ -85,6 +89,8 @@ impl Plan {
             networks: BTreeMap::new(),
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
+            has_groups: false,
+            first_nodes: BTreeMap::new(),
             images: stack
                 .services
                 .iter()
@@ -207,6 +213,7 @@ impl Plan {
     }
 
     async fn check(&mut self, client: &Client) -> Result<()> {
+        self.place(client).await?;
         conflicts::check(self)?;
         self.images = self.pin_images(client).await?;
         check::with_cluster(client, self).await?;
@@ -296,6 +303,8 @@ impl Plan {
             }
         }
         self.bind_files(container_mut(task)?, ids);
+        let deployed = before.and_then(|service| service.spec.as_ref());
+        self.name_first_node(&service.name, deployed, &mut container_mut(task)?.mounts);
         // The flag overrides `pull_policy: never`.
         if service.pull == Some(Pull::Never)
             && self.options.pull.is_some_and(|it| it != Pull::Never)
@@ -304,7 +313,7 @@ impl Plan {
                 .labels
                 .remove(&run_options::label("pull"));
         }
-        if let Some(before) = before.and_then(|service| service.spec.as_ref()) {
+        if let Some(before) = deployed {
             let kept = Kept {
                 image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),
                 credentials: !self.options.with_registry_auth,

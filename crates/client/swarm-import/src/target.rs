@@ -133,7 +133,7 @@ impl<'a> Target<'a> {
                     .service
                     .map(|created| created.id)
             }
-            Change::RemoveServiceId(_) => None,
+            Change::RemoveServiceId(_) | Change::LaterService(_) => None,
         })
     }
 

@@ -327,6 +327,9 @@ impl<'a> Explainer<'a> {
     /// Why the volumes of the task exclude a node.
     fn missing_volume(&self, node: &Node) -> Option<String> {
         match &self.binding {
+            Ok(binding) if (binding.common.as_ref()).is_some_and(|c| !c.contains(&node.id)) => {
+                Some("it cannot run another service that shares the task's volumes".to_owned())
+            }
             Ok(binding) => {
                 let required = binding.required.as_ref()?;
                 (!required.nodes.contains(&node.id)).then(|| required.describe(self.view))

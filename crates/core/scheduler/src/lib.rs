@@ -21,6 +21,7 @@ mod classes;
 pub mod explain;
 mod failures;
 mod filter;
+pub mod groups;
 pub mod in_place;
 mod index;
 mod pinned_tasks;

@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::{NodeId, Task};
-use volume_claims::{Binding, RequiredNodes, VolumeConflict};
+use volume_claims::{Binding, Group, RequiredNodes, VolumeConflict};
 
 use crate::filter::Filter;
 
@@ -16,7 +16,11 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
         let node = view.nodes().get(id);
         placement.is_none_or(|p| node.is_some_and(|n| constraint::check_all(&p.constraints, n)))
     };
-    volume_claims::binding(view, task, &is_allowed)
+    let mut binding = volume_claims::binding(view, task, &is_allowed)?;
+    if let Some(group) = Group::undecided(view, task) {
+        crate::groups::restrict(view, task, &group, &mut binding)?;
+    }
+    Ok(binding)
 }
 
 /// Formats the pending reason of a task whose volumes conflict.

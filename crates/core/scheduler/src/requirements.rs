@@ -163,7 +163,7 @@ impl Load {
 }
 
 /// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
-/// node can be. That excludes tasks without a service, global tasks, tasks with volume claims or
+/// node can be. That excludes tasks without a service, global tasks, tasks with local data or
 /// the restart condition `none`, and scheduled jobs that allow concurrent runs.
 pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
@@ -172,7 +172,7 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let moves = task.service_id.is_some()
         && schedule.is_none_or(|s| s.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
-        && !volume_claims::has_claims(spec)
+        && !volume_claims::follows_data(spec)
         && policy.is_none_or(|p| p.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
     moves.then_some(spec.options.priority)

@@ -103,6 +103,9 @@ pub const REPEATED_RESOURCES: u32 = 4;
 /// A webhook stores the form of its payload, and whether its deliveries fail.
 pub const WEBHOOK_DELIVERY: u32 = 4;
 
+/// A mount may say how many copies its volume has, and on which node the first one should be.
+pub const SINGLE_COPIES: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

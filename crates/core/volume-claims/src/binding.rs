@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
+use types::claim::FIRST_NODE_LABEL;
 use types::{NodeId, Task};
 
 use crate::mounts::{VolumeUse, uses};
+use crate::unpinned::{earlier_writers, last_node};
 
 /// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,6 +16,9 @@ pub struct Binding {
     pub required: Option<RequiredNodes>,
     /// The nodes that the task returns to while they are available, best first.
     pub preferred: Vec<NodeId>,
+    /// The nodes that can also run the services that must follow the task to its new volumes, or
+    /// `None` if there are no such services. Never empty.
+    pub common: Option<BTreeSet<NodeId>>,
 }
 
 /// The nodes that have a volume which a task must not start without.
@@ -34,6 +39,8 @@ pub enum VolumeConflict {
     Ambiguous(RequiredNodes),
     /// No node has reported this external volume.
     NotFound(String),
+    /// No node can run all services that must share a node with this new volume.
+    NoCommonNode(String),
     /// A restore or move holds this volume. Unlike the other conflicts, this needs no operator.
     Held(String),
 }
@@ -44,6 +51,7 @@ impl VolumeConflict {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
             Self::NotFound(volume) | Self::Held(volume) => volume,
+            Self::NoCommonNode(volume) => volume,
         }
     }
 
@@ -53,6 +61,9 @@ impl VolumeConflict {
             Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
             Self::Ambiguous(copies) => format!("{}, and none is pinned", copies.describe(view)),
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
+            Self::NoCommonNode(volume) => {
+                format!("no node can run all services that share a node with volume {volume:?}")
+            }
             Self::Held(volume) => match view
                 .operation_holding(volume)
                 .and_then(|hold| hold.as_move())
@@ -129,6 +140,11 @@ pub fn binding(
         }
         binding.require(&one.volume, nodes)?;
     }
+    let unclaimed = all.iter().filter(|o| o.waits && o.claim(view).is_none());
+    let first_nodes = unclaimed.filter_map(|one| one.mount.volume_label(FIRST_NODE_LABEL));
+    let first_nodes = first_nodes.filter_map(|id| id.parse::<NodeId>().ok());
+    binding.preferred.extend(last_node(view, task));
+    binding.preferred.extend(first_nodes);
     match (undecided, &binding.required) {
         (Some(volume), Some(RequiredNodes { nodes, .. })) if nodes.len() > 1 => {
             let nodes = nodes.clone();
@@ -151,13 +167,28 @@ fn copies(
     if !seeks_first_claim && !one.is_external {
         return BTreeSet::new();
     }
-    let all = holders(view, &one.volume);
+    existing_copies(view, &one.volume, is_allowed)
+}
+
+/// Returns the nodes that have data under this name. If `is_allowed` accepts some of them, it
+/// returns only those.
+pub(crate) fn existing_copies(
+    view: &State,
+    volume: &str,
+    is_allowed: &dyn Fn(NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let mut all = holders(view, volume);
+    all.extend(earlier_writers(view, volume));
     let allowed: BTreeSet<_> = all.iter().copied().filter(|n| is_allowed(*n)).collect();
     if allowed.is_empty() { all } else { allowed }
 }
 
 impl Binding {
-    fn require(&mut self, volume: &str, nodes: BTreeSet<NodeId>) -> Result<(), VolumeConflict> {
+    /// Restricts the task to the nodes that have a volume.
+    ///
+    /// # Errors
+    /// If there is no such node, or if another volume excludes all of them.
+    pub fn require(&mut self, volume: &str, nodes: BTreeSet<NodeId>) -> Result<(), VolumeConflict> {
         let volume = volume.to_owned();
         if nodes.is_empty() {
             return Err(VolumeConflict::NotFound(volume));

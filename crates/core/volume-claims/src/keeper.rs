@@ -2,7 +2,8 @@
 //!
 //! It gives a task that already has a node its first claim, which is how an upgraded cluster gets
 //! its claims. It records that a volume was created. It releases a claim whose task ended before it
-//! had a container. It runs before the stages that replace tasks and delete their records.
+//! had a container, and the claims of further replicas once a volume has become one copy. It runs
+//! before the stages that replace tasks and delete their records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::assignment::mounts;
+use crate::copies::surplus_claims;
 use crate::mounts::{VolumeUse, has_claims, uses};
 
 /// Maximum number of tasks that one plan looks at.
@@ -73,6 +75,13 @@ impl ClaimKeeper {
         let due = std::iter::from_fn(|| self.tasks.pop_first()).take(TASKS_PER_PLAN_MAX);
         for task in due.filter_map(|id| view.tasks().get(id)) {
             for one in uses(view, task) {
+                for claim in surplus_claims(view, task, &one.volume) {
+                    unsettled.push(task.id);
+                    if changed.insert((claim.volume.clone(), Some(claim.slot))) {
+                        let release = Action::Remove(Key::Claim(claim.id));
+                        plan.push(Step::guarded(Guard::claim(claim), release));
+                    }
+                }
                 let Some(step) = step_for(view, task, &one, entropy) else {
                     continue;
                 };
@@ -144,7 +153,7 @@ fn step_for(
 }
 
 /// Whether the engine has created the task's container, and with it the volumes.
-fn had_container(task: &Task) -> bool {
+pub(crate) fn had_container(task: &Task) -> bool {
     let container = task.status.container.as_ref();
     (TaskState::Ready..=TaskState::Complete).contains(&task.status.state)
         || container.is_some_and(|container| !container.container_id.is_empty())

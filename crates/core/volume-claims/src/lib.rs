@@ -6,6 +6,8 @@
 //! - [`uses`]: which claims a task needs, and whether it must wait for their nodes.
 //! - [`binding`]: which nodes the task may run on. The scheduler adds [`claim_step`] to the step
 //!   that assigns the task, so the task and its claims get their node atomically.
+//! - [`Group`]: the claims and tasks that must share a node.
+//! - [`unpinned_paths`]: data without a claim, to which a task returns while it can.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
@@ -15,19 +17,29 @@
 
 mod assignment;
 mod binding;
+mod copies;
 mod fence;
 mod generations;
+mod groups;
 mod keeper;
 mod mounts;
+mod unpinned;
+
+#[cfg(test)]
+mod tests;
 
 pub use assignment::claim_step;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
+pub use copies::{is_single_copy, separate_copies};
 pub use fence::{blocks_successor, must_exist, pinned_volume};
 pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,
     pinned_generation, record_updates, start_obstacle,
 };
+pub use groups::{Group, Groups};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
-    VolumeUse, has_claims, is_exclusive, named_volumes, needs_review, uses, uses_under,
+    VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,
+    needs_review, uses, uses_under,
 };
+pub use unpinned::{earlier_writers, unpinned_mounts, unpinned_paths};

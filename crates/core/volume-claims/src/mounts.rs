@@ -2,11 +2,13 @@
 
 use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
-use types::claim::{EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
+use types::claim::{Copies, EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
 use types::container::{Mount, MountKind};
 use types::level::VOLUME_CLAIMS;
 use types::node::Platform;
 use types::{ServiceMode, ServiceSpec, Task};
+
+use crate::unpinned::unpinned_paths;
 
 /// One named volume of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,15 +42,26 @@ pub fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
 }
 
-/// Whether the tasks of a spec may have claims. Such tasks are never rebalanced or preempted.
+/// Whether the tasks of a spec may have claims.
 pub fn has_claims(spec: &ServiceSpec) -> bool {
     !spec.mode.is_global() && named_volumes(spec).any(is_claimable)
 }
 
-/// Whether volumes may restrict the nodes of a task.
+/// Whether the tasks of a spec return to their data. Such tasks are never rebalanced or preempted.
+pub fn follows_data(spec: &ServiceSpec) -> bool {
+    has_claims(spec) || unpinned_paths(spec).next().is_some()
+}
+
+/// Whether a spec mounts a volume as one copy.
+pub fn has_single_copy(spec: &ServiceSpec) -> bool {
+    !spec.mode.is_global() && named_volumes(spec).any(|m| m.copies() == Some(Copies::One))
+}
+
+/// Whether its data may decide the node of a task.
 pub fn needs_review(task: &Task) -> bool {
     let spec = &task.service_spec;
-    task.service_id.is_some() && !spec.mode.is_global() && named_volumes(spec).next().is_some()
+    let has_data = || named_volumes(spec).next().is_some() || unpinned_paths(spec).next().is_some();
+    task.service_id.is_some() && !spec.mode.is_global() && has_data()
 }
 
 /// Whether a mount allows only one writer at a time.
@@ -56,15 +69,19 @@ pub fn is_exclusive(mount: &Mount) -> bool {
     !mount.readonly && mount.volume_flag(EXCLUSIVE_LABEL) == Some(true)
 }
 
-/// Whether the mount declares storage that other nodes can reach: a plugin, or options such as NFS.
-fn is_declared_shared(mount: &Mount) -> bool {
+/// Whether the mount declares a plugin or options. Unless the mount says otherwise, such a volume
+/// counts as storage that other nodes can reach.
+fn has_driver(mount: &Mount) -> bool {
     let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
     driver.is_some_and(|d| !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty())
 }
 
 fn is_claimable(mount: &Mount) -> bool {
-    let by_default = || !is_declared_shared(mount);
-    mount.volume_flag(PIN_LABEL).unwrap_or_else(by_default)
+    match (mount.volume_flag(PIN_LABEL), mount.copies()) {
+        (Some(false), _) | (_, Some(Copies::Shared)) => false,
+        (Some(true), _) | (_, Some(Copies::One | Copies::PerNode)) => true,
+        (None, None) => !has_driver(mount),
+    }
 }
 
 /// The named volumes of a task, under the number of replicas that its service has now.
@@ -86,7 +103,10 @@ pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Vo
             continue;
         };
         // A volume that is mounted twice follows the stricter of its mounts.
-        let strictness = |one: &VolumeUse<'_>| (one.waits, one.slot.is_some(), one.is_external);
+        let strictness = |one: &VolumeUse<'_>| {
+            let is_claimed = one.slot.is_some();
+            (one.waits, is_claimed, one.is_sole, one.is_external)
+        };
         match all.iter_mut().find(|known| known.volume == new.volume) {
             Some(known) if strictness(&new) > strictness(known) => *known = new,
             Some(_) => {}
@@ -103,18 +123,21 @@ fn use_of<'a>(
     has_replicas: bool,
 ) -> Option<VolumeUse<'a>> {
     let (volume, is_per_slot) = name_of(task, &mount.source)?;
-    let is_sole = is_per_slot || !has_replicas || is_exclusive(mount);
+    let (pin, copies) = (mount.volume_flag(PIN_LABEL), mount.copies());
+    let is_single = copies == Some(Copies::One) || is_exclusive(mount);
+    let is_sole = is_per_slot || !has_replicas || is_single;
     let slot = if is_sole { 1 } else { task.slot };
-    let pin = mount.volume_flag(PIN_LABEL);
-    let is_shared = pin.is_none() && is_claimable(mount) && is_reported_shared(view, &volume, slot);
+    let is_plain = pin.is_none() && is_claimable(mount) && !has_driver(mount);
+    let is_shared = is_plain && is_reported_shared(view, &volume, slot);
     let is_claimed = is_claimable(mount) && !is_shared;
+    let needs_its_copy = is_single || (is_sole && copies != Some(Copies::PerNode));
     Some(VolumeUse {
         mount,
         volume,
         slot: is_claimed.then_some(slot),
         is_per_slot,
         is_sole,
-        waits: is_claimed && (is_sole || pin == Some(true)),
+        waits: is_claimed && (needs_its_copy || pin == Some(true)),
         // Treat a shared volume as external, because a node that lacks the volume would create an
         // empty local one with the same name.
         is_external: is_shared || mount.volume_flag(EXTERNAL_LABEL) == Some(true),

@@ -6,7 +6,8 @@
 //! with `{{.Task.Slot}}`.
 
 use cluster_state::{Diff, State};
-use types::container::MountKind;
+use types::claim::Copies;
+use types::container::{Mount, MountKind};
 use types::level::VOLUME_CLAIMS;
 use types::operation::Phase;
 use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
@@ -28,24 +29,28 @@ fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
     let is_single = !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
-    let claim = |source: &str| {
-        let is_sole = is_single || source.contains(SLOT);
+    let claim = |mount: &Mount| {
+        let source = &mount.source;
+        let is_sole = is_single || source.contains(SLOT) || mount.copies() == Some(Copies::One);
         RequiredClaim {
             volume: source.replace(SLOT, &task.slot.to_string()),
             slot: if is_sole { 1 } else { task.slot },
             is_pinned: is_sole && state.pins_volumes(),
         }
     };
-    sources(task).map(claim).collect()
+    mounts(task).map(claim).collect()
 }
 
 /// The named volumes of a task that may have claims.
 pub(crate) fn sources(task: &Task) -> impl Iterator<Item = &str> {
+    mounts(task).map(|mount| mount.source.as_str())
+}
+
+fn mounts(task: &Task) -> impl Iterator<Item = &Mount> {
     let container = task.spec().container();
     let container = container.filter(|_| !task.service_spec.mode.is_global());
     let mounts = container.into_iter().flat_map(|c| &c.mounts);
-    let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
-    volumes.map(|mount| mount.source.as_str())
+    mounts.filter(|mount| mount.kind == MountKind::Volume)
 }
 
 fn claim_node(state: &State, needed: &RequiredClaim) -> Option<NodeId> {

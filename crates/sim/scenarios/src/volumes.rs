@@ -3,6 +3,7 @@
 use control::volume;
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
+use types::host_path;
 use wire::swarm::v1 as pb;
 
 use crate::command::edit;
@@ -12,7 +13,8 @@ use crate::{World, show};
 type Outcome = Result<String, String>;
 
 /// Parses a mount such as `data,pin=false,ro`. In the volume name, `SLOT` stands for
-/// `{{.Task.Slot}}` and `NODE` for `{{.Node.ID}}`.
+/// `{{.Task.Slot}}` and `NODE` for `{{.Node.ID}}`. A name that begins with `/` is a host path, which
+/// is a bind mount unless it has a label.
 pub(crate) fn mount(word: &str) -> Mount {
     let mut parts = word.split(',');
     let name = parts.next().unwrap_or_default();
@@ -21,7 +23,7 @@ pub(crate) fn mount(word: &str) -> Mount {
         source: name
             .replace("SLOT", "{{.Task.Slot}}")
             .replace("NODE", "{{.Node.ID}}"),
-        target: format!("/{name}"),
+        target: format!("/{}", name.trim_start_matches('/')),
         ..Mount::default()
     };
     for part in parts {
@@ -39,6 +41,22 @@ pub(crate) fn mount(word: &str) -> Mount {
                     .insert(format!("swarm.volume.{key}"), value.into())
             }
         }
+    }
+    match name.starts_with('/') {
+        true => of_host_path(mount),
+        false => mount,
+    }
+}
+
+fn of_host_path(mut mount: Mount) -> Mount {
+    mount.volume.take_if(|options| options.labels.is_empty());
+    match &mut mount.volume {
+        Some(options) => {
+            let driver = options.driver.get_or_insert_default();
+            driver.options = host_path::driver_options(&mount.source);
+            mount.source = host_path::volume_name(&mount.source);
+        }
+        None => mount.kind = MountKind::Bind,
     }
     mount
 }
@@ -58,6 +76,7 @@ pub(crate) fn run(world: &mut World, words: &[String]) -> Outcome {
                 node_id: show::node(world, node)?.id.to_string(),
                 slot: slot.map_or(Ok(0), number)?,
                 allow_empty: flags.contains(&"allow-empty"),
+                all_slots: flags.contains(&"all-slots"),
             };
             edit(world, |draft, entropy| {
                 volume::pin(draft, &request, entropy)

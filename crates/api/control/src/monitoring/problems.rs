@@ -265,6 +265,13 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
             }
         }));
     }
+    for (service, found) in crate::volume::path_problems(state) {
+        let kind = format!("volume-{}", found.kind);
+        all.push(Problem {
+            hint: found.hint,
+            ..problem(&kind, false, ("service", service), &found.message)
+        });
+    }
     for health in crate::volume::backup::health(state, now)
         .iter()
         .filter(|h| !h.problem.is_empty())

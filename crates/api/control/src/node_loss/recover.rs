@@ -170,6 +170,7 @@ fn start_empty(
         node_id: to.to_string(),
         slot,
         allow_empty: true,
+        all_slots: false,
     };
     volume::pin(draft, &request, entropy).map(drop)
 }

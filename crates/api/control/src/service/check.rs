@@ -3,16 +3,18 @@
 //! The changes are drafted in order by the functions that apply them. That finds conflicts between
 //! them, such as a duplicate port or a dependency cycle. The draft is then discarded.
 
+use std::sync::Arc;
+
 use cluster_state::{Draft, Record, State, Table};
 use prost::Message;
 use types::entropy::SeededEntropy;
-use types::{ConfigSpec, NetworkSpec, SecretSpec, Timestamp};
+use types::{ConfigSpec, NetworkSpec, SecretSpec, ServiceId, ServiceSpec, Timestamp};
 use wire::swarm::v1::proposed_change::Change;
 use wire::{api, swarm::v1 as pb};
 
 use crate::access::{self, Principal};
 use crate::error::ControlError;
-use crate::{config, crud, network, secret, service};
+use crate::{config, crud, network, secret, service, volume};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -33,6 +35,9 @@ pub struct Checker {
     /// Whether a network, secret or config was rejected. Later services are then skipped, because
     /// they might fail only for lack of that object.
     has_rejected_dependency: bool,
+    /// The accepted services, and those that the project will deploy later.
+    services: Vec<ServiceId>,
+    later: Vec<(ServiceId, Arc<ServiceSpec>)>,
     principal: Principal,
     answer: pb::CheckChangesResponse,
 }
@@ -46,6 +51,8 @@ impl Checker {
             changes: 0,
             bytes: 0,
             has_rejected_dependency: false,
+            services: Vec::new(),
+            later: Vec::new(),
             principal: Principal::Unrestricted,
             answer: <_>::default(),
         }
@@ -101,6 +108,10 @@ impl Checker {
             Change::Config(spec) => self.config(spec),
             Change::Service(_) if self.has_rejected_dependency => Ok(()),
             Change::Service(spec) => self.service(spec, &subject),
+            Change::LaterService(spec) => {
+                self.later_service(spec);
+                Ok(())
+            }
             Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
         };
         let tried =
@@ -112,9 +123,34 @@ impl Checker {
         Ok(())
     }
 
-    /// Returns the errors and warnings.
-    pub fn finish(self) -> pb::CheckChangesResponse {
+    /// Returns the errors and warnings, and the nodes of services that share volumes.
+    pub fn finish(mut self) -> pb::CheckChangesResponse {
+        if !self.answer.refusals.is_empty() {
+            return self.answer;
+        }
+        let state = self.draft.state();
+        match volume::first_nodes(state, &self.services, &self.later) {
+            Ok(nodes) => {
+                let named = nodes.into_iter().filter_map(|(service, node)| {
+                    let service = state.services().get(service)?;
+                    Some((service.spec.annotations.name.clone(), node.to_string()))
+                });
+                self.answer.first_nodes = named.collect();
+            }
+            Err((cause, hint)) => self.answer.refusals.push(format!("{cause}\nhint: {hint}")),
+        }
         self.answer
+    }
+
+    /// Remembers a service that is not deployed now. An invalid one is reported when it is.
+    fn later_service(&mut self, spec: api::ServiceSpec) {
+        let services = self.draft.state().services();
+        if let Ok(spec) = service::spec(Some(spec))
+            && named(services, &spec.annotations.name).is_none()
+        {
+            let id = ServiceId::random(&mut self.entropy);
+            self.later.push((id, Arc::new(spec)));
+        }
     }
 
     fn network(&mut self, spec: api::NetworkSpec) -> Result<()> {
@@ -159,6 +195,7 @@ impl Checker {
             }
             None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,
         };
+        self.services.push(stored.id);
         for warning in service::warnings(self.draft.state(), Some(stored.id), &stored.spec) {
             push_message(&mut self.answer.warnings, subject, &warning);
         }
@@ -188,7 +225,7 @@ fn subject(change: &Change) -> String {
         Change::Network(spec) => ("network", &spec.annotations),
         Change::Secret(spec) => ("secret", &spec.annotations),
         Change::Config(spec) => ("config", &spec.annotations),
-        Change::Service(spec) => ("service", &spec.annotations),
+        Change::Service(spec) | Change::LaterService(spec) => ("service", &spec.annotations),
         Change::RemoveServiceId(id) => return format!("service {id}"),
     };
     format!("{kind} {}", annotations.as_ref().map_or("", |a| &a.name))

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::claim::PIN_LABEL;
+use types::claim::{Copies, PIN_LABEL};
 use types::container::Mount;
 use types::service::UpdateOrder;
 use types::settings::{self, Carrier};
 use types::{Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
 use volume_claims::{VolumeConflict, VolumeUse};
 
-use super::{Result, problems, refuse};
+use super::{Result, copies, groups, problems, refuse};
 use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
@@ -27,16 +27,19 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
     }
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
-    for one in uses(state, &task)
-        .iter()
-        .filter(|one| volume_claims::is_exclusive(one.mount))
-    {
-        check_exclusive(spec, one)?;
+    for one in &uses(state, &task) {
+        if volume_claims::is_exclusive(one.mount) {
+            check_exclusive(spec, one)?;
+        }
+        copies::check(state, spec, one)?;
     }
     check_autoscale(state, &task)?;
     // A service that is in conflict already can still be scaled down or corrected step by step.
-    let was_in_conflict = || old.is_some_and(|old| conflict(state, id, &old.spec).is_some());
-    match conflict(state, id, spec) {
+    let found = |spec: &ServiceSpec| {
+        conflict(state, id, spec).or_else(|| groups::conflict(state, id, spec))
+    };
+    let was_in_conflict = || old.is_some_and(|old| found(&old.spec).is_some());
+    match found(spec) {
         Some((cause, hint)) if !was_in_conflict() => refuse(&cause, &hint),
         _ => Ok(()),
     }
@@ -50,7 +53,7 @@ fn check_labels(mount: &Mount) -> Result<()> {
             "label {key} of volume {:?} must be true or false, not {value:?}",
             mount.source
         ))),
-        None => Ok(()),
+        None => copies::check_label(mount),
     }
 }
 
@@ -91,15 +94,19 @@ fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
 fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
     let at_most = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
-    let is_at_risk = |one: &&VolumeUse<'_>| one.slot.is_some() && !one.waits && !one.mount.readonly;
+    let is_at_risk = |one: &&VolumeUse<'_>| {
+        one.slot.is_some() && !one.waits && !one.mount.readonly && one.mount.copies().is_none()
+    };
     match at_most.iter().find(is_at_risk) {
         Some(one) => refuse(
             &format!(
                 "autoscaled replicas on different nodes would see different data in volume {:?}",
                 one.mount.source
             ),
-            "give each replica its own volume with {{.Task.Slot}} in the name, or set x-pin to \
-             true or false to confirm this",
+            &format!(
+                "give each replica its own volume with {{{{.Task.Slot}}}} in the name, or {}",
+                copies::confirmation(state)
+            ),
         ),
         None => Ok(()),
     }
@@ -137,13 +144,18 @@ fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<
 
 /// Returns warnings for volume settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
+    let mut all = copies::path_warnings(state, spec);
     if !volume_claims::has_claims(spec) {
-        return Vec::new();
+        return all;
     }
     let task = first_task(id, spec);
     let warning = |one: VolumeUse<'_>| {
         let (name, is_written) = (&one.mount.source, !one.mount.readonly);
-        let is_explicit = one.mount.volume_flag(PIN_LABEL) == Some(true);
+        let is_explicit = one.mount.volume_flag(PIN_LABEL) == Some(true)
+            || one.mount.copies() == Some(Copies::One);
+        let has_other_writers = one.mount.copies() == Some(Copies::One)
+            && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
+        let is_unconfirmed = !one.is_sole && !one.mount.has_chosen_placement();
         Some(match one.slot? {
             _ if (is_explicit || volume_claims::is_exclusive(one.mount))
                 && !state.pins_volumes() =>
@@ -153,21 +165,22 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
                      `swarmctl cluster update --volumes pin`"
                 )
             }
-            _ if one.waits && is_written && starts_first(spec) => format!(
+            _ if one.waits && is_written && starts_first(spec) && !has_other_writers => format!(
                 "with start-first, the old and the new task write to volume {name:?} at the \
                  same time"
             ),
             _ if one.waits && is_written && spec.options.canary > 0 => {
                 format!("a canary writes to volume {name:?}, and a rollback does not undo that")
             }
-            _ if !one.is_sole && !is_explicit && is_written => format!(
-                "replicas on different nodes see different data in volume {name:?}; set x-pin to \
-                 true or false to confirm this"
+            _ if is_unconfirmed && (is_written || !one.is_external) => format!(
+                "replicas on different nodes see different data in volume {name:?}; {}",
+                copies::confirmation(state)
             ),
             _ => return None,
         })
     };
-    uses(state, &task).into_iter().filter_map(warning).collect()
+    all.extend(uses(state, &task).into_iter().filter_map(warning));
+    all
 }
 
 /// Refuses to remove a node that holds the data of a pinned volume.

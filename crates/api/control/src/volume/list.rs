@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::container::Mount;
 use types::{Claim, NodeId, Service, SlotKey, Task, TaskId};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::volume_location::Status;
@@ -17,6 +18,7 @@ const TASKS_MAX: usize = 10;
 #[derive(Debug)]
 pub(super) struct User<'a> {
     pub(super) task: &'a Arc<Task>,
+    pub(super) mount: &'a Mount,
     /// The slot of the volume claim that the task uses, if it needs a claim.
     pub(super) slot: Option<u64>,
     /// Whether the task waits for the claimed node when pinning is on.
@@ -50,10 +52,15 @@ impl<'a> Users<'a> {
             let tasks = state.tasks().of_service(service.id);
             for task in tasks.filter(|task| !task.status.state.is_terminal()) {
                 for one in volume_claims::uses(state, task) {
-                    let (slot, waits) = (one.slot, one.waits);
+                    let (mount, slot, waits) = (one.mount, one.slot, one.waits);
                     let users = all.entry(one.volume).or_default();
                     users.services.insert(name);
-                    users.tasks.push(User { task, slot, waits });
+                    users.tasks.push(User {
+                        task,
+                        mount,
+                        slot,
+                        waits,
+                    });
                 }
             }
         }

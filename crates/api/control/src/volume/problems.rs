@@ -35,6 +35,7 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
         let found = generations::problem(state, c).or_else(|| missing(state, c));
         found.or_else(|| left_behind(state, c))
     });
+    let of_claims = of_claims.chain(super::copies::split(state, volume, users));
     of_tasks.chain(of_claims).take(PROBLEMS_MAX).collect()
 }
 
@@ -127,6 +128,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::Split(a, b) => on_split(state, [a, b])
             .unwrap_or_else(|| format!("copy the data of both volumes to one node and run {pin}")),
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
+        VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"

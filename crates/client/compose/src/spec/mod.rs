@@ -6,6 +6,7 @@ mod container;
 mod context;
 mod credential_spec;
 mod deploy;
+mod extensions;
 mod files;
 mod health;
 mod keys;
@@ -27,6 +28,9 @@ use self::context::Context;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
 pub use self::volumes::VolumeName;
+use self::volumes::placement::Placed;
+use self::volumes::places::Defaults;
+use self::volumes::settings::Settings;
 use self::volumes::{binds, mounts};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
@@ -55,6 +59,10 @@ pub struct Stack {
     pub files: Vec<File>,
     /// The selected services.
     pub services: Vec<Service>,
+    /// The other services with data, which may connect the volumes of the selected ones.
+    pub unselected: Vec<Service>,
+    /// What applies to all volumes and host paths.
+    pub(crate) defaults: Defaults,
     /// The names in the cluster of all services in the files, whether selected or not.
     pub declared: BTreeSet<String>,
     /// The keys that the stack dialect leaves out.
@@ -92,6 +100,7 @@ pub struct Service {
     /// The flags of `service create` that give the same spec, for display.
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,
+    pub(crate) places: Vec<Placed>,
 }
 
 /// When an image tag is resolved to a digest.
@@ -146,19 +155,41 @@ impl Stack {
         }
         let networks = networks::declared(&context, &services)?;
         let mut files = files::declared(&context, &services)?;
+        let defaults = Defaults {
+            is_compose: context.is_compose(),
+            settings: Settings::of_project(&context)?,
+        };
+        extensions::check(&context);
         let notes = context.notes.take();
         if !notes.unsupported.is_empty() {
             return Err(ComposeError::Unsupported(notes.unsupported));
         }
         files.extend(notes.files.into_values());
-        Ok(Self {
+        let mut stack = Self {
             name: project.name.clone(),
             networks,
             files,
             services,
+            unselected: unselected(project, host)?,
+            defaults,
             declared,
             ignored: notes.ignored,
             warnings: notes.warnings,
-        })
+        };
+        stack.place(&[], types::level::NEWEST)?;
+        Ok(stack)
     }
+}
+
+/// Converts the services with data that are not selected. Their errors and warnings are reported
+/// when they are selected.
+fn unselected(project: &Project, host: &Host) -> Result<Vec<Service>> {
+    let context = Context::new(project, host)?;
+    let mut services = project.part("services").map()?;
+    services.retain(|(name, field)| {
+        let has = |key| field.value.get(key).is_some();
+        !project.selection.selected.contains(*name) && (has("volumes") || has("volumes_from"))
+    });
+    let convert = |(name, field)| service::convert(&context, name, field).ok();
+    Ok(services.into_iter().filter_map(convert).collect())
 }

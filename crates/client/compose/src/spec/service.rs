@@ -15,6 +15,7 @@ use docker_cli::spec::{build, mode};
 use wire::api::{ContainerSpec, NetworkAttachmentConfig, Platform, ServiceSpec};
 
 use super::context::Context;
+use super::volumes::placement::{self, Placed};
 use super::{IMAGE_LABEL, Pull, STACK_LABEL, Service, container, deploy, keys, mounts, networks};
 use crate::error::Result;
 use crate::field::Field;
@@ -34,6 +35,8 @@ pub(super) struct Builder<'a> {
     edits: Edits,
     /// Arguments, variables, mounts, secrets and configs.
     pub container: ContainerSpec,
+    /// The mounts that may hold data.
+    pub places: Vec<Placed>,
     pub networks: Vec<NetworkAttachmentConfig>,
     pub platform: Option<Platform>,
     pub pull: Option<Pull>,
@@ -55,6 +58,7 @@ pub(super) fn convert<'a>(
         policies: Policies::default(),
         edits: Edits::default(),
         container: ContainerSpec::default(),
+        places: Vec::new(),
         networks: Vec::new(),
         platform: None,
         pull: None,
@@ -65,6 +69,7 @@ pub(super) fn convert<'a>(
     }
     networks::attach_default(&mut builder)?;
     mounts::inherit(&mut builder)?;
+    placement::warn_of_unused_keys(&builder)?;
     deploy::defaults(&mut builder)?;
     container::swap(&mut builder)?;
     builder.finish()
@@ -184,6 +189,7 @@ impl Builder<'_> {
             is_attached: self.field.boolean_of("attach", true).unwrap_or(true),
             flags: self.flags,
             command: self.container.args,
+            places: self.places,
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod build;
 mod loader;
+mod places;
 mod project;
 mod properties;
 mod stack;

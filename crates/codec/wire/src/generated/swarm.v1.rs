@@ -1987,7 +1987,7 @@ pub struct WaitingReplacement {
 /// exists stays as it is.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposedChange {
-    #[prost(oneof = "proposed_change::Change", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "proposed_change::Change", tags = "1, 2, 3, 4, 5, 200")]
     pub change: ::core::option::Option<proposed_change::Change>,
 }
 /// Nested message and enum types in `ProposedChange`.
@@ -2006,9 +2006,13 @@ pub mod proposed_change {
         /// Id of a service that is to go.
         #[prost(string, tag = "5")]
         RemoveServiceId(::prost::alloc::string::String),
+        /// A service of the same project that is not deployed now. It is not checked, and only helps to
+        /// choose `first_nodes`. Needs feature level 4.
+        #[prost(message, tag = "200")]
+        LaterService(super::super::super::docker::swarmkit::v1::ServiceSpec),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckChangesResponse {
     /// One sentence for each change that would be refused, beginning with kind and name.
     #[prost(string, repeated, tag = "1")]
@@ -2016,6 +2020,13 @@ pub struct CheckChangesResponse {
     /// What is allowed and hardly meant, in the same form.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each service that shares a node with others because of volumes, some of which no node has
+    /// yet: the id of that node, by the name of the service.
+    #[prost(btree_map = "string, string", tag = "200")]
+    pub first_nodes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
@@ -4994,7 +5005,7 @@ pub mod volume_location {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeProblem {
-    /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed.
+    /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed, split, unpinned.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -5014,6 +5025,9 @@ pub struct PinVolumeRequest {
     /// Accept a node that does not have the volume.
     #[prost(bool, tag = "4")]
     pub allow_empty: bool,
+    /// Bind the claims of all replicas to the node. `slot` must be 0.
+    #[prost(bool, tag = "200")]
+    pub all_slots: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PinVolumeResponse {

@@ -1,13 +1,13 @@
 //! Schedules tasks with named volumes. Each is first pinned to the node that has its data, blocked,
 //! or left to the ranking. A pinned task is then treated like a preassigned one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
-use volume_claims::{Binding, RequiredNodes};
+use volume_claims::{Binding, Group};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
@@ -47,6 +47,12 @@ impl Scheduler {
             volumes: volumes.map(|one| one.volume).collect(),
             ..Review::default()
         };
+        if let Some(group) = Group::undecided(cycle.view, task) {
+            // The first claim of the group decides, and until then every node may.
+            let volumes = group.claims.into_iter().map(|(volume, _)| volume);
+            review.volumes.extend(volumes);
+            review.nodes.extend(cycle.view.nodes().iter().map(|n| n.id));
+        }
         match pinning::binding(cycle.view, task) {
             Ok(binding) => {
                 let node = self.choose(task, &binding, turns, cycle);
@@ -64,7 +70,7 @@ impl Scheduler {
                     .volumes
                     .iter()
                     .map(|v| volume_claims::holders(cycle.view, v));
-                review.nodes = holders.flatten().collect();
+                review.nodes.extend(holders.flatten());
                 (Some(VolumePin::Blocked), review)
             }
         }
@@ -83,11 +89,12 @@ impl Scheduler {
         }
         let mut pending = PendingTask::new(task);
         pending.affinities.resolve(cycle.view);
-        let required = binding.required.as_ref();
-        let is_allowed = |node: &NodeId| required.is_none_or(|r| r.nodes.contains(node));
+        let required = binding.required.as_ref().map(|required| &required.nodes);
+        let allowed = required.or(binding.common.as_ref());
+        let is_allowed = |node: &NodeId| allowed.is_none_or(|nodes| nodes.contains(node));
         let mut preferred = binding.preferred.iter().copied().filter(is_allowed);
         let home = preferred.find(|node| self.is_worth_waiting_for(&pending, *node, cycle));
-        home.or_else(|| self.spread_over(&pending, required?, turns, cycle))
+        home.or_else(|| self.spread_over(&pending, allowed?, turns, cycle))
     }
 
     /// Whether a node can take the task now or very soon.
@@ -112,16 +119,15 @@ impl Scheduler {
         }
     }
 
-    /// Picks among the nodes that have a required volume, round-robin from the least loaded. Falls
-    /// back to the first if none fits. Returns `None` if every node has the volume.
+    /// Picks among the nodes that the task's volumes allow, round-robin from the least loaded.
+    /// Falls back to the first if none fits. Returns `None` if they allow every node.
     fn spread_over(
         &self,
         pending: &PendingTask,
-        required: &RequiredNodes,
+        nodes: &BTreeSet<NodeId>,
         turns: &mut Turns,
         cycle: &Cycle,
     ) -> Option<NodeId> {
-        let nodes = &required.nodes;
         if nodes.len() > 1 && cycle.view.nodes().iter().all(|n| nodes.contains(&n.id)) {
             return None;
         }
@@ -164,7 +170,7 @@ impl Scheduler {
 
 impl Cycle<'_> {
     /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
-    /// changes one of the claims; the next plan then reviews the task again.
+    /// changes a claim of the task or its group; the next plan then reviews the task again.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
         let all = volume_claims::uses(self.view, task);
         if all.is_empty() {
@@ -174,7 +180,9 @@ impl Cycle<'_> {
             all.iter()
                 .filter_map(|one| Some((one.volume.clone(), one.slot?)))
         };
-        if keys().any(|key| self.claimed.contains(&key)) {
+        let group = Group::undecided(self.view, task).into_iter();
+        let mut decisive = keys().chain(group.flat_map(|group| group.claims));
+        if decisive.any(|key| self.claimed.contains(&key)) {
             self.full = true;
             return None;
         }

@@ -260,6 +260,22 @@ pub static SETTINGS: &[Setting] = &[
         role: Access::Deployer,
         codec: Codec::Boolean,
     },
+    // Parsed by `Mount::copies`.
+    Setting {
+        key: claim::COPIES_LABEL,
+        carrier: Carrier::VolumeLabel,
+        level: Level::IgnoredBelow(level::SINGLE_COPIES, "a number of copies for a volume"),
+        role: Access::Deployer,
+        codec: Codec::Verbatim,
+    },
+    // Only a preference among the nodes that the task may run on.
+    Setting {
+        key: claim::FIRST_NODE_LABEL,
+        carrier: Carrier::VolumeLabel,
+        level: Level::IgnoredBelow(level::SINGLE_COPIES, "a first node for a volume"),
+        role: Access::Deployer,
+        codec: Codec::Verbatim,
+    },
     // The leader adds this label to assignments.
     Setting {
         key: claim::MUST_EXIST_LABEL,

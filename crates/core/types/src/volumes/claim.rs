@@ -13,6 +13,13 @@ pub const PIN_LABEL: &str = "swarm.volume.pin";
 /// Volume label: `true` allows only one writer at a time.
 pub const EXCLUSIVE_LABEL: &str = "swarm.volume.exclusive";
 
+/// Volume label: how many [`Copies`] the volume has.
+pub const COPIES_LABEL: &str = "swarm.volume.copies";
+
+/// Volume label: the ID of the node to prefer while no node has the volume. A deploy gives the same
+/// node to all services that must meet, so the order in which they are created does not matter.
+pub const FIRST_NODE_LABEL: &str = "swarm.volume.first-node";
+
 /// Volume label: `true` if the volume is created outside the cluster.
 pub const EXTERNAL_LABEL: &str = "swarm.volume.external";
 
@@ -24,6 +31,42 @@ pub const INVENTORY_NAMES_MAX: usize = 4_096;
 
 /// Maximum length of a volume name in bytes. The engine stores a volume in a directory of its name.
 pub const VOLUME_NAME_BYTES_MAX: usize = 255;
+
+/// File systems whose data only one machine can reach. An empty type has a quota or is a bind.
+const LOCAL_FILE_SYSTEMS: &str =
+    "none bind tmpfs ramfs overlay ext2 ext3 ext4 xfs btrfs zfs f2fs vfat exfat ntfs ntfs3";
+
+/// How many copies a volume has. A mount that does not say is placed as in Docker Swarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Copies {
+    /// One copy. Every task that mounts it runs on its node.
+    One,
+    /// Each node has a copy of its own. A task returns to its node while that is available.
+    PerNode,
+    /// Every node reaches the same data, so the volume needs no claim.
+    Shared,
+}
+
+impl Copies {
+    /// The value of [`COPIES_LABEL`].
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::One => "one",
+            Self::PerNode => "per-node",
+            Self::Shared => "shared",
+        }
+    }
+}
+
+impl std::str::FromStr for Copies {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut all = [Self::One, Self::PerNode, Self::Shared].into_iter();
+        let found = all.find(|copies| copies.name() == text);
+        found.ok_or("expected one, per-node or shared")
+    }
+}
 
 /// Binds one copy of a local volume to the node that holds it. A claim outlives its service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +147,32 @@ impl Claim {
 impl Mount {
     /// The value of a boolean label of the mounted volume; `None` if it is absent or invalid.
     pub fn volume_flag(&self, label: &str) -> Option<bool> {
-        self.volume.as_ref()?.labels.get(label)?.parse().ok()
+        self.volume_label(label)?.parse().ok()
+    }
+
+    /// The value of a label of the mounted volume.
+    pub fn volume_label(&self, label: &str) -> Option<&str> {
+        self.volume.as_ref()?.labels.get(label).map(String::as_str)
+    }
+
+    /// How many copies the mounted volume has, if the mount says so.
+    pub fn copies(&self) -> Option<Copies> {
+        self.volume_label(COPIES_LABEL)?.parse().ok()
+    }
+
+    /// Whether the user has chosen a placement for the volume, with either label.
+    pub fn has_chosen_placement(&self) -> bool {
+        self.copies().is_some() || self.volume_flag(PIN_LABEL).is_some()
+    }
+
+    /// Whether the mount declares a plugin, or a file system that is not known to be local.
+    pub fn is_network_storage(&self) -> bool {
+        let Some(driver) = self.volume.as_ref().and_then(|v| v.driver.as_ref()) else {
+            return false;
+        };
+        let kind = driver.options.get("type").map_or("", String::as_str);
+        let is_local = kind.is_empty() || LOCAL_FILE_SYSTEMS.split(' ').any(|known| known == kind);
+        !matches!(driver.name.as_str(), "" | "local") || !is_local
     }
 }
 

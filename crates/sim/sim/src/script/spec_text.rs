@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use cluster_state::{Draft, State};
-use types::claim::VolumePolicy;
-use types::container::{Mount, MountKind};
+use types::claim::{COPIES_LABEL, Copies, VolumePolicy};
+use types::container::{Mount, MountKind, VolumeOptions};
 use types::ingress::IngressSettings;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
@@ -57,7 +57,7 @@ pub(crate) fn edit(
             }
         });
     }
-    if text.contains(" volume=")
+    if (text.contains(" volume=") || text.contains(" one-copy="))
         && let Err(refusal) = control::volume::set_policy(draft, VolumePolicy::Pin)
     {
         return Ok(Err(refusal));
@@ -153,7 +153,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
                 ports: vec![port],
             });
         }
-        "image" | "env" | "grace" | "secret" | "config" | "volume" => {
+        "image" | "env" | "grace" | "secret" | "config" | "volume" | "one-copy" => {
             container(spec, key, value, head)?
         }
         "restart" | "attempts" | "restart-delay" => restart(spec, key, value)?,
@@ -168,7 +168,11 @@ fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Re
         "image" => container.image = value.into(),
         "env" => container.env = vec![format!("N={value}")],
         "grace" => container.stop_grace_period = Some(Duration::from_secs(number(key, value)?)),
-        "volume" => container.mounts.push(Mount {
+        "volume" | "one-copy" => container.mounts.push(Mount {
+            volume: (key == "one-copy").then(|| VolumeOptions {
+                labels: [(COPIES_LABEL.to_owned(), Copies::One.name().to_owned())].into(),
+                ..VolumeOptions::default()
+            }),
             kind: MountKind::Volume,
             source: value.to_owned(),
             target: format!("/data{}", container.mounts.len()),

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::field::Field;
 use crate::spec::context::Context;
 
-/// Reads the name of a target, or a mapping of settings. The manager checks the values.
+/// Reads the name of a target, a mapping of settings, or `false`. The manager checks the values.
 pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let label = |key: &str, text: &str| {
         let prefix = types::backup::label::TARGET.trim_end_matches("to");
@@ -16,6 +16,9 @@ pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> 
             format!("{prefix}{key}={}", context.literal(text)),
         )
     };
+    if *field.value == false {
+        return Ok(vec![label("to", "")]);
+    }
     if let Ok(target) = field.text() {
         return Ok(vec![label("to", &target)]);
     }

@@ -1,9 +1,9 @@
 //! Volumes and other mounts of a service.
 
 use docker_cli::parse::mount;
-use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
+use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
 
-use super::binds;
+use super::{binds, placement, settings};
 use crate::error::Result;
 use crate::field::{Field, keyed};
 use crate::host::clean;
@@ -20,19 +20,22 @@ const INHERITED_MAX: usize = 8;
 pub(in crate::spec) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
 /// A mount as the keys and values of `--mount`.
-pub(in crate::spec) type Pairs = Vec<(&'static str, String)>;
+pub(crate) type Pairs = Vec<(&'static str, String)>;
 
 /// Adds a mount, unless the service already has an identical one.
 pub(in crate::spec) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
-    let owned = pairs
-        .iter()
-        .map(|(key, value)| ((*key).to_owned(), value.clone()));
-    let mount = mount::from_pairs(owned).or_else(|why| field.fail(why))?;
+    let mount = parse(pairs).or_else(|why| field.fail(why))?;
     if !b.container.mounts.contains(&mount) {
         b.flag("mount", keyed(pairs));
         b.container.mounts.push(mount);
+        placement::record(b, field, pairs)?;
     }
     Ok(())
+}
+
+pub(super) fn parse(pairs: &Pairs) -> std::result::Result<wire::api::Mount, String> {
+    let owned = pairs.iter().map(|(k, v)| ((*k).to_owned(), v.clone()));
+    mount::from_pairs(owned)
 }
 
 pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
@@ -259,6 +262,10 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             "driver_opts" => pairs.extend(each("volume-opt")?),
             "labels" => pairs.extend(each("volume-label")?),
             "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.boolean()?))),
+            "x-copies" => {
+                let copies = settings::copies(&value)?.name();
+                pairs.push(("volume-label", format!("{COPIES_LABEL}={copies}")));
+            }
             "x-exclusive" if value.boolean()? => {
                 pairs.push(("volume-label", format!("{EXCLUSIVE_LABEL}=true")))
             }

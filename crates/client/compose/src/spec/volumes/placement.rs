@@ -1,0 +1,146 @@
+//! Feeds the converted services into the model of [`places`], and writes its decisions back.
+
+use types::container::{Mount, MountKind};
+use wire::api::service_spec::Mode;
+use wire::api::task_spec::Runtime;
+use wire::api::{self, ServiceSpec};
+
+use super::host_paths;
+use super::mounts::{Pairs, parse};
+use super::places::{self, Declared, Use};
+use super::settings::Settings;
+use crate::error::{ComposeError, Result};
+use crate::field::{Field, keyed};
+use crate::spec::service::Builder;
+use crate::spec::{Service, Stack};
+
+/// Marks a volume that holds a read-only copy of project files. Every node can create it.
+const PROJECT_COPY_LABEL: &str = "swarmctl.project-copy";
+
+/// A mount that can be a place, and the form that it has in the spec now.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Placed {
+    declared: Declared,
+    current: Pairs,
+}
+
+/// Records a mount of an entry of `volumes`, if it can be a place.
+pub(super) fn record(b: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Result<()> {
+    let has_template = (pairs.iter()).any(|(key, value)| *key == "source" && value.contains("{{"));
+    let converted = host_paths::as_volume(pairs).filter(|_| !has_template);
+    let bind = converted.is_some().then(|| pairs.clone());
+    let volume = converted.unwrap_or_else(|| pairs.clone());
+    let mount = parse(&volume).ok().and_then(|m| Mount::try_from(m).ok());
+    let is_place = |mount: &Mount| {
+        mount.kind == MountKind::Volume
+            && !mount.source.is_empty()
+            && mount.volume_label(PROJECT_COPY_LABEL).is_none()
+    };
+    if let Some(mount) = mount.filter(is_place) {
+        let declared = Declared {
+            path: item.path.clone(),
+            settings: Settings::of_mount(b.context, item)?,
+            bind,
+            volume,
+            mount,
+        };
+        let current = pairs.clone();
+        b.places.push(Placed { declared, current });
+    }
+    Ok(())
+}
+
+/// Warns of keys on mounts that hold no data.
+pub(in crate::spec) fn warn_of_unused_keys(b: &Builder<'_>) -> Result<()> {
+    for item in b.field.items_of("volumes")? {
+        let is_place = b.places.iter().any(|one| one.declared.path == item.path);
+        if !is_place && !Settings::of_mount(b.context, &item)?.is_empty() {
+            let why = "its x- keys have no effect, because this mount is never pinned";
+            b.context.warn(&item, why);
+        }
+    }
+    Ok(())
+}
+
+impl Stack {
+    /// Whether some mount depends on the cluster, so that a deploy must call [`Self::place`].
+    pub fn has_places(&self) -> bool {
+        self.services.iter().any(|s| !s.places.is_empty())
+    }
+
+    /// Decides the form of each mount for a cluster with these services and this feature level.
+    /// [`Self::of`] has done so for a new cluster. Returns the warnings that are new.
+    ///
+    /// # Errors
+    /// If the mounts of a place contradict each other, or need a higher feature level.
+    pub fn place(&mut self, deployed: &[&ServiceSpec], level: u32) -> Result<Vec<String>> {
+        let all = || self.services.iter().chain(&self.unselected);
+        let deployed: Vec<_> = all().map(|s| deployed_mounts(deployed, &s.name)).collect();
+        let uses = all().zip(&deployed).flat_map(|(s, mounts)| uses(s, mounts));
+        let uses: Vec<_> = uses.collect();
+        let has_labels = level >= types::level::SINGLE_COPIES;
+        let mut decisions = places::decide(&self.defaults, &uses, has_labels)?.into_iter();
+        let (known, selected) = (self.warnings.len(), self.services.len());
+        let all = self.services.iter_mut().chain(&mut self.unselected);
+        for (at, service) in all.enumerate() {
+            for (placed, decision) in service.places.iter_mut().zip(&mut decisions) {
+                let warning = decision.warning.filter(|_| at < selected);
+                let warning = warning.map(|text| format!("{}: {text}", placed.declared.path));
+                let warning = warning.filter(|text| !self.warnings.contains(text));
+                self.warnings.extend(warning);
+                placed.replace(decision.pairs, &mut service.spec, &mut service.flags)?;
+            }
+        }
+        Ok(self.warnings[known..].to_vec())
+    }
+}
+
+impl Placed {
+    /// Changes the mount in a service's spec and in the flags that stand for that spec.
+    fn replace(&mut self, new: Pairs, spec: &mut ServiceSpec, flags: &mut [String]) -> Result<()> {
+        if new == self.current {
+            return Ok(());
+        }
+        let invalid = |why| ComposeError::invalid(&self.declared.path, why);
+        let (old, mount) = (parse(&self.current), parse(&new));
+        let (old, mount) = (old.map_err(invalid)?, mount.map_err(invalid)?);
+        let runtime = spec.task.as_mut().and_then(|task| task.runtime.as_mut());
+        if let Some(Runtime::Container(container)) = runtime {
+            let is_it = |m: &&mut api::Mount| m.target == old.target && m.source == old.source;
+            if let Some(found) = container.mounts.iter_mut().find(is_it) {
+                *found = mount;
+            }
+        }
+        let flag = |pairs: &Pairs| format!("--mount={}", keyed(pairs));
+        let old = flag(&self.current);
+        if let Some(found) = flags.iter_mut().find(|known| **known == old) {
+            *found = flag(&new);
+        }
+        self.current = new;
+        Ok(())
+    }
+}
+
+fn uses<'a>(service: &'a Service, deployed: &'a [Mount]) -> impl Iterator<Item = Use<'a>> {
+    let mode = service.spec.mode.as_ref();
+    let is_global = matches!(mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+    let autoscale = docker_cli::spec::options::read(&service.spec).0.autoscale;
+    let has_replicas = matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
+        || autoscale.is_some_and(|policy| policy.max > 1);
+    service.places.iter().map(move |placed| Use {
+        declared: &placed.declared,
+        is_global,
+        has_replicas,
+        deployed,
+    })
+}
+
+fn deployed_mounts(deployed: &[&ServiceSpec], name: &str) -> Vec<Mount> {
+    let is_named = |spec: &&&ServiceSpec| spec.annotations.as_ref().is_some_and(|a| a.name == name);
+    let task = deployed.iter().find(is_named).and_then(|s| s.task.as_ref());
+    let Some(Runtime::Container(container)) = task.and_then(|task| task.runtime.as_ref()) else {
+        return Vec::new();
+    };
+    let mounts = container.mounts.iter().cloned();
+    mounts.filter_map(|m| Mount::try_from(m).ok()).collect()
+}

@@ -1,0 +1,95 @@
+//! The keys `x-copies`, `x-pin`, `x-exclusive` and `x-backup` of a mount or a project.
+
+use types::claim::Copies;
+
+use super::backup;
+use super::mounts::Pairs;
+use crate::error::Result;
+use crate::field::Field;
+use crate::spec::context::Context;
+
+/// What the user has said about a place. `None` leaves a setting to the volume or the project.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Settings {
+    pub copies: Option<Copies>,
+    pub pin: Option<bool>,
+    pub exclusive: Option<bool>,
+    /// The backup labels.
+    pub backup: Option<Pairs>,
+}
+
+impl Settings {
+    /// Reads the keys of an entry of `volumes`. The short syntax has none.
+    pub(in crate::spec) fn of_mount(context: &Context<'_>, item: &Field<'_>) -> Result<Self> {
+        let mut settings = Self::default();
+        if !item.value.is_object() {
+            return Ok(settings);
+        }
+        for (key, value) in item.map()?.iter().filter(|(_, value)| !value.is_null()) {
+            match *key {
+                "x-copies" => settings.copies = Some(copies(value)?),
+                "x-pin" => settings.pin = Some(value.boolean()?),
+                "x-exclusive" => settings.exclusive = Some(value.boolean()?),
+                "x-backup" => settings.backup = Some(backup::labels(context, value)?),
+                _ => {}
+            }
+        }
+        Ok(settings)
+    }
+
+    /// Reads the top-level keys, which are the defaults of all places.
+    pub(in crate::spec) fn of_project(context: &Context<'_>) -> Result<Self> {
+        let mut settings = Self::default();
+        let top = Field::at("", &context.project.model);
+        // A mapping at the top level usually holds a YAML anchor, and may have any content.
+        if let Some(value) = top.get("x-copies")?.filter(|v| v.value.is_string()) {
+            settings.copies = match copies(&value)? {
+                Copies::Shared => return value.fail("set shared on each volume or mount"),
+                copies => Some(copies),
+            };
+        }
+        let is_ours = |v: &Field<'_>| v.value.is_string() || v.value.get("to").is_some();
+        if let Some(value) = top.get("x-backup")?.filter(is_ours) {
+            match backup::labels(context, &value) {
+                Ok(_) if value.value.get("command").is_some() => context.warn(
+                    &value,
+                    "is not applied to the project, because a command dumps only one volume",
+                ),
+                Ok(labels) => settings.backup = Some(labels),
+                Err(why) => {
+                    context.warn(&value, format_args!("is not applied to the project: {why}"));
+                }
+            }
+        }
+        Ok(settings)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Adds the settings of another mount of the same place.
+    ///
+    /// # Errors
+    /// Returns the key for which the two differ.
+    pub(super) fn merge(&mut self, other: &Self) -> std::result::Result<(), &'static str> {
+        fn agree<T: Clone + PartialEq>(known: &mut Option<T>, new: Option<&T>) -> bool {
+            new.is_none_or(|new| known.get_or_insert_with(|| new.clone()) == new)
+        }
+        let keys = [
+            ("x-copies", agree(&mut self.copies, other.copies.as_ref())),
+            ("x-pin", agree(&mut self.pin, other.pin.as_ref())),
+            (
+                "x-exclusive",
+                agree(&mut self.exclusive, other.exclusive.as_ref()),
+            ),
+            ("x-backup", agree(&mut self.backup, other.backup.as_ref())),
+        ];
+        let differing = keys.into_iter().find(|(_, agrees)| !agrees);
+        differing.map_or(Ok(()), |(key, _)| Err(key))
+    }
+}
+
+pub(super) fn copies(field: &Field<'_>) -> Result<Copies> {
+    field.text()?.parse().or_else(|why| field.fail(why))
+}

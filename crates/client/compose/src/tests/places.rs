@@ -1,0 +1,364 @@
+//! What the mounts of a project become, for new services and for those that are already deployed.
+
+use docker_cli::spec::build::container_mut;
+use types::container::{Mount, MountKind};
+use types::level::{NEWEST, SINGLE_COPIES};
+use wire::api::ServiceSpec;
+
+use super::Dir;
+use crate::{ComposeError, Dialect, Options, Stack};
+
+fn load(file: &str, options: &Options) -> Result<Stack, ComposeError> {
+    let file = file.replace("IMAGE", "image: a");
+    let file = file.replace("TWO", "deploy: {replicas: 2}");
+    let file = file.replace("GLOBAL", "deploy: {mode: global}");
+    let options = Options {
+        files: vec!["compose.yaml".into()],
+        ..options.clone()
+    };
+    Dir::with(&[("compose.yaml", &file)]).stack(&options)
+}
+
+fn stack(file: &str) -> Stack {
+    load(file, &Options::default()).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Describes each mount as `SERVICE:TARGET`, followed by `bind` or by our labels of the volume.
+fn mounts(stack: &Stack) -> Vec<String> {
+    let mut lines = Vec::new();
+    for service in &stack.services {
+        let mut task = service.spec.task.clone().unwrap();
+        for mount in &container_mut(&mut task).unwrap().mounts {
+            let mount = Mount::try_from(mount.clone()).unwrap();
+            let name = service.name.trim_start_matches("shop_");
+            let mut line = format!("{name}:{}", mount.target);
+            for (key, value) in mount.volume.iter().flat_map(|volume| &volume.labels) {
+                match key.strip_prefix("swarm.volume.") {
+                    Some("host-path") | None => {}
+                    Some(key) => line += &format!(" {key}={value}"),
+                }
+            }
+            let is_bind = mount.kind == MountKind::Bind;
+            lines.push(line + if is_bind { " bind" } else { "" });
+        }
+    }
+    lines.sort();
+    lines
+}
+
+/// The specs that a release without copies deploys for a file.
+fn deployed_earlier(file: &str) -> Vec<ServiceSpec> {
+    let mut stack = stack(file);
+    stack.place(&[], SINGLE_COPIES - 1).unwrap();
+    stack.services.into_iter().map(|s| s.spec).collect()
+}
+
+fn deployed_again(file: &str, deployed: &[ServiceSpec]) -> Stack {
+    let (mut stack, deployed) = (stack(file), Vec::from_iter(deployed));
+    stack.place(&deployed, NEWEST).unwrap();
+    stack
+}
+
+#[track_caller]
+fn assert_warns(stack: &Stack, parts: &[&str]) {
+    let mut both = stack.warnings.iter().zip(parts);
+    let is_same = stack.warnings.len() == parts.len() && both.all(|(w, part)| w.contains(part));
+    assert!(is_same, "{:#?}", stack.warnings);
+}
+
+const EVERY_KIND: &str = "
+services:
+  app: {IMAGE, TWO, volumes: ['v:/v', 'sock:/sock', 'nfs:/nfs', './data:/dir', '/srv/a/db:/db', /own]}
+  web: {IMAGE, volumes: ['v:/v:ro', '/srv/a:/above:ro', '/srv/a/db/x:/below:ro', '/srv/b:/other:ro']}
+  sys: {IMAGE, volumes: ['/var/run/docker.sock:/s', '/dev/dri:/d', '/:/root:ro']}
+volumes:
+  v:
+  sock: {driver_opts: {type: tmpfs, device: tmpfs}}
+  nfs: {driver_opts: {type: nfs, o: addr=nas, device: ':/x'}}
+";
+
+#[test]
+fn one_name_or_path_is_one_copy_for_writers_and_readers() {
+    assert_eq!(
+        mounts(&stack(EVERY_KIND)),
+        [
+            "app:/db copies=one",
+            "app:/dir copies=one",
+            "app:/nfs",
+            "app:/own",
+            "app:/sock copies=one",
+            "app:/v copies=one",
+            "sys:/d bind",
+            "sys:/root bind",
+            "sys:/s bind",
+            "web:/above copies=one",
+            "web:/below copies=one",
+            "web:/other bind",
+            "web:/v copies=one",
+        ]
+    );
+}
+
+#[test]
+fn a_second_deploy_changes_no_spec() {
+    let first: Vec<_> = stack(EVERY_KIND)
+        .services
+        .into_iter()
+        .map(|s| s.spec)
+        .collect();
+    for deployed in [first, deployed_earlier(EVERY_KIND)] {
+        let again = deployed_again(EVERY_KIND, &deployed).services;
+        assert_eq!(Vec::from_iter(again.into_iter().map(|s| s.spec)), deployed);
+    }
+    let kept = deployed_again(EVERY_KIND, &deployed_earlier(EVERY_KIND));
+    assert!(mounts(&kept).iter().all(|line| !line.contains("copies")));
+    assert!(!kept.commands(&[]).join("\n").contains("copies"));
+    assert!(kept.warnings.last().unwrap().contains("without a claim"));
+}
+
+#[test]
+fn a_deployed_service_gets_one_copy_only_for_what_is_new_or_chosen() {
+    let old = "
+services:
+  db: {IMAGE, volumes: ['/srv/db:/db', 'v:/v', '/srv/conf:/conf:ro']}
+  web: {IMAGE, volumes: ['/srv:/all:ro']}
+volumes: {v: }";
+    let deployed = deployed_earlier(old);
+    let grown = "
+services:
+  db: {IMAGE, volumes: ['/srv/db:/db', 'v:/v', 'w:/w']}
+  new: {IMAGE, volumes: ['/srv/db:/db:ro', 'v:/v']}
+  web: {IMAGE, volumes: ['/srv:/all:ro']}
+volumes: {v: , w: }";
+    assert_eq!(
+        mounts(&deployed_again(grown, &deployed)),
+        [
+            "db:/db bind",
+            "db:/v",
+            "db:/w copies=one",
+            "new:/db copies=one",
+            "new:/v copies=one",
+            "web:/all bind"
+        ]
+    );
+    let chosen = "{type: bind, source: /srv/db, target: /db, x-copies: one}";
+    let changed = old
+        .replace("'/srv/db:/db'", chosen)
+        .replace("/conf:ro", "/conf");
+    assert_eq!(
+        mounts(&deployed_again(&changed, &deployed)),
+        [
+            "db:/conf copies=one",
+            "db:/db copies=one",
+            "db:/v",
+            "web:/all copies=one"
+        ]
+    );
+    assert_eq!(
+        mounts(&deployed_again(&format!("x-copies: one{old}"), &deployed)),
+        [
+            "db:/conf bind",
+            "db:/db copies=one",
+            "db:/v copies=one",
+            "web:/all copies=one"
+        ]
+    );
+}
+
+#[test]
+fn the_user_can_ask_for_other_copies_and_x_pin_keeps_its_meaning() {
+    let stack = stack(
+        "
+services:
+  a:
+    {IMAGE, TWO, volumes: ['cache:/cache', 'each:/each', 'kept:/kept', 'one:/one:ro',
+      {type: bind, source: /mnt/nas, target: /nas, x-copies: shared}]}
+  b: {IMAGE, volumes: ['one:/one', '/mnt/nas/b:/b', '/mnt/nas/c:/c:ro']}
+volumes: {cache: {x-pin: false}, each: {x-copies: per-node}, kept: {x-pin: true}, one: {x-pin: true}}",
+    );
+    assert_eq!(
+        mounts(&stack),
+        [
+            "a:/cache pin=false",
+            "a:/each copies=per-node",
+            "a:/kept pin=true",
+            "a:/nas copies=shared",
+            "a:/one copies=one pin=true",
+            "b:/b copies=shared",
+            "b:/c bind",
+            "b:/one pin=true",
+        ]
+    );
+    assert_warns(&stack, &["volumes[2]: with x-pin: true, each replica"]);
+}
+
+#[test]
+fn global_services_and_their_readers_are_never_pinned() {
+    let stack = stack(
+        "
+services:
+  agent: {IMAGE, GLOBAL, volumes: ['/srv/logs:/logs', 'v:/v', 'db:/db:ro']}
+  reader: {IMAGE, volumes: ['/srv/logs:/logs:ro', 'v:/v:ro', 'db:/db']}
+volumes: {v: , db: }",
+    );
+    assert_eq!(
+        mounts(&stack),
+        [
+            "agent:/db",
+            "agent:/logs bind",
+            "agent:/v",
+            "reader:/db copies=one",
+            "reader:/logs bind",
+            "reader:/v"
+        ]
+    );
+    assert_warns(&stack, &["agent.volumes[2]: a global service"]);
+}
+
+#[test]
+fn stack_deploy_keeps_the_placement_of_swarm_unless_the_file_chooses() {
+    let file = "
+services:
+  a: {IMAGE, TWO, volumes: ['v:/v', 'w:/w', '/srv/a:/a', {type: bind, source: /srv/b, target: /b, x-backup: nas}]}
+volumes: {v: , w: {x-copies: one}}";
+    let options = Options {
+        dialect: Dialect::Stack,
+        name: Some("shop".to_owned()),
+        ..Options::default()
+    };
+    assert_eq!(
+        mounts(&load(file, &options).unwrap()),
+        [
+            "a:/a bind",
+            "a:/b backup.to=nas copies=one",
+            "a:/v",
+            "a:/w copies=one"
+        ]
+    );
+}
+
+#[test]
+fn the_specs_do_not_depend_on_the_selected_services() {
+    let options = Options {
+        services: vec!["web".to_owned()],
+        ..Options::default()
+    };
+    let file = EVERY_KIND.replace("TWO,", "TWO, command: sleep 9, env_file: absent.env,");
+    let selected = load(&file, &options).unwrap();
+    let mut all = mounts(&stack(EVERY_KIND));
+    all.retain(|line| line.starts_with("web"));
+    assert_eq!(mounts(&selected), all);
+    assert_eq!(selected.unselected.len(), 2);
+    assert_warns(&selected, &[]);
+}
+
+#[test]
+fn keys_on_a_mount_apply_to_its_place_and_a_backup_to_a_whole_project() {
+    let stack = stack(
+        "
+x-backup: {to: nas, cron: '@daily'}
+services:
+  a:
+    IMAGE
+    volumes:
+      - {type: volume, source: v, target: /v, x-backup: far, x-exclusive: true}
+      - {type: bind, source: ./data, target: /dir, x-pin: true}
+      - {type: bind, source: /srv/a, target: /path, x-backup: false}
+      - cache:/cache
+      - sock:/sock
+  b: {IMAGE, volumes: ['v:/v:ro', './data:/dir:ro', '/srv/b:/path']}
+volumes:
+  v: {x-backup: {to: near, how: live}}
+  cache: {x-pin: false}
+  sock: {driver_opts: {type: tmpfs, device: tmpfs}}",
+    );
+    assert_eq!(
+        mounts(&stack),
+        [
+            "a:/cache pin=false",
+            "a:/dir backup.cron=@daily backup.to=nas pin=true",
+            "a:/path backup.to= copies=one",
+            "a:/sock copies=one",
+            "a:/v backup.to=far copies=one exclusive=true",
+            "b:/dir copies=one pin=true",
+            "b:/path backup.cron=@daily backup.to=nas copies=one",
+            "b:/v copies=one exclusive=true",
+        ]
+    );
+}
+
+#[test]
+fn a_project_backup_says_what_it_leaves_out_and_leaves_anchors_alone() {
+    let file = "\nservices: {db: {IMAGE, volumes: ['/srv/db:/db']}}";
+    let kept = deployed_again(&format!("x-backup: nas{file}"), &deployed_earlier(file));
+    assert_eq!(mounts(&kept), ["db:/db bind"]);
+    assert_warns(&kept, &["so it is not backed up"]);
+    for (top, warnings) in [
+        ("{image: restic}", &[][..]),
+        ("{to: nas, command: pg_dump}", &["is not applied"]),
+        ("{to: nas, corn: '@daily'}", &["corn: unknown key"]),
+    ] {
+        let stack = stack(&format!("x-backup: {top}{file}"));
+        assert_eq!(mounts(&stack), ["db:/db copies=one"]);
+        assert_warns(&stack, warnings);
+    }
+}
+
+#[test]
+fn contradictions_and_unknown_values_are_refused() {
+    let file = |a: &str, b: &str| {
+        let service =
+            |keys| format!("{{IMAGE, volumes: [{{source: v, target: /v, type: volume, {keys}}}]}}");
+        format!(
+            "services: {{a: {}, b: {}}}\nvolumes: {{v: }}",
+            service(a),
+            service(b)
+        )
+    };
+    for (a, b, why) in [
+        ("x-copies: one", "x-copies: shared", "x-copies differs"),
+        ("x-backup: near", "x-backup: far", "x-backup differs"),
+        ("x-copies: 2", "x-pin: true", "expected one, per-node or"),
+        ("x-pin: maybe", "x-pin: true", "expected true or false"),
+    ] {
+        let error = load(&file(a, b), &Options::default()).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+    let mut chosen = stack(&file("x-copies: one", "x-pin: true"));
+    let error = chosen.place(&[], SINGLE_COPIES - 1).unwrap_err();
+    assert!(error.to_string().contains("needs feature level"), "{error}");
+}
+
+#[test]
+fn misplaced_and_misspelled_keys_get_a_warning_and_other_keys_do_not() {
+    let mut stack = stack(
+        "
+x-routes: [an-anchor]
+x-backups: nas
+services:
+  x-pin:
+    IMAGE
+    x-backup: nas
+    x-ping: 1
+    environment: {x-pin: 1}
+    deploy: {x-shedule: '@daily'}
+    volumes:
+      - {type: volume, source: v, target: /v, volume: {x-pin: true}, x-exlcusive: true}
+      - {type: bind, source: /dev/dri, target: /d, x-pin: true}
+volumes:
+  v: {x-Copies: one, x-owner: me}",
+    );
+    stack.warnings.sort();
+    assert_warns(
+        &stack,
+        &[
+            "deploy.x-shedule: unknown key; did you mean x-schedule?",
+            "volumes[0].volume.x-pin: the key has no effect here",
+            "volumes[0].x-exlcusive: unknown key; did you mean x-exclusive?",
+            "volumes[1]: its x- keys have no effect",
+            "x-pin.x-backup: the key has no effect here; it belongs on a volume",
+            "v.x-Copies: unknown key; did you mean x-copies?",
+            "x-backups: unknown key; did you mean x-backup?",
+        ],
+    );
+}

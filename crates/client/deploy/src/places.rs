@@ -1,0 +1,97 @@
+//! Fits the data of a stack to the cluster: which services keep the placement that they have, and
+//! on which node services that share new volumes meet.
+
+use compose::Dialect;
+use docker_cli::spec::build::container_mut;
+use manager_client::check::check;
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use types::claim::{COPIES_LABEL, Copies, FIRST_NODE_LABEL, PIN_LABEL};
+use types::level::SINGLE_COPIES;
+use wire::api::{Mount, ServiceSpec};
+use wire::swarm::v1::proposed_change::Change;
+use wire::swarm::v1::{CheckChangesResponse, StatusRequest};
+
+use crate::plan::{Plan, container};
+
+impl Plan {
+    /// Decides the form of each mount, now that the deployed services are known.
+    pub(crate) async fn place(&mut self, client: &Client) -> Result<()> {
+        if !self.stack.has_places() {
+            return Ok(());
+        }
+        let mut cluster = client.cluster();
+        let status = call("read the feature level", cluster.status(StatusRequest {})).await?;
+        self.has_groups = status.feature_level >= SINGLE_COPIES;
+        let deployed: Vec<_> = self.services.values().flat_map(|s| &s.spec).collect();
+        let placed = self.stack.place(&deployed, status.feature_level);
+        for warning in placed.map_err(|error| CliError::Failed(error.to_string()))? {
+            out::note(&format!("warning: {warning}"));
+        }
+        Ok(())
+    }
+
+    /// Lets the leader check the plan, and remembers the nodes that it chooses for new groups.
+    pub(crate) async fn ask_leader(&mut self, client: &Client) -> Result<CheckChangesResponse> {
+        let mut changes = self.changes()?;
+        if !self.has_groups {
+            return check(client, changes).await;
+        }
+        for service in &self.stack.unselected {
+            changes.push(Change::LaterService(without_references(&service.spec)?));
+        }
+        let answer = check(client, changes).await?;
+        self.first_nodes = answer.first_nodes.clone().into_iter().collect();
+        Ok(answer)
+    }
+
+    /// Repeats the choice after the leader has learned of more copies.
+    pub(crate) async fn choose_nodes_again(&mut self, client: &Client) -> Result<()> {
+        let mut answer = self.ask_leader(client).await?;
+        // The first check has printed them.
+        answer.warnings.clear();
+        crate::check::report_result(&answer)
+    }
+
+    /// Names the node of the service's group on its new mounts. A mount that the service already
+    /// has keeps its label, because a change would replace the tasks.
+    pub(crate) fn name_first_node(
+        &self,
+        service: &str,
+        before: Option<&ServiceSpec>,
+        mounts: &mut [Mount],
+    ) {
+        let old = before.and_then(container).map_or(&[][..], |c| &c.mounts);
+        let is_compose = self.options.dialect == Dialect::Compose;
+        for mount in mounts {
+            let waits = label(mount, COPIES_LABEL) == Some(Copies::One.name())
+                || (is_compose && label(mount, PIN_LABEL) == Some("true"));
+            let node = match old.iter().find(|old| old.source == mount.source) {
+                Some(old) => label(old, FIRST_NODE_LABEL),
+                None if waits => self.first_nodes.get(service).map(String::as_str),
+                None => None,
+            };
+            if let Some((options, node)) = mount.volume_options.as_mut().zip(node) {
+                let labels = &mut options.labels;
+                labels.insert(FIRST_NODE_LABEL.to_owned(), node.to_owned());
+            }
+        }
+    }
+}
+
+fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
+    let labels = &mount.volume_options.as_ref()?.labels;
+    labels.get(key).map(String::as_str)
+}
+
+/// Returns a spec without its networks, secrets and configs, which may not exist yet.
+fn without_references(spec: &ServiceSpec) -> Result<ServiceSpec> {
+    let mut spec = spec.clone();
+    let task = spec.task.get_or_insert_default();
+    task.networks.clear();
+    let container = container_mut(task)?;
+    container.secrets.clear();
+    container.configs.clear();
+    Ok(spec)
+}

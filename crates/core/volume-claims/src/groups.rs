@@ -1,0 +1,213 @@
+//! Groups: the claims and tasks that must share a node.
+//!
+//! A task joins the claims that it waits for, and a host path joins the paths above and below it.
+//! Groups are derived from specs and never stored, so a service without tasks counts too.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::State;
+use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path};
+
+use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
+use crate::mounts::{has_claims, has_single_copy, uses, uses_under};
+
+/// Maximum number of replicas of one service that are considered.
+const SLOTS_MAX: u64 = 1_000;
+
+/// A volume name and the slot of its claim.
+type ClaimKey = (String, u64);
+
+/// Claims and tasks that must share a node.
+#[derive(Debug, Clone, Default)]
+pub struct Group {
+    /// The volume names and slots. Some of them may have no claim yet.
+    pub claims: BTreeSet<ClaimKey>,
+    /// A placeholder task for each replica that waits for one of the claims.
+    pub tasks: Vec<Task>,
+}
+
+/// What some replicas of a service wait for.
+#[derive(Debug, Clone)]
+struct Demand {
+    service: ServiceId,
+    spec: Arc<ServiceSpec>,
+    slots: Vec<u64>,
+    claims: Vec<ClaimKey>,
+    /// The host paths among the claims.
+    paths: Vec<String>,
+}
+
+/// The demands of a set of services, from which groups are formed.
+#[derive(Debug, Clone, Default)]
+pub struct Groups(Vec<Demand>);
+
+impl Groups {
+    /// Collects the demands of the stored services.
+    pub fn of(view: &State) -> Self {
+        let mut groups = Self::default();
+        for service in view.services().iter() {
+            groups.add(view, service.id, &service.spec);
+        }
+        groups
+    }
+
+    /// Gives a service this spec, or adds the service.
+    pub fn put(&mut self, view: &State, service: ServiceId, spec: &Arc<ServiceSpec>) {
+        self.0.retain(|demand| demand.service != service);
+        self.add(view, service, spec);
+    }
+
+    fn add(&mut self, view: &State, service: ServiceId, spec: &Arc<ServiceSpec>) {
+        if !has_claims(spec) {
+            return;
+        }
+        let mut same_for_all = None;
+        for slot in slots(spec.mode) {
+            if let Some(demand) = same_for_all.and_then(|at: usize| self.0.get_mut(at)) {
+                demand.slots.push(slot);
+                continue;
+            }
+            let task = placeholder(service, spec, slot);
+            let mut all = uses_under(view, &task, spec.mode);
+            all.retain(|one| one.waits);
+            if all.is_empty() {
+                return;
+            }
+            if all.iter().all(|one| one.is_sole && !one.is_per_slot) {
+                same_for_all = Some(self.0.len());
+            }
+            let claims = all.iter().filter_map(|o| Some((o.volume.clone(), o.slot?)));
+            let single = all.iter().filter(|one| one.slot == Some(1));
+            let paths = single.filter_map(|one| one.mount.host_path());
+            self.0.push(Demand {
+                service,
+                spec: spec.clone(),
+                slots: vec![slot],
+                claims: claims.collect(),
+                paths: paths.map(str::to_owned).collect(),
+            });
+        }
+    }
+
+    /// The group of a service's first replica. It is empty if the service waits for no claim.
+    pub fn of_service(&self, service: ServiceId) -> Group {
+        let first = self.0.iter().find(|demand| demand.service == service);
+        self.connect(first.into_iter().flat_map(|d| d.claims.clone()).collect())
+    }
+
+    fn connect(&self, claims: BTreeSet<ClaimKey>) -> Group {
+        let (mut group, mut paths) = (Group::default(), Vec::<&str>::new());
+        group.claims = claims;
+        let mut rest: Vec<_> = self.0.iter().collect();
+        loop {
+            let is_joined = |demand: &&Demand| {
+                let overlaps = |own: &String| paths.iter().any(|p| host_path::overlaps(p, own));
+                demand.claims.iter().any(|key| group.claims.contains(key))
+                    || demand.paths.iter().any(overlaps)
+            };
+            let (joined, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_joined);
+            if joined.is_empty() {
+                return group;
+            }
+            for demand in joined {
+                let task = |slot: &u64| placeholder(demand.service, &demand.spec, *slot);
+                group.tasks.extend(demand.slots.iter().map(task));
+                group.claims.extend(demand.claims.iter().cloned());
+                paths.extend(demand.paths.iter().map(String::as_str));
+            }
+            rest = others;
+        }
+    }
+}
+
+/// The slots of a service. A service that is scaled to 0 keeps slot 1, because it may return.
+fn slots(mode: ServiceMode) -> std::ops::RangeInclusive<u64> {
+    match mode {
+        ServiceMode::Replicated { replicas } => 1..=replicas.clamp(1, SLOTS_MAX),
+        _ => 0..=0,
+    }
+}
+
+fn placeholder(service: ServiceId, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
+    Task {
+        service_id: Some(service),
+        slot,
+        ..Task::new(TaskId::MIN, spec.clone())
+    }
+}
+
+impl Group {
+    /// The group of one copy of a volume, according to the stored services.
+    pub fn around(view: &State, volume: &str, slot: u64) -> Self {
+        Groups::of(view).connect([(volume.to_owned(), slot)].into())
+    }
+
+    /// The group of a task that mounts a single copy, while none of the task's volumes is claimed.
+    /// After that, the claim alone decides, so running services never pay for groups.
+    pub fn undecided(view: &State, task: &Task) -> Option<Self> {
+        if !view.pins_volumes() || !has_single_copy(&task.service_spec) {
+            return None;
+        }
+        let mut all = uses(view, task);
+        all.retain(|one| one.waits);
+        if all.is_empty() || all.iter().any(|one| one.claim(view).is_some()) {
+            return None;
+        }
+        let claims = all.into_iter().filter_map(|o| Some((o.volume, o.slot?)));
+        Some(Groups::of(view).connect(claims.collect()))
+    }
+
+    /// One task of each service.
+    pub fn members(&self) -> impl Iterator<Item = &Task> {
+        let mut seen = BTreeSet::new();
+        let all = self.tasks.iter();
+        all.filter(move |task| seen.insert(task.service_id))
+    }
+
+    /// Whether some volume of the group has no claim yet.
+    pub fn has_unclaimed(&self, view: &State) -> bool {
+        let mut all = self.claims.iter();
+        all.any(|(volume, slot)| view.claim(volume, *slot).is_none())
+    }
+
+    /// The node that the claims of the group name, if it has any.
+    ///
+    /// # Errors
+    /// If they name different nodes.
+    pub fn claimed_node(&self, view: &State) -> Result<Option<RequiredNodes>, VolumeConflict> {
+        let mut binding = Binding::default();
+        for claim in self.claims.iter().filter_map(|(v, s)| view.claim(v, *s)) {
+            binding.require(&claim.volume, [claim.node].into())?;
+        }
+        Ok(binding.required)
+    }
+
+    /// The node that has the group's data, or `None` if no node has any. `is_allowed` selects among
+    /// several existing copies.
+    ///
+    /// # Errors
+    /// If the data is on different nodes, or if it is unclear which copy counts.
+    pub fn home(
+        &self,
+        view: &State,
+        is_allowed: &dyn Fn(NodeId) -> bool,
+    ) -> Result<Option<RequiredNodes>, VolumeConflict> {
+        let mut binding = Binding {
+            required: self.claimed_node(view)?,
+            ..Binding::default()
+        };
+        for (volume, slot) in &self.claims {
+            if *slot == 1 && view.claim(volume, 1).is_none() {
+                let nodes = existing_copies(view, volume, is_allowed);
+                if !nodes.is_empty() {
+                    binding.require(volume, nodes)?;
+                }
+            }
+        }
+        match binding.required {
+            Some(copies) if copies.nodes.len() > 1 => Err(VolumeConflict::Ambiguous(copies)),
+            home => Ok(home),
+        }
+    }
+}

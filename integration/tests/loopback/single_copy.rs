@@ -1,0 +1,179 @@
+//! Under `compose up`, a volume or host path is one copy, and its services share a node.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use integration::{Binaries, Cluster, Output, Release};
+
+use crate::advice::advice;
+use crate::commands::{assert_has, ctl};
+use crate::managers::raise_level;
+use crate::support::SOON;
+
+const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
+const DEPLOY: &str = "stack deploy -c FILE --resolve-image never --timeout 90s shop";
+
+/// One manager and two workers with the simulated executor.
+fn three_nodes() -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    Ok(cluster)
+}
+
+/// Runs a command on project `shop`. In the file, `QUICK` lets a service count as stable at once.
+fn deploy(cluster: &Cluster, line: &str, file: &str) -> Result<Output> {
+    let path = cluster.dir().join("shop/compose.yaml");
+    std::fs::create_dir_all(cluster.dir().join("shop"))?;
+    std::fs::write(
+        &path,
+        file.replace("QUICK", "update_config: {monitor: 1ms}"),
+    )?;
+    ctl(cluster, &line.replace("FILE", &path.display().to_string()))
+}
+
+/// Waits for the running tasks of services, given with their replicas. Returns their IDs and nodes.
+fn running(cluster: &Cluster, services: &[(&str, usize)]) -> Result<BTreeSet<(String, String)>> {
+    let mut all = BTreeSet::new();
+    for (name, replicas) in services {
+        let tasks = cluster.wait_running(0, &format!("shop_{name}"), *replicas, SOON)?;
+        all.extend(tasks.into_iter().map(|task| (task.id, task.node)));
+    }
+    Ok(all)
+}
+
+fn nodes(cluster: &Cluster, services: &[(&str, usize)]) -> Result<Vec<String>> {
+    let nodes = running(cluster, services)?.into_iter().map(|task| task.1);
+    Ok(Vec::from_iter(BTreeSet::from_iter(nodes)))
+}
+
+fn wait_alerts(cluster: &Cluster, holds: impl Fn(&str) -> bool) -> Result<String> {
+    cluster.wait("the alerts", SOON, |cluster| {
+        let output = ctl(cluster, "alert ls")?;
+        let output = output.out + &output.err;
+        ensure!(holds(&output), "{output}");
+        Ok(Some(output))
+    })
+}
+
+const JOINED: &str = "
+services:
+  db: {image: a, volumes: ['db:/data'], deploy: {QUICK, placement: {constraints: [node.hostname!=n1]}}}
+  web: {image: a, volumes: ['/srv/files:/data'], deploy: {QUICK, replicas: 2}}
+  backup:
+    image: a
+    volumes: ['db:/db:ro', '/srv:/srv:ro']
+    deploy: {QUICK, placement: {constraints: [node.hostname!=n2]}}
+volumes: {db: }";
+
+#[test]
+fn connected_services_meet_on_the_node_that_suits_all_in_any_order() -> Result<()> {
+    let cluster = &three_nodes()?;
+    let impossible = JOINED.replace("!=n2", "==n1");
+    for line in [format!("{UP} --dry-run"), UP.to_owned()] {
+        let refusal = deploy(cluster, &line, &impossible)?.refused(1)?;
+        assert_has(&refusal, "shop_backup, shop_db, shop_web must run on one");
+        assert_has(&refusal, "node n1 cannot run service shop_db (constraints)");
+    }
+    assert_eq!(ctl(cluster, "service ls -q")?.ok()?, "");
+
+    for service in ["web", "db", "backup"] {
+        deploy(cluster, &format!("{UP} {service}"), JOINED)?.ok()?;
+    }
+    let all = [("db", 1), ("web", 2), ("backup", 1)];
+    assert_eq!(nodes(cluster, &all)?, ["n3"]);
+    let before = running(cluster, &all)?;
+    let again = deploy(cluster, UP, JOINED)?.ok()?;
+    assert_eq!(again.matches("unchanged service").count(), 3, "{again}");
+    assert_eq!(running(cluster, &all)?, before);
+    ctl(cluster, "service scale -d shop_web=5")?.ok()?;
+    assert_eq!(nodes(cluster, &[("web", 5)])?, ["n3"]);
+    Ok(())
+}
+
+#[test]
+fn services_that_are_created_together_meet_too() -> Result<()> {
+    let cluster = &three_nodes()?;
+    deploy(cluster, UP, JOINED)?.ok()?;
+    let all = [("db", 1), ("web", 2), ("backup", 1)];
+    assert_eq!(nodes(cluster, &all)?, ["n3"]);
+    Ok(())
+}
+
+const UPLOADS: &str = "
+services:
+  web: {image: a, volumes: ['uploads:/data'], deploy: {QUICK, replicas: 3}}
+  db: {image: a, volumes: ['/srv/db:/data'], deploy: {QUICK}}
+volumes: {uploads: }";
+
+const BOTH: [(&str, usize); 2] = [("web", 3), ("db", 1)];
+
+/// Deploys [`UPLOADS`] again where it has Swarm's placement, and then chooses one copy.
+fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<()> {
+    let (before, home) = (running(cluster, &BOTH)?, nodes(cluster, &[("db", 1)])?);
+    let again = deploy(cluster, UP, UPLOADS)?;
+    assert_has(&again.err, "host path \"/srv/db\" is not pinned");
+    assert_has(&again.err, "see different data in volume \"shop_uploads\"");
+    assert_eq!(again.ok()?.matches("unchanged service").count(), 2);
+    assert_eq!(running(cluster, &BOTH)?, before);
+    let split = "has separate copies on nodes n1, n2, n3";
+    wait_alerts(cluster, |all| {
+        all.contains(split) && all.contains("/srv/db")
+    })?;
+
+    let chosen = format!("x-copies: one{UPLOADS}");
+    let refusal = deploy(cluster, UP, &chosen)?.refused(1)?;
+    assert_has(&refusal, split);
+    assert_eq!(running(cluster, &BOTH)?, before);
+    advice("`swarmctl volume pin --all-slots {volume} NODE`, and deploy")
+        .printed_in(&refusal)?
+        .with(&["n2"])
+        .run(cluster, 0)?;
+    deploy(cluster, UP, &chosen)?.ok()?;
+    assert_eq!(nodes(cluster, &[("web", 3)])?, ["n2"]);
+    assert_eq!(nodes(cluster, &[("db", 1)])?, home);
+    wait_alerts(cluster, |all| !all.contains("volume-"))?;
+    // Only one claim is left, so no command asks for a slot.
+    cluster.wait("one claim", SOON, |cluster| {
+        ctl(cluster, "volume pin shop_uploads n2")?.ok().map(Some)
+    })?;
+    Ok(())
+}
+
+#[test]
+fn a_stack_keeps_the_placement_of_swarm_until_the_user_chooses() -> Result<()> {
+    let cluster = &mut three_nodes()?;
+    let file = UPLOADS.replace("image: a", "image: a, restart: always");
+    let deployed = deploy(cluster, DEPLOY, &file)?;
+    assert_has(&deployed.err, "host path \"/srv/db\" is not pinned");
+    assert_has(&deployed.err, "see different data");
+    deployed.ok()?;
+    // The dialects have different defaults, so the first `compose up` replaces the tasks.
+    let home = nodes(cluster, &[("db", 1)])?;
+    deploy(cluster, UP, UPLOADS)?.ok()?;
+    assert_eq!(nodes(cluster, &[("db", 1)])?, home);
+    keeps_its_placement_until_the_user_chooses(cluster)
+}
+
+#[test]
+#[ignore = "soak: needs the programs of a release"]
+fn an_upgrade_restarts_nothing_and_chooses_no_copy() -> Result<()> {
+    let (Some(old), new) = (Release::V0_3_0.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let cluster = &mut Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form(1, 2)?;
+    deploy(cluster, UP, UPLOADS)?.ok()?;
+
+    cluster.install(&new);
+    let held = deploy(cluster, UP, UPLOADS)?;
+    assert_has(&held.err, "below feature level 4");
+    assert_eq!(held.ok()?.matches("unchanged service").count(), 2);
+    let refusal = deploy(cluster, UP, &format!("x-copies: one{UPLOADS}"))?.refused(1)?;
+    assert_has(refusal, "x-copies needs feature level 4");
+
+    cluster.stop(0)?;
+    cluster.resume(0)?;
+    raise_level(cluster, 0)?;
+    keeps_its_placement_until_the_user_chooses(cluster)
+}
