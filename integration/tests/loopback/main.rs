@@ -34,6 +34,7 @@ mod moving;
 mod node_loss;
 mod other_roots;
 mod platforms;
+mod project_sources;
 mod recovery;
 mod refusals;
 mod reserved_names;

@@ -32,6 +32,7 @@ mod network;
 mod node_loss;
 mod overlay;
 mod power;
+mod project_data;
 mod provision;
 mod publishing;
 mod restarts;

@@ -81,10 +81,11 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 6] = [
+const COMPOSE_MODULES: [&str; 7] = [
     "applications",
     "compose",
     "images",
+    "project_data",
     "rollout",
     "run_options",
     "users",

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use compose::{Dialect, Host, Pull, Stack};
-use deploy::{Options, Plan};
+use compose::{Dialect, Host, Project, Pull, Stack};
+use deploy::{Options, Plan, TakeOver};
+use rpc::Refusal;
 
 use super::build::{self, Builds};
 use super::{ProjectArgs, report};
@@ -57,6 +58,9 @@ pub(super) struct UpArgs {
     /// Do not build an image, even if it is missing
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
+    /// Replace the project that Docker Compose runs on a node, and keep its data there
+    #[arg(long, conflicts_with_all = ["no_wait", "services"])]
+    take_over: bool,
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -68,41 +72,56 @@ fn scale(text: &str) -> Result<(String, u64), &'static str> {
     pair.ok_or("expected SERVICE=N such as web=3")
 }
 
+impl UpArgs {
+    fn options(&self) -> Options {
+        Options {
+            dialect: Dialect::Compose,
+            prune: self.remove_orphans,
+            pull: match self.pull.as_deref() {
+                Some("always") => Some(Pull::Always),
+                Some("missing") => Some(Pull::Changed),
+                Some("never") => Some(Pull::Never),
+                _ => None,
+            },
+            with_registry_auth: self.with_registry_auth,
+            force: self.force_recreate,
+        }
+    }
+}
+
 pub(super) async fn run(
     client: Result<Client>,
     project: &ProjectArgs,
     args: &UpArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let mut stack = read(project, args)?;
-    let builds = Builds::new(args.build, args.no_build, args.with_registry_auth);
-    let options = Options {
-        dialect: Dialect::Compose,
-        prune: args.remove_orphans,
-        pull: match args.pull.as_deref() {
-            Some("always") => Some(Pull::Always),
-            Some("missing") => Some(Pull::Changed),
-            Some("never") => Some(Pull::Never),
-            _ => None,
-        },
-        with_registry_auth: args.with_registry_auth,
-        force: args.force_recreate,
+    let (project, mut stack) = Box::pin(read(client.as_ref().ok(), project, args, dry_run)).await?;
+    let client = match client {
+        Err(error) if args.take_over || !dry_run => return Err(error),
+        client => client,
     };
-    if dry_run {
+    let names = project.service_names();
+    let take_over = match client.as_ref().ok().filter(|_| args.take_over) {
+        Some(client) => Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?,
+        None => None,
+    };
+    let builds = Builds::new(args.build, args.no_build, args.with_registry_auth);
+    let options = args.options();
+    let Some(client) = client.as_ref().ok().filter(|_| !dry_run) else {
         Box::pin(build::preview(client.as_ref().ok(), &mut stack, builds)).await?;
         let plan = Plan::preview(client.as_ref(), stack, options).await?;
         warn_of_orphans(&plan, args);
-        let lines = plan.diff(client.as_ref().ok()).await?;
+        let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
+        lines.extend(plan.diff(client.as_ref().ok()).await?);
         return lines
             .iter()
             .try_for_each(|line| out::print(&out::escape::line(line)));
-    }
-    let client = client?;
-    Box::pin(build::run(&client, &stack, builds)).await?;
+    };
+    Box::pin(build::run(client, &stack, builds)).await?;
     let attached = stack.services.iter().filter(|service| service.is_attached);
     let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
     let (name, began) = (stack.name.clone(), out::human::now());
-    let plan = Plan::prepare(&client, stack, options).await?;
+    let plan = Plan::prepare(client, stack, options).await?;
     warn_of_orphans(&plan, args);
     let wait = WaitArgs {
         detach: args.no_wait,
@@ -112,29 +131,55 @@ pub(super) async fn run(
             .map(|s| Duration::from_secs(s.into())),
         quiet: args.quiet_pull,
     };
-    plan.apply(&client, &wait).await?;
+    match take_over {
+        Some(take_over) => Box::pin(take_over.run(plan, &wait)).await?,
+        None => {
+            plan.warn_of_docker_compose(client).await;
+            Box::pin(plan.apply(client, &wait)).await?;
+        }
+    }
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
     }
-    let mut services = deploy::services(&client, Some(&name)).await?;
+    let mut services = deploy::services(client, Some(&name)).await?;
     services.retain(|service| attached.iter().any(|name| name == service.name()));
     let ids = services.into_iter().map(|service| service.id).collect();
     out::note("following the output; Ctrl+C leaves the services running");
     let logs = ProjectLogsArgs::following(began);
     tokio::select! {
-        ended = Box::pin(logs.run(&client, ids)) => ended,
+        ended = Box::pin(logs.run(client, ids)) => ended,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }
 
-fn read(project: &ProjectArgs, args: &UpArgs) -> Result<Stack> {
+async fn read(
+    client: Option<&Client>,
+    project: &ProjectArgs,
+    args: &UpArgs,
+    dry_run: bool,
+) -> Result<(Project, Stack)> {
     let host = Host::current();
     let mut project = project.load(&host, &args.services, args.no_deps)?;
     for (service, replicas) in &args.scale {
         project.scale(service, *replicas).map_err(report::error)?;
     }
     report::unset(&project, "");
-    report::stack(&project, &host)
+    if let Some(client) = client {
+        match set_deployed(client, &mut project).await {
+            // The plan reports this, or checks the files alone.
+            Err(error) if error.is(Refusal::NoManager) || (dry_run && error.is_transient()) => {}
+            result => result?,
+        }
+    }
+    let stack = report::stack(&project, &host)?;
+    Ok((project, stack))
+}
+
+async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {
+    let services = deploy::services(client, Some(&project.name)).await?;
+    let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
+    project.set_deployed(&specs, deploy::feature_level(client).await?);
+    Ok(())
 }
 
 fn warn_of_orphans(plan: &Plan, args: &UpArgs) {

@@ -20,9 +20,17 @@ pub(super) async fn to_delete(
     for owner in owners {
         names.extend(names_of(deployed, owner)?);
     }
+    let services: Vec<_> = owners
+        .iter()
+        .map(|owner| service_name(deployed, owner))
+        .collect();
+    let is_owned = |volume: &str| match types::image_volume::parse(volume) {
+        Some(name) => services.iter().any(|service| service == name.service),
+        None => names.iter().any(|name| name.matches(volume)),
+    };
     let mut to_delete = Vec::new();
     for volume in volume::list(client, ListLocalVolumesRequest::default()).await? {
-        if volume.locations.is_empty() || !names.iter().any(|name| name.matches(&volume.name)) {
+        if volume.locations.is_empty() || !is_owned(&volume.name) {
             continue;
         }
         match volume.services.iter().find(|user| !removed.contains(user)) {
@@ -34,6 +42,14 @@ pub(super) async fn to_delete(
         }
     }
     Ok(to_delete)
+}
+
+/// The name in the cluster of a service in the files.
+fn service_name(deployed: &Deployed, service: &str) -> String {
+    match &deployed.project {
+        Some(project) => project.service_name(service),
+        None => format!("{}_{service}", deployed.name),
+    }
 }
 
 /// Returns the names of a service's volumes. Compose files take precedence over the deployed spec,

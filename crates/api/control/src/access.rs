@@ -121,6 +121,10 @@ impl Principal {
     }
 
     fn require_volume(&self, state: &State, name: &str) -> Result<()> {
+        let mut stacks = state.stacks().iter();
+        if stacks.any(|stack| self.has(stack) && ownership::has_image_volume(state, stack, name)) {
+            return Ok(());
+        }
         self.require(state, ("volume", name), |owned| {
             owned.volumes.contains(name)
         })

@@ -2,6 +2,7 @@
 //!
 //! No call deletes an image that a service runs or can roll back to.
 
+pub mod content;
 pub mod registry_login;
 
 use std::collections::{BTreeMap, BTreeSet};

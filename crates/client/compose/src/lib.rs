@@ -19,6 +19,6 @@ pub use error::{ComposeError, Problem};
 pub use host::Host;
 pub use load::{Dialect, Options, Project};
 pub use spec::{
-    Build, DIRECTORY_LABEL, EXTERNAL_LABEL, File, FileKind, IMAGE_LABEL, Network, PLATFORM_LABEL,
-    Pull, STACK_LABEL, Service, Stack, VolumeName, key_table,
+    Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
+    PLATFORM_LABEL, Pull, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName, key_table,
 };

@@ -68,12 +68,10 @@ impl Plan {
             }
         }
         pruned?;
-        wait::converge(
-            client,
-            open.into_values().collect(),
-            &remaining(wait.detach, waited),
-        )
-        .await?;
+        let (targets, rest) = (open.into_values().collect(), remaining(wait.detach, waited));
+        let converged = wait::converge(client, targets, &rest).await;
+        Box::pin(self.finish(client)).await;
+        converged?;
         if !wait.detach && !wait.quiet {
             let worst = worst_case::of(client, &self.stack.name).await;
             if let Some(worst) = worst.filter(|worst| worst.is_notable) {
@@ -81,6 +79,16 @@ impl Plan {
             }
         }
         Ok(())
+    }
+
+    /// Does what follows a deploy, and cannot fail it.
+    async fn finish(&self, client: &Client) {
+        self.warn_of_image_volumes(client).await;
+        if self.options.dialect == compose::Dialect::Compose
+            && let Err(why) = crate::seeds::remove_unused(client, &self.stack.name).await
+        {
+            out::note(&format!("warning: {why}"));
+        }
     }
 
     /// Adds the names of the services that were not deployed to the error of a wait.
@@ -149,6 +157,7 @@ impl Plan {
         let name = &self.stack.services[at].name;
         let before = exact_match(resolve::service(client, name).await, name)?;
         let (action, spec) = self.decide(Some(client), at, before.as_ref()).await?;
+        Box::pin(self.name_image_volumes(client, name, &spec)).await;
         let (done, service) = match before {
             None => ("created", service::create(client, spec).await?),
             Some(same) if action == Action::Keep && !needs_login(&same, &spec) => {

@@ -22,6 +22,8 @@ pub(crate) struct File {
     has_fixed_name: bool,
     /// The existing object that has the same value, if any.
     pub found: Option<Entry>,
+    /// The archive that this secret is the ticket of.
+    pub upload: Option<crate::seeds::Upload>,
 }
 
 impl File {
@@ -37,6 +39,7 @@ impl File {
             },
             has_fixed_name: file.has_fixed_name,
             found: None,
+            upload: None,
         }
     }
 
@@ -82,7 +85,10 @@ impl File {
             self.kind.relabel(client, found, &self.new).await?;
             return Ok(found.id.clone());
         }
-        let id = self.kind.create(client, &self.new).await?;
+        let id = match &self.upload {
+            Some(upload) => Box::pin(upload.send(client, &self.new)).await?,
+            None => self.kind.create(client, &self.new).await?,
+        };
         out::print(&format!("created {} {}", self.kind.name(), self.new.name))?;
         Ok(id)
     }

@@ -19,11 +19,11 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use types::host_path::probe::{self, Content};
 use types::{Node, NodeId, NodeState, ServiceSpec, host_path};
-use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume};
 
 pub(crate) use self::survey::Record;
 use self::survey::{Answers, Survey};
 use crate::plan::Plan;
+use crate::volumes::Volumes;
 
 /// The maximum number of nodes that are asked at a time.
 const NODES_IN_FLIGHT_MAX: usize = 8;
@@ -44,10 +44,7 @@ pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> 
     }
     let nodes = list::nodes(client, Vec::new()).await?.into_iter();
     let nodes: Vec<_> = nodes.flat_map(Node::try_from).collect();
-    let volumes = match list_volumes(client).await {
-        Err(error) if error.is_unimplemented() => Vec::new(),
-        listed => listed?,
-    };
+    let volumes = Volumes::list(client).await?.0;
     let survey = Survey::new(&specs, &nodes, &volumes);
     let paths = survey.questions();
     let asked = nodes.iter().map(|node| ask(client, node, &paths));
@@ -85,17 +82,6 @@ async fn ask(client: &Client, node: &Node, paths: &[&str]) -> (NodeId, BTreeMap<
     (node.id, answers)
 }
 
-async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
-    const ATTEMPT: &str = "list volumes";
-    let (mut volumes, mut all) = (client.volumes(), Vec::new());
-    let mut stream = call(ATTEMPT, volumes.list(ListLocalVolumesRequest::default())).await?;
-    let failed = |status| CliError::call(ATTEMPT, &status);
-    while let Some(volume) = stream.message().await.map_err(failed)? {
-        all.push(volume);
-    }
-    Ok(all)
-}
-
 /// Has nodes record their copies, and waits until the managers know of all of them.
 pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
     for record in records {
@@ -112,7 +98,7 @@ pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
             )));
         }
         sleep(REPORT_POLL_PERIOD).await;
-        let volumes = list_volumes(client).await?;
+        let volumes = Volumes::list(client).await?.0;
         open.retain(|record| !record.is_in(&volumes));
     }
     Ok(())

@@ -3,17 +3,24 @@
 //! [`Plan::prepare`] compares the stack with the cluster and validates the changes. [`Plan::diff`]
 //! shows them, and [`Plan::apply`] applies them.
 
+mod adoption;
 mod apply;
 mod check;
 mod conflicts;
 mod diff;
 mod files;
 mod host_paths;
+mod image_volumes;
 mod order;
 mod places;
 mod plan;
 mod preserve;
 mod remove;
+mod seeds;
+mod take_over;
+mod volumes;
 
 pub use plan::{Options, Plan};
 pub use remove::{remove, services};
+pub use take_over::TakeOver;
+pub use volumes::feature_level;

@@ -23,7 +23,9 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
+use crate::image_volumes::Unnamed;
 use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
+use crate::volumes::{Volumes, feature_level};
 use crate::{check, conflicts, host_paths, remove};
 
 /// A valid id for an object that does not exist.
@@ -63,6 +65,9 @@ pub struct Plan {
     pub(crate) stack: Stack,
     pub(crate) options: Options,
     pub(crate) files: Vec<File>,
+    /// The cluster's feature level, if the dialect depends on it.
+    pub(crate) level: u32,
+    pub(crate) unnamed: Unnamed,
     /// The services that the cluster has under the names or with the label of the stack.
     pub(crate) services: BTreeMap<String, Service>,
     /// The networks that exist, by the names that the stack uses.
@@ -84,6 +89,8 @@ impl Plan {
     fn new(stack: Stack, options: Options) -> Self {
         Self {
             options,
+            level: types::level::NEWEST,
+            unnamed: Unnamed::new(),
             files: stack.files.iter().map(File::new).collect(),
             services: BTreeMap::new(),
             networks: BTreeMap::new(),
@@ -132,7 +139,8 @@ impl Plan {
             Err(error) => error.to_string(),
         };
         out::note(&format!("checking the files alone: {why}"));
-        let plan = Self::new(plan.stack, options);
+        let mut plan = Self::new(plan.stack, options);
+        Box::pin(plan.attach_seeds(None, &Volumes::default())).await?;
         check::without_cluster(&plan).map(|()| plan)
     }
 
@@ -215,6 +223,12 @@ impl Plan {
     async fn check(&mut self, client: &Client) -> Result<()> {
         self.place(client).await?;
         conflicts::check(self)?;
+        if self.options.dialect == Dialect::Compose {
+            self.level = feature_level(client).await?;
+            let volumes = Volumes::list(client).await?;
+            Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
+            Box::pin(self.find_image_volumes(client, &volumes)).await?;
+        }
         self.images = self.pin_images(client).await?;
         check::with_cluster(client, self).await?;
         self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
@@ -313,12 +327,14 @@ impl Plan {
                 .labels
                 .remove(&run_options::label("pull"));
         }
+        self.label_image_volumes(deployed, &mut spec, false)?;
         if let Some(before) = deployed {
             let kept = Kept {
                 image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),
                 credentials: !self.options.with_registry_auth,
             };
             keep(kept, before, &mut spec)?;
+            self.label_image_volumes(deployed, &mut spec, true)?;
         }
         Ok(spec)
     }

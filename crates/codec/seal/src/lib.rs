@@ -6,8 +6,10 @@ mod key;
 mod key_ring;
 mod protection;
 mod record;
+mod stream;
 
 pub use key::{InvalidUnlockKey, KEY_BYTES, KEY_ID_BYTES, Key, KeyId};
 pub use key_ring::KeyRing;
 pub use protection::{KeyProtection, set_unlock_key, unlock_key};
 pub use record::{OVERHEAD_BYTES, OpenError, Opener, Sealer};
+pub use stream::{StreamOpener, StreamSealer};

@@ -123,7 +123,9 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         .map(|slot| ScaleDownRank::of(service_view, slot))
         .collect();
     let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
-    if volume_claims::has_claims(&service_view.service.spec) {
+    let spec = &service_view.service.spec;
+    if volume_claims::has_claims(spec) || volume_claims::has_image_volumes(service_view.view, spec)
+    {
         ranked.sort_by_key(|r| r.key);
         return ranked.into_iter().skip(keep).map(|r| r.key).collect();
     }

@@ -269,9 +269,11 @@ impl<'a> ServiceView<'a> {
         config.unwrap_or_default()
     }
 
-    /// Whether a replacement runs before the old task stops.
+    /// Whether a replacement runs before the old task stops. It never does on a volume that only
+    /// the image declares, because whoever chose the order could not see that both would write.
     pub(crate) fn starts_first(&self) -> bool {
         self.update_config().order == UpdateOrder::StartFirst
+            && !volume_claims::has_image_volumes(self.view, &self.service.spec)
     }
 }
 

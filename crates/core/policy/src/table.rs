@@ -206,7 +206,7 @@ pub const TABLE: &[Row] = rows! {
         MEMBERS Leader: Report CheckStart;
     }
     "swarm.v1.ImageStore" {
-        DEPLOYERS Leader: Prepare Upload Commit Remove;
+        DEPLOYERS Leader: Prepare Upload Commit Remove PrepareContent CommitContent;
         OPERATORS Leader: Prune SetPolicy;
         VIEWERS Read: List Find;
         // The service restricts a worker to the images of its own tasks.

@@ -536,6 +536,11 @@ impl<'a> Explainer<'a> {
                      local Docker Engine that is not rootless"
                         .to_owned()
                 }
+                types::seed::PLUGIN_KIND if p.name == types::seed::STORED_PLUGIN_NAME => {
+                    "support for large files of a project, which needs swarmd 0.4.0 and a local \
+                     Docker Engine that is not rootless"
+                        .to_owned()
+                }
                 _ if p.name == types::dual_stack::PLUGIN => {
                     "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6".to_owned()
                 }

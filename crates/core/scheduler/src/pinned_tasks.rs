@@ -38,6 +38,10 @@ impl PinnedTasks {
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
             _ if self.reviews.is_empty() => {}
+            // No review knows of an image volume before it is claimed.
+            Change::Claim(diff) if types::image_volume::parse(&diff.latest().volume).is_some() => {
+                self.is_all_stale = true;
+            }
             Change::Claim(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
             Change::Operation(diff) => {
                 let operation = diff.latest();

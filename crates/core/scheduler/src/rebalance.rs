@@ -213,7 +213,9 @@ fn skip(view: &State, service: &Service) -> Option<SkipReason> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
         return Some(SkipReason::Mode);
     };
-    if volume_claims::follows_data(&service.spec) {
+    if volume_claims::follows_data(&service.spec)
+        || volume_claims::has_image_volumes(view, &service.spec)
+    {
         return Some(SkipReason::Volumes);
     }
     let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);

@@ -239,6 +239,9 @@ fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
         if seed::parts(mount).is_some() {
             add(seed::PLUGIN_KIND, seed::PLUGIN_NAME);
         }
+        if seed::is_stored(container, mount) {
+            add(seed::PLUGIN_KIND, seed::STORED_PLUGIN_NAME);
+        }
     }
 }
 

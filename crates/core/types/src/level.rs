@@ -106,6 +106,13 @@ pub const WEBHOOK_DELIVERY: u32 = 4;
 /// A mount may say how many copies its volume has, and on which node the first one should be.
 pub const SINGLE_COPIES: u32 = 4;
 
+/// The volumes that only an image declares may have names and claims.
+pub const IMAGE_VOLUMES: u32 = 4;
+
+/// The managers store the initial content of a volume outside the log, and a new volume may have an
+/// owner.
+pub const STORED_CONTENT: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

@@ -4,5 +4,6 @@ pub mod backup;
 pub mod claim;
 pub mod generation;
 pub mod host_path;
+pub mod image_volume;
 pub mod operation;
 pub mod seed;

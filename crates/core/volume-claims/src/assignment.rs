@@ -63,7 +63,8 @@ fn after_assignment(
         !(one.waits && view.pins_volumes()),
         "a pinned task is assigned to the node of its claim"
     );
-    if (claim.pinned && !one.waits) || serves_another_service(view, task, claim) {
+    let only_prefers = !one.waits && !one.is_image();
+    if (claim.pinned && only_prefers) || serves_another_service(view, task, claim) {
         return next;
     }
     next.left_on.retain(|earlier| *earlier != node);

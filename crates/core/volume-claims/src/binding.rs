@@ -132,6 +132,7 @@ pub fn binding(
             (must_wait && !nodes.is_empty()) || (view.pins_volumes() && one.is_external);
         binding.preferred.extend(claimed);
         if !is_required {
+            binding.preferred.extend(crate::image::refuges(view, one));
             binding.preferred.extend(nodes.iter().filter(|_| one.waits));
             continue;
         }

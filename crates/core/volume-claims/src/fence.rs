@@ -29,7 +29,8 @@ pub fn blocks_successor(view: &State, task: &Task, successor: &ServiceSpec) -> b
         // An unclaimed volume may be shared storage, which a successor on any node can write to.
         None => is_exclusive(one.mount),
     };
-    let blocks = |one: &VolumeUse<'_>| is_inherited(one.mount) && is_fenced(one);
+    let blocks =
+        |one: &VolumeUse<'_>| (one.is_image() || is_inherited(one.mount)) && is_fenced(one);
     task.is_active() && uses(view, task).iter().any(blocks)
 }
 
@@ -44,6 +45,7 @@ pub fn must_exist<'a>(view: &State, task: &'a Task) -> Vec<&'a str> {
         is_pinned_here(view, task, one) && one.claim(view).is_some_and(|claim| claim.created)
     };
     let claimed = uses(view, task).into_iter().filter(had_data);
-    let all = external.chain(claimed.map(|one| one.mount));
+    let mounted = claimed.filter(|one| !one.is_image());
+    let all = external.chain(mounted.map(|one| one.mount));
     all.map(|mount| mount.source.as_str()).collect()
 }

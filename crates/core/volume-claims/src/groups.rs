@@ -10,6 +10,7 @@ use cluster_state::State;
 use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path};
 
 use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
+use crate::image::has_image_volumes;
 use crate::mounts::{has_claims, has_single_copy, uses, uses_under};
 
 /// Maximum number of replicas of one service that are considered.
@@ -59,7 +60,8 @@ impl Groups {
     }
 
     fn add(&mut self, view: &State, service: ServiceId, spec: &Arc<ServiceSpec>) {
-        if !has_claims(spec) {
+        let has_images = has_image_volumes(view, spec);
+        if !has_claims(spec) && !has_images {
             return;
         }
         let mut same_for_all = None;
@@ -71,10 +73,13 @@ impl Groups {
             let task = placeholder(service, spec, slot);
             let mut all = uses_under(view, &task, spec.mode);
             all.retain(|one| one.waits);
-            if all.is_empty() {
-                return;
+            match all.is_empty() {
+                // Only some slots may have image volumes.
+                true if has_images => continue,
+                true => return,
+                false => {}
             }
-            if all.iter().all(|one| one.is_sole && !one.is_per_slot) {
+            if !has_images && all.iter().all(|one| one.is_sole && !one.is_per_slot) {
                 same_for_all = Some(self.0.len());
             }
             let claims = all.iter().filter_map(|o| Some((o.volume.clone(), o.slot?)));

@@ -13,6 +13,7 @@ use types::{Claim, ClaimId, Entropy, NodeId, ServiceId, Task, TaskId, TaskState,
 
 use crate::assignment::mounts;
 use crate::copies::surplus_claims;
+use crate::image::{self, may_have_claims};
 use crate::mounts::{VolumeUse, has_claims, uses};
 
 /// Maximum number of tasks that one plan looks at.
@@ -26,6 +27,8 @@ pub struct ClaimKeeper {
     services: BTreeSet<ServiceId>,
     /// Nodes that may have been removed, in which case their volume inventory must be deleted.
     nodes: BTreeSet<NodeId>,
+    /// Nodes whose inventories have changed, and may list new image volumes.
+    reporters: BTreeSet<NodeId>,
     /// Whether all services need reconciliation.
     is_all_stale: bool,
 }
@@ -55,6 +58,7 @@ impl ClaimKeeper {
                 let level = diff.old.as_ref().map(|old| old.feature_level);
                 self.is_all_stale |= level != Some(diff.latest().feature_level);
             }
+            Change::Inventory(diff) => _ = self.reporters.insert(diff.latest().id),
             Change::Node(diff) if diff.new.is_none() => _ = self.nodes.insert(diff.latest().id),
             _ => {}
         }
@@ -90,6 +94,12 @@ impl ClaimKeeper {
                     plan.push(step);
                 }
             }
+            for (volume, step) in image::first_claims(view, task, entropy) {
+                unsettled.push(task.id);
+                if changed.insert((volume, Some(1))) {
+                    plan.push(step);
+                }
+            }
         }
         if !self.tasks.is_empty() {
             plan.wake(now);
@@ -108,11 +118,16 @@ impl ClaimKeeper {
             };
         let tasks = tasks.filter(|task| is_of_interest(task));
         self.tasks.extend(tasks.map(|task| task.id));
+        for node in std::mem::take(&mut self.reporters) {
+            let there = view.tasks().on_node(node);
+            let keepers = there.filter(|task| types::image_volume::are_kept(&task.service_spec));
+            self.tasks.extend(keepers.map(|task| task.id));
+        }
     }
 }
 
 fn is_of_interest(task: &Task) -> bool {
-    has_claims(&task.service_spec) && task.node_id.is_some()
+    may_have_claims(&task.service_spec) && task.node_id.is_some()
 }
 
 /// Returns the step that reconciles a claim with a task's status, if one is needed.

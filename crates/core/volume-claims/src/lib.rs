@@ -21,6 +21,7 @@ mod copies;
 mod fence;
 mod generations;
 mod groups;
+mod image;
 mod keeper;
 mod mounts;
 mod unpinned;
@@ -37,6 +38,7 @@ pub use generations::{
     pinned_generation, record_updates, start_obstacle,
 };
 pub use groups::{Group, Groups};
+pub use image::{has_image_volumes, may_have_claims};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,

@@ -60,7 +60,11 @@ pub fn has_single_copy(spec: &ServiceSpec) -> bool {
 /// Whether its data may decide the node of a task.
 pub fn needs_review(task: &Task) -> bool {
     let spec = &task.service_spec;
-    let has_data = || named_volumes(spec).next().is_some() || unpinned_paths(spec).next().is_some();
+    let has_data = || {
+        named_volumes(spec).next().is_some()
+            || unpinned_paths(spec).next().is_some()
+            || types::image_volume::are_kept(spec)
+    };
     task.service_id.is_some() && !spec.mode.is_global() && has_data()
 }
 
@@ -113,6 +117,7 @@ pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Vo
             None => all.push(new),
         }
     }
+    all.extend(crate::image::uses(view, task));
     all
 }
 

@@ -58,7 +58,7 @@ impl<'a> Copies<'a> {
         }
         let mut services = BTreeMap::<_, BTreeSet<_>>::new();
         let all = view.services().iter();
-        for service in all.filter(|service| volume_claims::has_claims(&service.spec)) {
+        for service in all.filter(|service| volume_claims::may_have_claims(&service.spec)) {
             for task in tasks_of(service) {
                 let used = volume_claims::uses(view, &task).into_iter();
                 for subject in used.filter_map(|one| Some((one.volume, one.slot?))) {

@@ -74,7 +74,7 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
 /// and its volumes must still move together.
 fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
     let services = view.services().iter();
-    let stateful = services.filter(|service| volume_claims::has_claims(&service.spec));
+    let stateful = services.filter(|service| volume_claims::may_have_claims(&service.spec));
     let with_claims = |task: Task| {
         let all = volume_claims::uses(view, &task).into_iter();
         let claims = all

@@ -1,12 +1,13 @@
 //! Holds back a task until the leader has confirmed that the node's copies of its volumes are the
 //! current ones.
 
-use executor::{ExecError, Executor, TaskRun, Volumes};
+use executor::{ExecError, Executor, TaskRun, Volume, Volumes};
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::container::{Mount, MountKind};
+use types::image_volume;
 use wire::swarm::v1::{CheckStartRequest, CheckStartResponse};
 
 use crate::copy_records::Homes;
@@ -60,7 +61,21 @@ async fn homes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Homes, ExecError>
         let inspected = volumes.inspect(&mount.source).await;
         found.extend(inspected.map_err(|error| ExecError::retry(error.to_string()))?);
     }
+    found.extend(image_volumes(volumes, run).await);
     Ok(Homes::of(&found))
+}
+
+/// The volumes that only the task's image declares. Most tasks have none, so a volume plugin that
+/// fails the listing must not hold them back.
+async fn image_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Vec<Volume> {
+    if !image_volume::are_kept(&run.task.service_spec) {
+        return Vec::new();
+    }
+    let prefix = image_volume::slot_prefix(&run.task.service_annotations().name, run.task.slot);
+    let listed = timeout(CALL_TIMEOUT, volumes.list()).await;
+    let mut all = listed.ok().and_then(Result::ok).unwrap_or_default();
+    all.retain(|volume| volume.name.starts_with(&prefix));
+    all
 }
 
 async fn ask(

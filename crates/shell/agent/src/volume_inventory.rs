@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
 use rpc::v1::volumes_client::VolumesClient;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
@@ -88,7 +88,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
                 Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
             }
         }
-        sleep(POLL_PERIOD).await;
+        let _due_anyway = timeout(POLL_PERIOD, volumes.changed()).await;
     }
 }
 

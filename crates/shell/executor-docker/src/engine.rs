@@ -58,6 +58,8 @@ pub(crate) struct Engine {
     pub(crate) address: EngineAddress,
     /// Replaced when the engine restarts, because it may have been upgraded or downgraded.
     client: Arc<RwLock<Client>>,
+    /// Signals that a task has created a volume which no spec names.
+    pub(crate) new_volumes: Arc<tokio::sync::Notify>,
 }
 
 /// A client with its negotiated API version.
@@ -136,6 +138,7 @@ impl Engine {
         Ok(Self {
             address,
             client: Arc::new(RwLock::new(client)),
+            new_volumes: Arc::default(),
         })
     }
 

@@ -207,6 +207,13 @@ impl Volumes for LazyDockerExecutor {
         Box::pin(async { self.get_volumes().await?.list().await })
     }
 
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        match self.connected.get() {
+            Some(docker) => docker.engine.changed(),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
     fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>> {
         Box::pin(async { self.get_volumes().await?.inspect(name).await })
     }

@@ -183,6 +183,10 @@ impl Executor for DockerExecutor {
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());
+                description
+                    .engine
+                    .plugins
+                    .push(types::seed::stored_plugin());
             }
             description.engine.plugins.push(types::image::plugin());
             description.engine.plugins.push(types::host_path::plugin());

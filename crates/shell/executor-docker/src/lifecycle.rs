@@ -4,6 +4,7 @@ mod exit_cause;
 mod leftovers;
 mod stop;
 mod vanish;
+mod volumes;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ use types::naming::task_name;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId};
 
+use self::volumes::ImageVolumes;
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, root_cause};
 use crate::image::{self, Images, PullPolicy};
@@ -43,7 +45,8 @@ use crate::limiter::CallLimiter;
 use crate::networks::Networks;
 use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Observed, TaskTable};
-use crate::volumes::{check::check_mounts, host_path, seed};
+use crate::volumes::check::check_mounts;
+use crate::volumes::{adopt, copies::Copies, host_path, seed::Seeder, writers};
 use crate::{describe, exec, logs, spec};
 
 /// The number of concurrent inspections when the agent starts.
@@ -87,6 +90,8 @@ pub(crate) struct Lifecycle {
     pull: PullPolicy,
     pub(crate) offer: Offer,
     files: FileStore,
+    seeder: Seeder,
+    copies: Copies,
     limiter: CallLimiter,
     networks: Arc<Networks>,
     /// Whether the engine uses SELinux. Assumed until the first `/info` response.
@@ -120,6 +125,8 @@ impl Lifecycle {
             pull,
             offer,
             files: FileStore::new(files_dir),
+            seeder: Seeder::default(),
+            copies: Copies::default(),
             limiter: CallLimiter::default(),
             networks,
             has_selinux: AtomicBool::new(true),
@@ -242,12 +249,19 @@ impl Lifecycle {
         self: &Arc<Self>,
         run: &TaskRun,
         mounts: &[Mount],
-        body: ContainerCreateBody,
+        mut body: ContainerCreateBody,
     ) -> Result<Created, ExecError> {
+        // This comes first, so that a task that waits for another container creates no volume.
+        Box::pin(writers::check(&self.engine, run, mounts)).await?;
+        let has_image_volumes = match self.add_image_volumes(run, mounts, &mut body).await? {
+            ImageVolumes::Unknown(why) => return Ok(Created::ImageMissing(why)),
+            known => matches!(known, ImageVolumes::Added),
+        };
         // Check before each attempt, because a volume can be removed during a pull.
         check_mounts(&self.engine, mounts).await?;
         host_path::prepare(&self.engine, mounts, self.files.offset()).await?;
-        seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
+        let _copies_held = self.copies.hold(mounts).await;
+        self.fill_volumes(run, mounts, &mut body).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());
         let guard = entry.lock_operations().await;
@@ -261,6 +275,9 @@ impl Lifecycle {
             let create = docker.create_container(Some(options), body);
             match this.limiter.call(create).await {
                 Ok(created) => {
+                    if has_image_volumes {
+                        this.engine.new_volumes.notify_one();
+                    }
                     this.networks
                         .connect(&this.engine, &run, &created.id)
                         .await?;
@@ -400,6 +417,8 @@ impl Lifecycle {
             // A reboot empties the tmpfs.
             self.check_files(run)?;
         }
+        let mounts = executor::expand(run)?.mounts;
+        let cleared = Box::pin(writers::check(&self.engine, run, &mounts)).await?;
         self.networks.ready(run).await?;
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
@@ -410,7 +429,10 @@ impl Lifecycle {
             ..Observed::default()
         };
         match self.limiter.call(start).await {
-            Ok(()) => Ok(true),
+            Ok(()) => {
+                cleared.mark();
+                Ok(true)
+            }
             Err(error) if is_not_found(&error) && self.inspect(&id).await?.is_none() => {
                 entry.observed().never_ran = true;
                 Err(ExecError::NotFound(task))
@@ -607,6 +629,9 @@ impl Lifecycle {
     ) -> Result<RunningCommand, ExecError> {
         let proxy = Proxy::new(&self.engine, &self.networks);
         let Some(task) = task else {
+            if let Some(name) = adopt::volume_of(&request) {
+                return adopt::run(&self.engine, name, &request.query).await;
+            }
             return crate::forward::run(proxy, None, request).await;
         };
         let Some(container) = self.container(task).await? else {

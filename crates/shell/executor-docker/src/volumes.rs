@@ -1,10 +1,16 @@
 //! The engine's volumes: checks and seeding before a task starts, and the [`executor::Volumes`]
 //! operations.
 
+pub(crate) mod adopt;
 pub(crate) mod check;
+pub(crate) mod copies;
+pub(crate) mod file;
 pub(crate) mod host_path;
+pub(crate) mod image;
 pub(crate) mod operations;
 pub(crate) mod seed;
+mod unpack;
+pub(crate) mod writers;
 
 /// The engine's built-in volume driver.
 const LOCAL_DRIVER: &str = "local";

@@ -112,7 +112,11 @@ impl Executor for SimExecutor {
             engine: EngineDescription {
                 version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
                 labels: config.labels.clone(),
-                plugins: vec![PluginDescription::overlay_networks(), types::seed::plugin()],
+                plugins: vec![
+                    PluginDescription::overlay_networks(),
+                    types::seed::plugin(),
+                    types::seed::stored_plugin(),
+                ],
             },
             ..NodeDescription::default()
         };

@@ -16,6 +16,11 @@ pub trait Volumes: Send + Sync {
     /// Lists the named volumes, in any order. Anonymous volumes are omitted.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>>;
 
+    /// Completes when a task has created a volume that the managers should learn of at once.
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Returns a volume, or `None` if it does not exist.
     fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>>;
 

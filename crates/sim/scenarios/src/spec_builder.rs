@@ -75,6 +75,11 @@ impl SpecBuilder {
                 let container = self.spec.task.container_mut().ok_or("needs a container")?;
                 container.mounts.push(crate::volumes::mount(word));
             }
+            ("image-volumes", _) => {
+                let container = self.spec.task.container_mut().ok_or("needs a container")?;
+                let label = types::image_volume::LABEL.to_owned();
+                container.labels.insert(label, true.to_string());
+            }
             ("force", _) => self.spec.task.force_update += 1,
             ("replicas", n) => {
                 *mode = ServiceMode::Replicated {

@@ -70,6 +70,16 @@ pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String>
     names.filter(|name| types::claim::is_volume_name(name))
 }
 
+/// Whether a name is that of an image volume of one of a stack's services. Such a volume is in no
+/// record, because no spec names it. It stays the stack's after its service is removed.
+pub(super) fn has_image_volume(state: &State, stack: &Stack, name: &str) -> bool {
+    types::image_volume::parse(name).is_some_and(|volume| {
+        let mut services = state.services().by_name(volume.service);
+        is_within(stack.name(), volume.service)
+            && services.all(|service| stack.owned.services.contains(&service.id))
+    })
+}
+
 /// Whether nothing in the cluster knows a volume of this name.
 fn is_new_volume(state: &State, name: &str) -> bool {
     let mounts_it =

@@ -15,7 +15,7 @@ use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
 pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result<()> {
-    if volume_claims::named_volumes(spec).next().is_none() {
+    if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
         return Ok(());
     }
     volume_claims::named_volumes(spec).try_for_each(check_labels)?;
@@ -156,7 +156,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
         let has_other_writers = one.mount.copies() == Some(Copies::One)
             && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
         let is_unconfirmed = !one.is_sole && !one.mount.has_chosen_placement();
-        Some(match one.slot? {
+        Some(match one.slot.filter(|_| !one.is_image())? {
             _ if (is_explicit || volume_claims::is_exclusive(one.mount))
                 && !state.pins_volumes() =>
             {

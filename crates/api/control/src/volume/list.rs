@@ -41,8 +41,10 @@ impl<'a> Users<'a> {
     /// The users of every volume that has any.
     pub(super) fn of_all(state: &'a State) -> BTreeMap<String, Self> {
         let mut all: BTreeMap<String, Self> = BTreeMap::new();
-        let has_volumes =
-            |s: &&Arc<Service>| volume_claims::named_volumes(&s.spec).next().is_some();
+        let has_volumes = |s: &&Arc<Service>| {
+            volume_claims::named_volumes(&s.spec).next().is_some()
+                || types::image_volume::are_kept(&s.spec)
+        };
         for service in state.services().iter().filter(has_volumes) {
             let name = service.spec.annotations.name.as_str();
             // Read the volumes from the spec too, because a service may have no tasks.
@@ -139,6 +141,7 @@ fn volume(state: &State, name: String, nodes: &BTreeSet<NodeId>, users: &Users) 
             node_is_up: !state.is_node_lost(*node),
             status: status(state, &name, *node, &claims).into(),
             slots: claims.iter().map(|claim| claim.slot).collect(),
+            is_planned: !claims.is_empty() && claims.iter().all(|claim| !claim.created),
             tasks: tasks.remove(node).unwrap_or_default(),
         }
     };

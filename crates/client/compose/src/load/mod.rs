@@ -76,6 +76,7 @@ pub struct Project {
     pub(crate) variables: Variables,
     pub(crate) origins: Origins,
     pub(crate) selection: Selection,
+    pub(crate) deployed: crate::spec::Deployed,
     files: Vec<PathBuf>,
 }
 
@@ -119,6 +120,7 @@ impl Project {
             variables: found.variables,
             origins: std::mem::take(&mut reader.origins),
             selection: Selection::default(),
+            deployed: <_>::default(),
             files: found.files,
         };
         let finished = project.finish(&mut reader, options);

@@ -3,10 +3,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::path::PathBuf;
 
 use super::files::File;
-use super::{binds, health, networks};
+use super::{Seed, binds, health, networks};
 use crate::error::{Problem, Result};
 use crate::field::Field;
 use crate::host::Host;
@@ -20,6 +19,8 @@ pub(super) struct Notes {
     pub unsupported: Vec<Problem>,
     /// The project files that are sent to the cluster, by name.
     pub files: BTreeMap<String, File>,
+    /// The sources that volumes begin with, by volume name.
+    pub seeds: BTreeMap<String, Seed>,
 }
 
 /// The project, and the settings of one service that affect other services. These settings are
@@ -31,8 +32,8 @@ pub(super) struct Context<'a> {
     pub jobs: BTreeSet<String>,
     /// The names that `links` give to each service.
     pub link_aliases: BTreeMap<String, BTreeSet<String>>,
-    /// Paths inside the project that a service may write to.
-    pub writable: BTreeSet<PathBuf>,
+    /// The bound paths inside the project.
+    pub sources: binds::Sources,
     pub notes: RefCell<Notes>,
 }
 
@@ -43,13 +44,13 @@ impl<'a> Context<'a> {
             host,
             jobs: BTreeSet::new(),
             link_aliases: BTreeMap::new(),
-            writable: BTreeSet::new(),
+            sources: binds::Sources::default(),
             notes: RefCell::default(),
         };
         for (_, service) in project.part("services").map()? {
             context.jobs.extend(health::awaited_jobs(&service)?);
             if context.is_compose() {
-                context.writable.extend(binds::writable(&service)?);
+                context.sources.add(project, &service)?;
                 for (other, alias) in networks::links(&service)? {
                     context.link_aliases.entry(other).or_default().insert(alias);
                 }

@@ -28,9 +28,11 @@ use self::context::Context;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
 pub use self::volumes::VolumeName;
+pub(crate) use self::volumes::deployed::Deployed;
 use self::volumes::placement::Placed;
 use self::volumes::places::Defaults;
 use self::volumes::settings::Settings;
+pub use self::volumes::{FILES_BYTES_MAX, Seed, SeedSize};
 use self::volumes::{binds, mounts};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
@@ -45,8 +47,7 @@ pub const PLATFORM_LABEL: &str = "swarmctl.platform";
 
 pub use types::claim::EXTERNAL_LABEL;
 
-/// Marks a volume that stands for a directory of the project. The value is its relative path.
-pub const DIRECTORY_LABEL: &str = "swarmctl.project-directory";
+pub use types::seed::DIRECTORY_LABEL;
 
 /// Everything that a project declares. Specs refer to other objects by name, not by id.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -57,6 +58,8 @@ pub struct Stack {
     pub networks: Vec<Network>,
     /// The secrets and configs to create for the stack.
     pub files: Vec<File>,
+    /// The sources inside the project that volumes begin with. The specs do not refer to them yet.
+    pub seeds: Vec<Seed>,
     /// The selected services.
     pub services: Vec<Service>,
     /// The other services with data, which may connect the volumes of the selected ones.
@@ -168,6 +171,7 @@ impl Stack {
         let mut stack = Self {
             name: project.name.clone(),
             networks,
+            seeds: notes.seeds.into_values().collect(),
             files,
             services,
             unselected: unselected(project, host)?,

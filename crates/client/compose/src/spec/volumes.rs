@@ -2,6 +2,8 @@
 
 mod backup;
 pub(super) mod binds;
+mod copies;
+pub(crate) mod deployed;
 mod host_paths;
 pub(super) mod mounts;
 mod owned;
@@ -10,4 +12,6 @@ pub(super) mod places;
 mod seed;
 pub(super) mod settings;
 
+pub use copies::FILES_BYTES_MAX;
 pub use owned::VolumeName;
+pub use seed::{Seed, SeedSize};

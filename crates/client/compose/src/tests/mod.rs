@@ -5,6 +5,7 @@ mod loader;
 mod places;
 mod project;
 mod properties;
+mod sources;
 mod stack;
 
 use std::path::{Path, PathBuf};

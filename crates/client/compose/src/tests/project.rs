@@ -1,6 +1,6 @@
 //! What the keys mean in the Compose dialect.
 
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 
 use docker_cli::spec::build::container_mut;
 use wire::api::restart_policy::RestartCondition;
@@ -9,7 +9,7 @@ use wire::api::{ContainerSpec, TaskSpec, config_reference};
 use super::Dir;
 use crate::{ComposeError, FileKind, Options, Stack, key_table};
 
-fn stack(dir: &Dir, services: &str) -> Result<Stack, ComposeError> {
+pub(super) fn stack(dir: &Dir, services: &str) -> Result<Stack, ComposeError> {
     dir.write("compose.yaml", format!("services:\n{services}"));
     dir.stack(&Options::default())
 }
@@ -20,7 +20,7 @@ fn converted(keys: &str) -> (TaskSpec, ContainerSpec) {
     parts(&stack.unwrap_or_else(|error| panic!("{error}")), 0)
 }
 
-fn parts(stack: &Stack, at: usize) -> (TaskSpec, ContainerSpec) {
+pub(super) fn parts(stack: &Stack, at: usize) -> (TaskSpec, ContainerSpec) {
     let mut task = stack.services[at].spec.task.clone().unwrap();
     let container = container_mut(&mut task).unwrap().clone();
     (task, container)
@@ -227,95 +227,6 @@ fn bound_project_files_become_configs_and_secrets() {
     assert_eq!(mounts, [("/www", ""), ("/up", &up), ("/abs", "/abs")]);
     assert!(container.mounts[2].bind_options.unwrap().createmountpoint);
     assert_eq!(stack.warnings, [""; 0]);
-}
-
-#[test]
-fn a_data_directory_becomes_one_volume_for_writers_and_readers() {
-    let dir = Dir::with(&[("data/.gitkeep", "")]);
-    let services =
-        "  a: {image: a, volumes: ['./data:/a']}\n  b: {image: a, volumes: ['./data/:/b:ro']}";
-    let converted = stack(&dir, services).unwrap();
-    for at in 0..2 {
-        let mount = &parts(&converted, at).1.mounts[0];
-        // This name must never change, or existing services would lose their volumes.
-        assert_eq!(
-            (mount.source.as_str(), mount.readonly),
-            ("shop_data-56bad212", at == 1)
-        );
-    }
-    let nested = stack(&dir, &services.replace("./data/:", "./data/sub:"))
-        .unwrap_err()
-        .to_string();
-    assert!(nested.contains("./data/sub is inside ./data"), "{nested}");
-}
-
-#[test]
-fn packs_a_data_directory_into_one_deterministic_archive() {
-    let dir = Dir::with(&[("data/b/rows", "1"), ("../outside", "private")]);
-    dir.write("data/a", vec![7; 600 << 10]);
-    symlink("../../outside", dir.path().join("data/link")).unwrap();
-    let services = "  a: {image: a, volumes: ['./data:/a', './data:/again']}
-  b: {image: a, volumes: ['./data:/b:ro']}";
-    let converted = stack(&dir, services).unwrap();
-    assert_eq!(converted.files.len(), 2);
-    for at in 0..2 {
-        let container = parts(&converted, at).1;
-        let labels = &container.mounts[0].volume_options.as_ref().unwrap().labels;
-        assert_eq!(labels["swarm.volume.seed"], "2");
-        assert_eq!(container.secrets.len(), 2);
-    }
-    let mut archive = Vec::new();
-    for secret in parts(&converted, 0).1.secrets {
-        let mut files = converted.files.iter();
-        archive.extend(&files.find(|f| f.name == secret.secret_name).unwrap().data);
-    }
-    let mut archive = tar::Archive::new(archive.as_slice());
-    let entries = archive.entries().unwrap().map(|entry| {
-        let entry = entry.unwrap();
-        format!("{} {}", entry.path().unwrap().display(), entry.size())
-    });
-    let expected = [
-        "data 0",
-        "data/a 614400",
-        "data/b 0",
-        "data/b/rows 1",
-        "data/link 0",
-    ];
-    assert_eq!(entries.collect::<Vec<_>>(), expected);
-
-    let rows = std::fs::File::open(dir.path().join("data/b/rows")).unwrap();
-    rows.set_modified(std::time::UNIX_EPOCH).unwrap();
-    assert!(stack(&dir, services).unwrap() == converted);
-
-    let large = std::fs::File::create(dir.path().join("data/large")).unwrap();
-    large.set_len(1 << 40).unwrap();
-    let said = stack(&dir, services).unwrap_err().to_string();
-    assert!(
-        said.contains("./data cannot be copied to a volume: all files together may have 16 MiB"),
-        "{said}"
-    );
-}
-
-#[test]
-fn a_directory_that_is_too_large_or_links_out_of_the_project_is_refused() {
-    let dir = Dir::with(&[("out/a", "a"), ("loop/a", "a"), ("../outside", "private")]);
-    symlink("../../outside", dir.path().join("out/link")).unwrap();
-    symlink(".", dir.path().join("loop/again")).unwrap();
-    dir.write("large/a", vec![0; 1 << 20]);
-    (0..300).for_each(|n| dir.write(&format!("many/{n}"), "a"));
-    for (name, why) in [
-        ("out", "the link link does not lead into the project"),
-        ("loop", "./loop cannot be deployed"),
-        ("large", "./large/a is too large"),
-        ("many", "more than 256 files"),
-    ] {
-        let said = stack(
-            &dir,
-            &format!("  a: {{image: a, volumes: ['./{name}:/a:ro']}}"),
-        );
-        let said = said.unwrap_err().to_string();
-        assert!(said.contains(why), "{said}");
-    }
 }
 
 #[test]

@@ -5670,6 +5670,55 @@ pub mod image_store_client {
                 .insert(GrpcMethod::new("swarm.v1.ImageStore", "SetPolicy"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins the upload of an encrypted archive with the initial content of a volume. Returns the
+        /// blob if Upload has to store it.
+        pub async fn prepare_content(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImageBlob>,
+        ) -> std::result::Result<tonic::Response<super::BlobList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.ImageStore/PrepareContent",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.ImageStore", "PrepareContent"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Copies such a blob, which a secret must name, to a majority of the managers. Fails with
+        /// NOT_FOUND if no manager has it.
+        pub async fn commit_content(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImageBlob>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplicateBlobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.ImageStore/CommitContent",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.ImageStore", "CommitContent"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The manifest of the image of a task of the calling node.
         pub async fn describe(
             &mut self,
@@ -5692,7 +5741,7 @@ pub mod image_store_client {
                 .insert(GrpcMethod::new("swarm.v1.ImageStore", "Describe"));
             self.inner.unary(req, path, codec).await
         }
-        /// A blob of such an image. Managers may read every blob.
+        /// A blob of such an image, or an archive whose key such a task has. Managers may read every blob.
         pub async fn read(
             &mut self,
             request: impl tonic::IntoRequest<super::ImageBlob>,
@@ -5856,6 +5905,21 @@ pub mod image_store_server {
             tonic::Response<super::SetImagePolicyResponse>,
             tonic::Status,
         >;
+        /// Begins the upload of an encrypted archive with the initial content of a volume. Returns the
+        /// blob if Upload has to store it.
+        async fn prepare_content(
+            &self,
+            request: tonic::Request<super::ImageBlob>,
+        ) -> std::result::Result<tonic::Response<super::BlobList>, tonic::Status>;
+        /// Copies such a blob, which a secret must name, to a majority of the managers. Fails with
+        /// NOT_FOUND if no manager has it.
+        async fn commit_content(
+            &self,
+            request: tonic::Request<super::ImageBlob>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplicateBlobsResponse>,
+            tonic::Status,
+        >;
         /// The manifest of the image of a task of the calling node.
         async fn describe(
             &self,
@@ -5867,7 +5931,7 @@ pub mod image_store_server {
             >
             + std::marker::Send
             + 'static;
-        /// A blob of such an image. Managers may read every blob.
+        /// A blob of such an image, or an archive whose key such a task has. Managers may read every blob.
         async fn read(
             &self,
             request: tonic::Request<super::ImageBlob>,
@@ -6308,6 +6372,92 @@ pub mod image_store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetPolicySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.ImageStore/PrepareContent" => {
+                    #[allow(non_camel_case_types)]
+                    struct PrepareContentSvc<T: ImageStore>(pub Arc<T>);
+                    impl<T: ImageStore> tonic::server::UnaryService<super::ImageBlob>
+                    for PrepareContentSvc<T> {
+                        type Response = super::BlobList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImageBlob>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ImageStore>::prepare_content(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PrepareContentSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.ImageStore/CommitContent" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitContentSvc<T: ImageStore>(pub Arc<T>);
+                    impl<T: ImageStore> tonic::server::UnaryService<super::ImageBlob>
+                    for CommitContentSvc<T> {
+                        type Response = super::ReplicateBlobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImageBlob>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ImageStore>::commit_content(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitContentSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -4934,6 +4934,9 @@ pub struct VolumeLocation {
     /// Tasks on the node that depend on this copy, such as `db.1`; at most 10.
     #[prost(string, repeated, tag = "6")]
     pub tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a claim names the node, but no task has had a container with the volume there.
+    #[prost(bool, tag = "220")]
+    pub is_planned: bool,
 }
 /// Nested message and enum types in `VolumeLocation`.
 pub mod volume_location {

@@ -62,6 +62,16 @@ impl State {
         ids.filter_map(|(_, id)| self.claims.get(*id))
     }
 
+    /// The claims of the volumes whose names begin with `prefix`, by name and slot.
+    pub fn claims_with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Claim>> {
+        let from = self.claim_index.0.range(key(prefix, 0)..);
+        let ids = from.take_while(move |((volume, _), _)| volume.starts_with(prefix));
+        ids.filter_map(|(_, id)| self.claims.get(*id))
+    }
+
     /// The volumes that each node has reported.
     pub fn inventories(&self) -> &Table<Inventory> {
         &self.inventories

@@ -292,6 +292,22 @@ pub static SETTINGS: &[Setting] = &[
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
+    // Parsed by `seed::Owner`. It applies only to a volume that is created with it.
+    Setting {
+        key: seed::OWNER_LABEL,
+        carrier: Carrier::VolumeLabel,
+        level: Level::IgnoredBelow(level::STORED_CONTENT, "a volume with an owner"),
+        role: Access::Deployer,
+        codec: Codec::Verbatim,
+    },
+    // Safe for deployers, because the names of the volumes begin with that of the service.
+    Setting {
+        key: crate::image_volume::LABEL,
+        carrier: Carrier::ContainerLabel,
+        level: Level::IgnoredBelow(level::IMAGE_VOLUMES, "keeping the volumes of an image"),
+        role: Access::Deployer,
+        codec: Codec::Verbatim,
+    },
     // Parsed by `Mount::original_bind`.
     Setting {
         key: crate::host_path::LABEL,

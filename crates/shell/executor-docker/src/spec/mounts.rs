@@ -12,9 +12,7 @@ use types::container::{BindOptions, Mount, MountKind, Propagation, TmpfsOptions,
 use super::{map, some, text};
 use crate::engine::ApiVersion;
 use crate::secret_files::PlacedFile;
-
-/// The first API version with volume subpaths.
-const API_SUBPATH: ApiVersion = ApiVersion(1, 45);
+use crate::volumes::file::{API_SUBPATH, is_linked};
 
 /// The first API version with forced recursive read-only mounts.
 const API_READONLY_RECURSIVE: ApiVersion = ApiVersion(1, 44);
@@ -28,7 +26,7 @@ pub(super) fn add(
     has_selinux: bool,
 ) -> Result<(), ExecError> {
     let mut mounts = Vec::new();
-    for mount in &spec.mounts {
+    for mount in spec.mounts.iter().filter(|mount| !is_linked(mount, api)) {
         let bind = mount.original_bind();
         let mount = bind.as_ref().unwrap_or(mount);
         check(mount, api)?;

@@ -103,6 +103,10 @@ impl Volumes for Engine {
         })
     }
 
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.new_volumes.notified())
+    }
+
     fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>> {
         Box::pin(async move {
             let call = Call::new(Method::GET, format!("volumes/{name}"));

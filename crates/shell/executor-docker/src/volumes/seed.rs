@@ -1,73 +1,144 @@
-//! Fills a new volume with its initial content (see [`types::seed`]).
-//!
-//! The archive is unpacked beside the volume's directory, which one rename then replaces. A rename
-//! cannot replace a directory that has content, so data is never overwritten, and a crash leaves
-//! either nothing or everything.
+//! Gives a new volume its initial content (see [`types::seed`]).
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read};
-use std::os::unix::fs::{PermissionsExt, lchown};
-use std::path::{Component, Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use bollard::models::VolumeCreateRequest;
+use bollard::models::{Volume, VolumeCreateRequest};
+use bytes::Bytes;
 use executor::{ExecError, TaskRun};
-use tar::{Archive, Entry, EntryType};
+use futures_util::stream;
+use seal::{Key, StreamOpener};
+use tokio::sync::{OwnedMutexGuard, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio_util::io::{StreamReader, SyncIoBridge};
 use types::SecretBytes;
 use types::claim::MUST_EXIST_LABEL;
 use types::container::Mount;
-use types::seed::{self, PARTS_LABEL, ROOT};
+use types::seed::{self, DIRECTORY_LABEL, OWNER_LABEL, Owner, PARTS_LABEL, Ticket};
 
-use super::LOCAL_DRIVER;
-use crate::engine::Engine;
+use super::{LOCAL_DRIVER, unpack};
+use crate::engine::{Engine, is_not_found};
 use crate::secret_files::IdOffset;
+use crate::stored_images::Loader;
 
-/// A file next to the volume's directory that marks it as seeded, even if it is emptied later.
-const MARKER: &str = "swarmd-seeded";
+/// The number of chunks of a stored archive that are fetched ahead.
+const CHUNKS_MAX: usize = 4;
 
-/// The directory next to the volume's directory in which the archive is unpacked.
-const STAGING: &str = "swarmd-seeding";
+/// What a new volume begins with.
+enum Content {
+    Archive(Vec<SecretBytes>),
+    Stored(Ticket),
+    Empty(Owner),
+}
 
-/// Serializes seeding, because tasks that share a volume may be prepared concurrently.
-static SEEDING: Mutex<()> = Mutex::new(());
+/// Seeds each volume for one task at a time, because tasks that share a volume may be prepared
+/// concurrently.
+#[derive(Debug, Default)]
+pub(crate) struct Seeder(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
-/// Seeds the volumes of mounts whose templates are expanded.
-///
-/// # Errors
-/// If a volume may lack its content. The task must not start then.
-pub(crate) async fn fill(
-    engine: &Engine,
-    run: &TaskRun,
-    mounts: &[Mount],
+/// A volume that waits for its content, and the lock on it.
+struct Vacant {
+    data: PathBuf,
     offset: IdOffset,
-) -> Result<(), ExecError> {
-    for mount in mounts {
-        if let Some(parts) = seed::parts(mount) {
-            fill_one(engine, mount, archive(run, &mount.source, parts)?, offset).await?;
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl Seeder {
+    /// Seeds the volumes of mounts whose templates are expanded.
+    ///
+    /// # Errors
+    /// If a volume may lack its content. The task must not start then.
+    pub(crate) async fn fill(
+        &self,
+        engine: &Engine,
+        loader: &Loader,
+        run: &TaskRun,
+        mounts: &[Mount],
+        offset: IdOffset,
+    ) -> Result<(), ExecError> {
+        for mount in mounts {
+            let name = &mount.source;
+            let Some(content) = content(run, mount)? else {
+                require_seeded(engine, mount).await?;
+                continue;
+            };
+            let _turn = self.turn(name).await;
+            let Some(data) = create(engine, mount, &content).await? else {
+                continue;
+            };
+            let failed = |why| ExecError::retry(format!("cannot seed volume {name:?}: {why}"));
+            let vacant = Vacant {
+                data,
+                offset,
+                _turn,
+            };
+            match (vacant.fill(loader, &content).await, content) {
+                // A rootless engine's directories may be out of reach, and hold no data to lose.
+                (Err(error), Content::Empty(_)) => {
+                    tracing::warn!(volume = name, %error, "cannot set the owner of the volume");
+                }
+                (result, _) => result.map_err(failed)?,
+            }
         }
+        Ok(())
     }
-    Ok(())
+
+    async fn turn(&self, volume: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            Arc::clone(locks.entry(volume.to_owned()).or_default())
+        };
+        lock.lock_owned().await
+    }
 }
 
-fn archive(run: &TaskRun, volume: &str, parts: usize) -> Result<Vec<SecretBytes>, ExecError> {
-    let part = |part| {
-        let target = seed::target(volume, part);
+fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a String> {
+    mount.volume.as_ref()?.labels.get(key)
+}
+
+fn content(run: &TaskRun, mount: &Mount) -> Result<Option<Content>, ExecError> {
+    let volume = &mount.source;
+    let invalid =
+        |why: String| ExecError::rejected(format!("cannot seed volume {volume:?}: {why}"));
+    let secret = |target: String| {
         let file = run.files.iter().find(|file| file.target.name == target);
-        file.map(|file| file.content.clone()).ok_or_else(|| {
-            ExecError::rejected(format!(
-                "cannot seed volume {volume:?}: the service has no secret with target {target}"
-            ))
-        })
+        let missing = || invalid(format!("the service has no secret with target {target}"));
+        file.map(|file| file.content.clone()).ok_or_else(missing)
     };
-    (0..parts).map(part).collect()
+    Ok(Some(
+        match (seed::parts(mount), label(mount, OWNER_LABEL)) {
+            (Some(0), _) => {
+                let ticket = Ticket::from_bytes(secret(seed::ticket_target(volume))?.expose());
+                Content::Stored(ticket.ok_or_else(|| invalid("its ticket is damaged".to_owned()))?)
+            }
+            (Some(parts), _) => {
+                let parts = (0..parts).map(|part| secret(seed::target(volume, part)));
+                Content::Archive(parts.collect::<Result<_, _>>()?)
+            }
+            (None, Some(owner)) if !volume.is_empty() => {
+                Content::Empty(owner.parse().map_err(invalid)?)
+            }
+            (None, _) => return Ok(None),
+        },
+    ))
 }
 
-async fn fill_one(
+/// The directory of a volume on this machine that was created with a label.
+fn directory<'a>(engine: &Engine, volume: &'a Volume, label: &str) -> Option<&'a Path> {
+    let is_plain = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
+    let is_ours = is_plain && engine.address.is_local() && volume.labels.contains_key(label);
+    is_ours.then(|| Path::new(&volume.mountpoint))
+}
+
+/// Creates the volume unless it exists. Returns its directory if it was created for such content.
+async fn create(
     engine: &Engine,
     mount: &Mount,
-    parts: Vec<SecretBytes>,
-    offset: IdOffset,
-) -> Result<(), ExecError> {
+    content: &Content,
+) -> Result<Option<PathBuf>, ExecError> {
     let labels = mount.volume.iter().flat_map(|volume| volume.labels.clone());
     let request = VolumeCreateRequest {
         name: Some(mount.source.clone()),
@@ -76,188 +147,84 @@ async fn fill_one(
     };
     // If the volume exists, the engine returns it and does not change its labels.
     let created = engine.docker().create_volume(request).await;
-    let volume =
-        created.map_err(|error| engine.operation_error("cannot create the volume", &error))?;
-    let is_plain = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
-    if !is_plain || !volume.labels.contains_key(PARTS_LABEL) {
-        return Ok(());
-    }
-    let work = tokio::task::spawn_blocking(move || {
-        let parts: Vec<&[u8]> = parts.iter().map(SecretBytes::expose).collect();
-        seed_once(Path::new(&volume.mountpoint), &parts.concat(), offset)
-    });
-    let done = work.await.map_err(io::Error::other).flatten();
-    done.map_err(|why| ExecError::retry(format!("cannot seed volume {:?}: {why}", mount.source)))
-}
-
-fn seed_once(data: &Path, archive: &[u8], offset: IdOffset) -> io::Result<()> {
-    let _one_at_a_time = SEEDING.lock().unwrap_or_else(PoisonError::into_inner);
-    let beside = data.parent().ok_or(io::ErrorKind::NotFound)?;
-    let (marker, staging) = (beside.join(MARKER), beside.join(STAGING));
-    if marker.try_exists()? {
-        return Ok(());
-    }
-    remove(&staging)?;
-    if fs::read_dir(data)?.next().is_none() {
-        let replaced =
-            unpack(archive, &staging, offset).and_then(|()| fs::rename(staging.join(ROOT), data));
-        remove(&staging)?;
-        replaced?;
-        File::open(beside)?.sync_all()?;
-    }
-    File::create(marker)?;
-    File::open(beside)?.sync_all()
-}
-
-fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn unpack(archive: &[u8], staging: &Path, offset: IdOffset) -> io::Result<()> {
-    // Create the root first, so that no link in the archive can take its place.
-    fs::create_dir_all(staging.join(ROOT))?;
-    let mut archive = Archive::new(archive);
-    archive.set_preserve_mtime(false);
-    archive.set_overwrite(false);
-    for entry in archive.entries()? {
-        unpack_entry(&mut entry?, staging, offset)?;
-    }
-    // An archive ends with two empty blocks, of which the reader has taken one.
-    if archive.into_inner().is_empty() {
-        return Err(io::Error::other("the archive is incomplete"));
-    }
-    Ok(nix::unistd::syncfs(File::open(staging)?)?)
-}
-
-fn unpack_entry(
-    entry: &mut Entry<'_, impl Read>,
-    staging: &Path,
-    offset: IdOffset,
-) -> io::Result<()> {
-    let (name, header) = (entry.path()?.into_owned(), entry.header().clone());
-    let kind = header.entry_type();
-    let is_inside =
-        name.starts_with(ROOT) && name.components().all(|c| matches!(c, Component::Normal(_)));
-    let is_known = [EntryType::Regular, EntryType::Directory, EntryType::Symlink].contains(&kind);
-    if !is_inside || !is_known || !entry.unpack_in(staging)? {
-        return Err(io::Error::other(format!(
-            "the archive has an invalid entry {name:?}"
-        )));
-    }
-    let shifted = |id: u64, by: u32| {
-        let id = u32::try_from(id).ok().and_then(|id| id.checked_add(by));
-        id.ok_or_else(|| io::Error::other(format!("{name:?} has an invalid owner")))
+    let volume = created.map_err(|e| engine.operation_error("cannot create the volume", &e))?;
+    let label = match content {
+        // A task without the archive may have created the volume, and left it empty.
+        Content::Archive(_) | Content::Stored(_) if volume.labels.contains_key(DIRECTORY_LABEL) => {
+            DIRECTORY_LABEL
+        }
+        Content::Archive(_) | Content::Stored(_) => PARTS_LABEL,
+        Content::Empty(_) => OWNER_LABEL,
     };
-    let uid = shifted(header.uid()?, offset.uid)?;
-    let gid = shifted(header.gid()?, offset.gid)?;
-    // Rebuild the path to drop a trailing slash, which would make `lchown` follow a symlink.
-    let path = staging.join(name.components().collect::<PathBuf>());
-    lchown(&path, Some(uid), Some(gid))?;
-    if kind != EntryType::Symlink {
-        fs::set_permissions(path, Permissions::from_mode(header.mode()? & 0o7777))?;
-    }
-    Ok(())
+    Ok(directory(engine, &volume, label).map(Path::to_owned))
 }
 
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::MetadataExt;
+/// Refuses a project's volume whose seeding was interrupted, if the task lacks the archive.
+async fn require_seeded(engine: &Engine, mount: &Mount) -> Result<(), ExecError> {
+    if label(mount, DIRECTORY_LABEL).is_none() {
+        return Ok(());
+    }
+    let name = &mount.source;
+    let volume = match engine.docker().inspect_volume(name).await {
+        Ok(volume) => volume,
+        Err(error) if is_not_found(&error) => return Ok(()),
+        Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
+    };
+    match directory(engine, &volume, PARTS_LABEL).is_some_and(unpack::is_unfinished) {
+        true => Err(ExecError::retry(format!(
+            "volume {name:?} has not received its initial content; hint: remove the volume, and \
+             deploy the project again"
+        ))),
+        false => Ok(()),
+    }
+}
 
-    use super::*;
-
-    /// Entries are a name, a type, and the content or the target of a link.
-    fn tar(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
-        let mut archive = tar::Builder::new(Vec::new());
-        for &(name, kind, text) in entries {
-            let mut header = tar::Header::new_gnu();
-            // The library would refuse some of the names.
-            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
-            header.set_entry_type(kind);
-            header.set_mode(0o750);
-            header.set_uid(nix::unistd::geteuid().as_raw().into());
-            header.set_gid(nix::unistd::getegid().as_raw().into());
-            let data = if kind.is_file() { text } else { "" };
-            if kind.is_symlink() || kind.is_hard_link() {
-                header.set_link_name(text).unwrap();
+impl Vacant {
+    /// Fills the volume, unless it has been filled. The lock is held until the disk is left alone,
+    /// even if the caller is dropped.
+    async fn fill(self, loader: &Loader, content: &Content) -> io::Result<()> {
+        if unpack::is_done(&self.data)? {
+            return Ok(());
+        }
+        match content {
+            Content::Empty(owner) => {
+                let owner = *owner;
+                joined(self.run(move |data, offset| unpack::own_once(data, owner, offset))).await
             }
-            header.set_size(data.len() as u64);
-            header.set_cksum();
-            archive.append(&header, data.as_bytes()).unwrap();
+            Content::Archive(parts) => {
+                let parts: Vec<&[u8]> = parts.iter().map(SecretBytes::expose).collect();
+                let archive = io::Cursor::new(parts.concat());
+                joined(self.run(move |data, offset| unpack::seed_once(data, archive, offset))).await
+            }
+            Content::Stored(ticket) => self.fetch(loader, ticket).await,
         }
-        archive.into_inner().unwrap()
     }
 
-    fn volume() -> (tempfile::TempDir, PathBuf) {
-        let root = tempfile::tempdir().unwrap();
-        let data = root.path().join("volume/_data");
-        fs::create_dir_all(&data).unwrap();
-        (root, data)
+    async fn fetch(self, loader: &Loader, ticket: &Ticket) -> io::Result<()> {
+        let source = loader.source().map_err(io::Error::other)?;
+        let (sink, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_MAX);
+        let chunks = stream::poll_fn(move |cx| chunks.poll_recv(cx).map(|c| c.map(io::Result::Ok)));
+        let sealed = SyncIoBridge::new(StreamReader::new(chunks));
+        let archive = StreamOpener::new(Key::new(ticket.key), sealed);
+        let work = self.run(move |data, offset| unpack::seed_once(data, archive, offset));
+        let fetched = source.read(ticket.blob, &sink).await;
+        drop(sink);
+        // A failed transfer also fails the unpacking, but says more about the cause.
+        let unpacked = joined(work).await;
+        unpacked.map_err(|why| fetched.err().map_or(why, io::Error::other))
     }
 
-    fn seed(data: &Path, archive: &[u8]) -> io::Result<()> {
-        seed_once(data, archive, IdOffset::default())
+    fn run(
+        self,
+        work: impl FnOnce(&Path, IdOffset) -> io::Result<()> + Send + 'static,
+    ) -> JoinHandle<io::Result<()>> {
+        spawn_blocking(move || {
+            let held = self;
+            work(&held.data, held.offset)
+        })
     }
+}
 
-    fn sample() -> Vec<u8> {
-        tar(&[
-            ("data", EntryType::Directory, ""),
-            ("data/a", EntryType::Regular, "one"),
-            ("data/link", EntryType::Symlink, "/etc/elsewhere"),
-        ])
-    }
-
-    #[test]
-    fn a_volume_is_seeded_once_even_if_it_is_emptied_later() {
-        let (_root, data) = volume();
-        // Simulate the leftovers of a crash.
-        fs::create_dir_all(data.with_file_name(STAGING).join("data/half")).unwrap();
-        seed(&data, &sample()).unwrap();
-        assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "one");
-        assert_eq!(fs::metadata(&data).unwrap().mode() & 0o7777, 0o750);
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 2);
-        for name in ["a", "link"] {
-            fs::remove_file(data.join(name)).unwrap();
-        }
-        seed(&data, &sample()).unwrap();
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
-    }
-
-    #[test]
-    fn a_volume_with_data_is_left_alone() {
-        let (_root, data) = volume();
-        fs::write(data.join("a"), "mine").unwrap();
-        seed(&data, &sample()).unwrap();
-        assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "mine");
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
-    }
-
-    #[test]
-    fn an_archive_that_escapes_or_is_cut_short_leaves_nothing() {
-        let (root, data) = volume();
-        let outside = root.path().to_str().unwrap();
-        let (file, channels) = (EntryType::Regular, EntryType::Symlink);
-        let mut archives = vec![
-            tar(&[("data/../../../escaped", file, "x")]),
-            tar(&[("other", file, "x")]),
-            tar(&[("data", channels, outside)]),
-            tar(&[("data/l", channels, outside), ("data/l/escaped", file, "x")]),
-            tar(&[
-                ("data/l", channels, outside),
-                ("data/l", EntryType::Directory, ""),
-            ]),
-            tar(&[("data/h", EntryType::Link, "/etc/passwd")]),
-            tar(&[("data/device", EntryType::Block, "")]),
-        ];
-        archives.extend([512, 1025, 2048].map(|length| sample()[..length].to_vec()));
-        for (at, archive) in archives.iter().enumerate() {
-            assert!(seed(&data, archive).is_err(), "archive {at}");
-            assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
-            assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
-            assert_eq!(fs::read_dir(data.parent().unwrap()).unwrap().count(), 1);
-        }
-        seed(&data, &sample()).unwrap();
-    }
+async fn joined(work: JoinHandle<io::Result<()>>) -> io::Result<()> {
+    work.await.map_err(io::Error::other).flatten()
 }

@@ -621,8 +621,12 @@ async fn drivers_of_enabled_plugins_are_offered() {
         name: "run-options".into(),
     };
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
+    let stored = types::seed::stored_plugin();
     let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
-    assert_eq!(offered, [loki, feature, standalone, seed, image, host_path]);
+    assert_eq!(
+        offered,
+        [loki, feature, standalone, seed, stored, image, host_path]
+    );
 }
 
 /// Returns the response to a successful creation.

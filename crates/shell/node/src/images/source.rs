@@ -40,9 +40,7 @@ async fn in_time<T>(work: impl Future<Output = Result<T, Status>>) -> Result<T, 
 }
 
 fn retry(why: &str) -> ExecError {
-    ExecError::retry(format!(
-        "cannot fetch the image from the managers; retrying: {why}"
-    ))
+    ExecError::retry(format!("cannot fetch from the managers; retrying: {why}"))
 }
 
 impl ManagerImageSource {

@@ -49,7 +49,7 @@ pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result
 /// Adds an entry of `volumes` of the service `owner`.
 fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -> Result<()> {
     let context = b.context;
-    if let Some(bind) = binds::inside_project(item)? {
+    if let Some(bind) = binds::inside_project(context.project, item)? {
         let is_read_only = read_only || bind.is_read_only;
         if binds::convert(
             b,

@@ -36,6 +36,7 @@ impl VolumeName {
             let is_ours = labels.is_some_and(|labels| {
                 labels.get(STACK_LABEL).is_some_and(|name| name == project)
                     && !labels.contains_key(DIRECTORY_LABEL)
+                    && !labels.contains_key(types::seed::COPY_LABEL)
             });
             mount.r#type() == Type::Volume && is_ours
         });

@@ -1,139 +1,244 @@
-//! Packs a writable project directory into a seed: an archive that a node extracts into a new
-//! volume. The archive is split into parts, and each part is stored as a secret.
+//! Packs a source inside the project into a seed: an archive that a node extracts into a new
+//! volume (see [`types::seed`]).
+//!
+//! The conversion only notes the sources. The deploy reads them, and only if it must: a directory
+//! that is already in its volume may be large, or unreadable for the user.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use tar::{EntryType, Header};
-use wire::api::FileTarget;
+use types::seed::{FILE, Owner, ROOT, STORED_BYTES_MAX};
 
-use super::binds::TOTAL_BYTES_MAX;
-use crate::spec::files::{self, File, FileKind, Source};
-use crate::spec::service::Builder;
+use crate::spec::files::{File, FileKind, Source};
 use crate::spec::{STACK_LABEL, names};
 
-/// The size of one part, below the limit for a secret.
+/// The size of one part of an archive in secrets, below the limit for a secret.
 const PART_BYTES: usize = 480 << 10;
 
-/// Adds the archive of `dir` to the service as secrets, and returns the number of parts.
-pub(super) fn attach(b: &mut Builder<'_>, volume: &str, dir: &Path) -> io::Result<usize> {
-    let project = &b.context.project.name;
-    let part_name = |part: usize| names::derived(&format!("{volume} seed {part}"));
-    let mut notes = b.context.notes.borrow_mut();
-    // The services that share a directory share its archive.
-    if !notes.files.contains_key(&part_name(0)) {
-        let used: usize = notes.files.values().map(|file| file.data.len()).sum();
-        let archive = pack(dir, TOTAL_BYTES_MAX.saturating_sub(used))?;
-        for (part, data) in archive.chunks(PART_BYTES).enumerate() {
-            let file = secret(project, part_name(part), data, dir);
-            notes.files.insert(file.name.clone(), file);
-        }
-    }
-    let exists = |part: &usize| notes.files.contains_key(&part_name(*part));
-    let parts = (0..).take_while(exists).count();
-    drop(notes);
-    for part in 0..parts {
-        let name = part_name(part);
-        // One service may bind the directory twice.
-        if b.container.secrets.iter().all(|s| s.secret_name != name) {
-            files::refer(b, FileKind::Secret, name, target(volume, part));
-        }
-    }
-    Ok(parts)
+const BLOCK_BYTES: u64 = size_of::<Header>() as u64;
+
+/// Files that only make Git keep an empty directory.
+const PLACEHOLDERS: [&str; 2] = [".gitkeep", ".keep"];
+
+/// A file or directory of the project that a volume begins with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Seed {
+    /// The name of the volume.
+    pub volume: String,
+    /// The path in the compose files of the first mount.
+    pub field: String,
+    /// The source as messages show it.
+    pub shown: String,
+    /// Whether the volume is a read-only copy, of which each version has a volume of its own.
+    pub is_copy: bool,
+    pub(super) path: PathBuf,
+    /// Directories below `path` that are mounted but do not exist, so Docker would create them.
+    pub(super) missing: BTreeSet<PathBuf>,
+    /// Paths below `path` that are in other volumes. The archive has only their mount points.
+    pub(super) mount_points: BTreeSet<PathBuf>,
 }
 
-fn secret(project: &str, name: String, data: &[u8], dir: &Path) -> File {
-    File {
-        kind: FileKind::Secret,
-        name,
-        has_fixed_name: false,
-        data: data.to_vec(),
-        labels: [(STACK_LABEL.to_owned(), project.to_owned())].into(),
-        template_driver: None,
-        source: Source::File(dir.to_owned()),
-        label_pairs: vec![format!("{STACK_LABEL}={project}")],
-    }
+/// What a source holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SeedSize {
+    /// An empty or missing directory.
+    Empty(Owner),
+    /// About this many bytes of archive.
+    Bytes(u64),
 }
 
-fn target(volume: &str, part: usize) -> FileTarget {
-    FileTarget {
-        name: types::seed::target(volume, part),
-        uid: "0".to_owned(),
-        gid: "0".to_owned(),
-        mode: 0o400,
-    }
+/// An entry of the archive.
+struct Entry {
+    name: PathBuf,
+    /// The file and its metadata, or `None` for a directory that does not exist.
+    source: Option<(PathBuf, Metadata)>,
+    /// The number of bytes of content.
+    size: u64,
 }
 
-/// Packs `dir` into a tar archive. The output is deterministic, so deploying an unchanged directory
-/// does not update the service.
-fn pack(dir: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-    let mut archive = tar::Builder::new(Vec::new());
-    let root = PathBuf::from(types::seed::ROOT);
-    let mut open = vec![(dir.canonicalize()?, root)];
-    while let Some((path, name)) = open.pop() {
-        let named = |why: io::Error| {
-            let inside = name.strip_prefix(types::seed::ROOT).unwrap_or(&name);
-            io::Error::other(format!("{}: {why}", Path::new(".").join(inside).display()))
+impl Seed {
+    /// Measures the source without reading its files.
+    ///
+    /// # Errors
+    /// If a directory cannot be read, or the source is larger than any archive.
+    pub fn size(&self) -> io::Result<SeedSize> {
+        let (mut bytes, mut owner, mut has_content) = (0, Owner::ROOT, false);
+        self.visit(|entry| {
+            bytes += BLOCK_BYTES + entry.size.next_multiple_of(BLOCK_BYTES);
+            match entry.name.strip_prefix(ROOT).ok().and_then(Path::to_str) {
+                Some("") => owner = entry.owner(),
+                name => has_content |= name.is_none_or(|name| !PLACEHOLDERS.contains(&name)),
+            }
+            match bytes <= STORED_BYTES_MAX {
+                true => Ok(()),
+                false => Err(io::Error::other(format!(
+                    "all files together may have {} GiB",
+                    STORED_BYTES_MAX >> 30
+                ))),
+            }
+        })?;
+        Ok(match has_content {
+            true => SeedSize::Bytes(bytes),
+            false => SeedSize::Empty(owner),
+        })
+    }
+
+    /// Writes the archive. Without modification times, the same files always give the same bytes.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the output fails.
+    pub fn pack<W: Write>(&self, out: W, with_times: bool) -> io::Result<W> {
+        let mut archive = tar::Builder::new(out);
+        self.visit(|entry| entry.append_to(&mut archive, with_times))?;
+        archive.into_inner()
+    }
+
+    /// Packs the source into the secrets of a stack, in order.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn parts(&self, stack: &str) -> io::Result<Vec<File>> {
+        let archive = self.pack(Vec::new(), false)?;
+        let secret = |(part, data): (usize, &[u8])| {
+            let name = names::derived(&format!("{} seed {part}", self.volume));
+            self.secret(stack, name, data.to_vec())
         };
-        let metadata = fs::symlink_metadata(&path).map_err(named)?;
-        let size = if metadata.is_file() {
-            metadata.len()
-        } else {
-            0
-        };
-        // Each pending entry needs at least a header.
-        let least = (archive.get_ref().len() + open.len() * size_of::<Header>()) as u64 + size;
-        if least > bytes_max as u64 {
-            return Err(io::Error::other(format!(
-                "all files together may have {} MiB",
-                TOTAL_BYTES_MAX >> 20
-            )));
-        }
-        append(&mut archive, &path, &name, &metadata).map_err(named)?;
-        if metadata.is_dir() {
-            let children = children(&path).map_err(named)?.into_iter().rev();
-            open.extend(children.map(|child| (path.join(&child), name.join(&child))));
+        Ok(archive.chunks(PART_BYTES).enumerate().map(secret).collect())
+    }
+
+    /// A secret of a stack that belongs to this seed.
+    pub fn secret(&self, stack: &str, name: String, data: Vec<u8>) -> File {
+        File {
+            kind: FileKind::Secret,
+            name,
+            has_fixed_name: false,
+            data,
+            labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
+            template_driver: None,
+            source: Source::File(self.path.clone()),
+            label_pairs: vec![format!("{STACK_LABEL}={stack}")],
         }
     }
-    archive.into_inner()
+
+    /// Calls `each` for the entries of the archive, every directory before its content.
+    fn visit(&self, mut each: impl FnMut(&Entry) -> io::Result<()>) -> io::Result<()> {
+        let root = PathBuf::from(ROOT);
+        let mut open = match self.path.canonicalize() {
+            Ok(path) if path.is_dir() => vec![(path, PathBuf::new())],
+            Ok(path) => {
+                each(&Entry::missing(root.clone()))?;
+                vec![(path, FILE.into())]
+            }
+            Err(why) if why.kind() == io::ErrorKind::NotFound => {
+                each(&Entry::missing(root.clone()))?;
+                Vec::new()
+            }
+            Err(why) => return Err(why),
+        };
+        while let Some((path, inside)) = open.pop() {
+            let is_hollow = self.mount_points.contains(&inside);
+            let name = root.iter().chain(&inside).collect();
+            let children = Entry::visit(&path, name, is_hollow, &mut each).map_err(|why| {
+                match inside.as_os_str().is_empty() || inside == Path::new(FILE) {
+                    true => why,
+                    false => io::Error::other(format!("{}: {why}", inside.display())),
+                }
+            })?;
+            let children = children.into_iter().rev();
+            open.extend(children.map(|child| (path.join(&child), inside.join(&child))));
+        }
+        let mut missing = self.missing.iter();
+        missing.try_for_each(|inside| each(&Entry::missing(root.join(inside))))
+    }
 }
 
-fn children(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let names = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.file_name().into()));
-    let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;
-    names.sort();
-    Ok(names)
-}
+impl Entry {
+    fn missing(name: PathBuf) -> Self {
+        Self {
+            name,
+            source: None,
+            size: 0,
+        }
+    }
 
-fn append(
-    archive: &mut tar::Builder<Vec<u8>>,
-    path: &Path,
-    name: &Path,
-    metadata: &Metadata,
-) -> io::Result<()> {
-    let mut header = Header::new_gnu();
-    header.set_mode(metadata.mode() & 0o7777);
-    header.set_uid(metadata.uid().into());
-    header.set_gid(metadata.gid().into());
-    header.set_mtime(0);
-    header.set_size(0);
-    if metadata.is_symlink() {
-        // Store the link without following it. The container resolves it, as in a bind mount.
-        header.set_entry_type(EntryType::Symlink);
-        archive.append_link(&mut header, name, fs::read_link(path)?)
-    } else if metadata.is_dir() {
-        header.set_entry_type(EntryType::Directory);
-        archive.append_data(&mut header, name, io::empty())
-    } else if metadata.is_file() {
-        // The header must give the size of what was read, even if the file changes meanwhile.
-        let (mut file, mut data) = (fs::File::open(path)?.take(metadata.len()), Vec::new());
-        file.read_to_end(&mut data)?;
-        header.set_entry_type(EntryType::Regular);
-        header.set_size(data.len() as u64);
-        archive.append_data(&mut header, name, data.as_slice())
-    } else {
-        Err(io::Error::other("it is not a file, directory or link"))
+    /// Calls `each` for a path, and returns the names in it, in order.
+    fn visit(
+        path: &Path,
+        name: PathBuf,
+        is_hollow: bool,
+        each: &mut impl FnMut(&Self) -> io::Result<()>,
+    ) -> io::Result<Vec<PathBuf>> {
+        let metadata = fs::symlink_metadata(path)?;
+        // A socket is of no use without the process that listens on it.
+        if metadata.file_type().is_socket() {
+            return Ok(Vec::new());
+        }
+        if !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink()) {
+            return Err(io::Error::other("it is not a file, directory or link"));
+        }
+        let (is_listed, is_read) = (metadata.is_dir(), metadata.is_file() && !is_hollow);
+        each(&Self {
+            name,
+            size: if is_read { metadata.len() } else { 0 },
+            source: Some((path.to_owned(), metadata)),
+        })?;
+        if !is_listed || is_hollow {
+            return Ok(Vec::new());
+        }
+        let names = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.file_name().into()));
+        let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;
+        names.sort();
+        Ok(names)
+    }
+
+    fn owner(&self) -> Owner {
+        let of = |(_, metadata): &(PathBuf, Metadata)| Owner {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            mode: metadata.mode() & 0o7777,
+        };
+        self.source.as_ref().map_or(Owner::ROOT, of)
+    }
+
+    fn append_to(
+        &self,
+        archive: &mut tar::Builder<impl Write>,
+        with_times: bool,
+    ) -> io::Result<()> {
+        let (mut header, owner) = (Header::new_gnu(), self.owner());
+        header.set_mode(owner.mode);
+        header.set_uid(owner.uid.into());
+        header.set_gid(owner.gid.into());
+        let timed = self.source.as_ref().filter(|_| with_times);
+        header.set_mtime(timed.map_or(0, |(_, m)| m.mtime().try_into().unwrap_or(0)));
+        header.set_size(self.size);
+        match &self.source {
+            // Store the link without following it. The container resolves it, as in a bind mount.
+            Some((path, metadata)) if metadata.is_symlink() => {
+                header.set_entry_type(EntryType::Symlink);
+                archive.append_link(&mut header, &self.name, fs::read_link(path)?)
+            }
+            Some((_, metadata)) if metadata.is_file() && self.size == 0 => {
+                header.set_entry_type(EntryType::Regular);
+                archive.append_data(&mut header, &self.name, io::empty())
+            }
+            Some((path, metadata)) if metadata.is_file() => {
+                header.set_entry_type(EntryType::Regular);
+                let mut content = fs::File::open(path)?.take(self.size);
+                archive.append_data(&mut header, &self.name, &mut content)?;
+                match content.limit() {
+                    0 => Ok(()),
+                    _ => Err(io::Error::other("it changed while it was read")),
+                }
+            }
+            _ => {
+                header.set_entry_type(EntryType::Directory);
+                archive.append_data(&mut header, &self.name, io::empty())
+            }
+        }
     }
 }

@@ -58,6 +58,11 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The blobs of all images and archives.
+fn used_blobs(state: &cluster_state::State) -> BTreeSet<Blob> {
+    &control::image::blobs(state) | &control::image::content::blobs(state)
+}
+
 /// The error for a push that began under a different leader.
 fn interrupted() -> Status {
     Status::aborted("the push was interrupted by a change of the leader")
@@ -98,7 +103,11 @@ impl ImageStore {
         control::image::check_manifest(&state, manifest).map_err(error_status)?;
         let principal = crate::services::control_api::access::principal(&state)?;
         principal.may_push(&state, manifest).map_err(error_status)?;
-        let blobs = manifest.blobs();
+        self.lease(manifest.blobs())
+    }
+
+    /// Keeps the blobs of a push for a while, and returns those that this manager lacks.
+    fn lease(&self, blobs: BTreeSet<Blob>) -> Result<Vec<Blob>, Status> {
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {
             // Evict the oldest push, which is probably abandoned. If not, its client restarts it.
@@ -138,12 +147,25 @@ impl ImageStore {
         Ok(reference)
     }
 
-    /// Returns the blobs that belong to no image and no push. Runs only on the leader.
+    /// Ends the upload of an archive. From here on, the secret with its key keeps it.
+    async fn finish_content(&self, blob: Blob) -> Result<(), Status> {
+        let state = self.control.read().await?;
+        if !control::image::content::blobs(&state).contains(&blob) {
+            return Err(Status::failed_precondition("no secret names the archive"));
+        }
+        let blobs = BTreeSet::from([blob]);
+        self.peers.fetch_missing(&blobs).await?;
+        self.peers.replicate(&blobs, &state).await?;
+        self.pushes().remove(&blobs);
+        Ok(())
+    }
+
+    /// Returns the blobs that belong to no image, secret or push. Runs only on the leader.
     async fn select_unused(&self, mut blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
         // Read the pushes before the state. A push that finishes in between then appears in the
         // state, so its blobs are not missed.
         let pushed: BTreeSet<_> = self.pushes().keys().flatten().copied().collect();
-        let used = control::image::blobs(&*self.control.read().await?);
+        let used = used_blobs(&*self.control.read().await?);
         blobs.retain(|blob| !pushed.contains(blob) && !used.contains(blob));
         Ok(blobs)
     }

@@ -186,7 +186,7 @@ impl Peers {
     pub(crate) async fn check_demotion(&self, state: &State, node: NodeId) -> Result<(), Status> {
         let members = self.quorum.members();
         let is_one_of_several = members.len() > 1 && members.iter().any(|m| m.node_id == node);
-        if state.stored_images().is_empty() || !is_one_of_several {
+        if super::used_blobs(state).is_empty() || !is_one_of_several {
             return Ok(());
         }
         let mut holdings = self.holdings().await;
@@ -198,6 +198,17 @@ impl Peers {
         };
         holdings.retain(|id, _| stays(*id));
         only_there.retain(|blob| !holdings.values().any(|held| held.contains(blob)));
+        let is_only_there = |blob| only_there.contains(&blob);
+        let mut secrets = state.secrets().iter();
+        if let Some(key) = secrets.find(|key| types::seed::blob_of(key).is_some_and(is_only_there))
+        {
+            return Err(Status::failed_precondition(format!(
+                "node {} has the only copy of the project files of secret {}\nhint: wait until \
+                 another manager has fetched them",
+                state.node_name(node),
+                key.spec.annotations.name
+            )));
+        }
         let images = state.stored_images().iter();
         let mut pushed = images.filter(|image| image.kind != ImageKind::Copy);
         match pushed.find(|image| !image.manifest.blobs().is_disjoint(&only_there)) {

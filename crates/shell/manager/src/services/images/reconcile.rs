@@ -16,6 +16,13 @@ const RETRY_PERIOD: Duration = Duration::from_secs(10);
 /// The interval of the periodic check for lost or damaged files.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
+fn changes_blobs(change: &Change) -> bool {
+    match change {
+        Change::Secret(diff) => types::seed::blob_of(diff.latest()).is_some(),
+        change => matches!(change, Change::StoredImage(_)),
+    }
+}
+
 impl ImageStore {
     /// Runs as long as the manager does.
     pub(crate) async fn run_reconciler(self) {
@@ -35,7 +42,7 @@ impl ImageStore {
                 tracing::warn!(error, "cannot fetch all stored images; retrying");
             }
             last_error = error.map(|error| error.code());
-            let changed = cursor.next_where(|change| matches!(change, Change::StoredImage(_)));
+            let changed = cursor.next_where(changes_blobs);
             if let Ok(None) = tokio::time::timeout(period, changed).await {
                 return;
             }
@@ -46,11 +53,15 @@ impl ImageStore {
     /// remains.
     async fn pass(&self, state: &State) -> Result<bool, Status> {
         let held = blocking(|| self.peers.files.list());
-        let spare = &held - &control::image::blobs(state);
+        let spare = &held - &super::used_blobs(state);
         let is_tidy = spare.is_empty() || self.collect(spare).await;
         let mut result = Ok(is_tidy);
-        for image in state.stored_images().iter() {
-            let missing = &image.manifest.blobs() - &held;
+        let images = state.stored_images().iter();
+        let archives = control::image::content::blobs(state).into_iter();
+        let wanted = images.map(|image| image.manifest.blobs());
+        let wanted: Vec<_> = wanted.chain(archives.map(|blob| [blob].into())).collect();
+        for blobs in wanted {
+            let missing = &blobs - &held;
             if !missing.is_empty() {
                 result = self.peers.fetch_missing(&missing).await.and(result);
             }

@@ -58,6 +58,22 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         Ok(Response::new(pb::CommitImageResponse { reference }))
     }
 
+    async fn prepare_content(&self, request: Request<pb::ImageBlob>) -> Reply<pb::BlobList> {
+        let blob = Blob::try_from(request.into_inner()).map_err(malformed)?;
+        image::content::check(&self.store.state(), blob).map_err(super::error_status)?;
+        let missing = self.lease([blob].into())?;
+        Ok(Response::new(missing.into_iter().collect()))
+    }
+
+    async fn commit_content(
+        &self,
+        request: Request<pb::ImageBlob>,
+    ) -> Reply<pb::ReplicateBlobsResponse> {
+        let blob = Blob::try_from(request.into_inner()).map_err(malformed)?;
+        self.finish_content(blob).await?;
+        Ok(Response::new(pb::ReplicateBlobsResponse {}))
+    }
+
     async fn list(&self, _: Request<pb::ListImagesRequest>) -> Reply<pb::ListImagesResponse> {
         let state = self.control.read().await?;
         let holdings = match state.stored_images().is_empty() {
@@ -133,7 +149,10 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         let is_manager = caller.subject.is_some_and(|s| s.role == NodeRole::Manager)
             && (state.nodes().get(node)).is_some_and(|n| n.role == NodeRole::Manager);
         let mut allowed = image::of_node(&state, node);
-        if !is_manager && !allowed.any(|image| image.manifest.blobs().contains(&blob)) {
+        if !is_manager
+            && !allowed.any(|image| image.manifest.blobs().contains(&blob))
+            && !image::content::may_fetch(&state, node, blob)
+        {
             return Err(Status::permission_denied(
                 "no task of this node uses that blob",
             ));

@@ -1,0 +1,195 @@
+//! Read-only copies of project files. Small files become configs and secrets, which every node can
+//! mount. Anything larger becomes a volume.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use wire::api::FileTarget;
+
+use super::binds::{self, Bind, NODE_HINT};
+use super::mounts;
+use crate::error::Result;
+use crate::spec::context::Context;
+use crate::spec::files::{self, CONFIG_BYTES_MAX, File, FileKind, Source};
+use crate::spec::service::Builder;
+
+/// The maximum number of entries in a directory whose files each become a separate mount.
+const ENTRIES_MAX: usize = 256;
+
+/// The maximum size of all configs and secrets for a project's files. Managers and nodes keep them
+/// in memory.
+pub const FILES_BYTES_MAX: usize = 16 << 20;
+
+const SECRET_BYTES_MAX: u64 = 500 << 10;
+
+/// Files and empty directories, by their paths in a bound directory.
+type Entries = Vec<(PathBuf, Metadata)>;
+
+pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str) -> Result<()> {
+    let target = b.context.literal(target);
+    let pairs = [
+        ("type", "tmpfs"),
+        ("target", &target),
+        ("tmpfs-mode", "755"),
+        ("readonly", "true"),
+    ];
+    mounts::add(
+        b,
+        &bind.field,
+        &pairs.map(|(key, value)| (key, value.to_owned())).to_vec(),
+    )
+}
+
+/// Mounts a single file.
+pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) -> Result<()> {
+    match fit(b.context, [(bind.source.clone(), metadata)]) {
+        true => config(b, (&bind.source, metadata), &bind.target),
+        false => binds::copy(b, bind),
+    }
+}
+
+/// Mounts a directory, and on top of it the volumes of the paths in it that a service writes to.
+pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
+    let context = b.context;
+    let (project, written) = (context.project, context.sources.volumes_in(&bind.source));
+    let entries = match walk(&project.dir, &project.dir.join(&bind.source), &written) {
+        Ok(entries) => entries,
+        Err(why) => {
+            let why = format!("{} cannot be deployed: {why}", binds::shown(&bind.source));
+            context.refuse_because(&bind.field, why, NODE_HINT);
+            return Ok(());
+        }
+    };
+    // Skip entries that another mount of the service would hide.
+    let volumes = b.field.items_of("volumes")?;
+    let targets = volumes
+        .iter()
+        .filter_map(|item| item.value["target"].as_str().map(Path::new));
+    let covered: Vec<_> = targets
+        .filter(|t| !Path::new(&bind.target).starts_with(t))
+        .collect();
+    let target_of = |inside: &Path| {
+        let target = Path::new(&bind.target).join(inside);
+        let is_hidden = covered.iter().any(|other| target.starts_with(other));
+        (!is_hidden).then(|| target.display().to_string())
+    };
+    let is_small = |entries: &Entries| {
+        let files = entries.iter().filter(|(_, metadata)| metadata.is_file());
+        fit(context, files.map(|(p, m)| (bind.source.join(p), m)))
+    };
+    match entries.filter(is_small) {
+        Some(entries) => {
+            // An empty tmpfs hides the image's content.
+            empty_directory(b, bind, &bind.target)?;
+            for (inside, metadata) in entries {
+                match target_of(&inside) {
+                    Some(target) if metadata.is_dir() => empty_directory(b, bind, &target)?,
+                    Some(target) => config(b, (&bind.source.join(inside), &metadata), &target)?,
+                    None => {}
+                }
+            }
+        }
+        None => binds::copy(b, bind)?,
+    }
+    for (inside, target) in written.iter().filter_map(|p| Some((p, target_of(p)?))) {
+        let inner = Bind {
+            field: bind.field.clone(),
+            source: bind.source.join(inside),
+            target,
+            is_read_only: true,
+        };
+        binds::volume(b, &inner, &inner.source)?;
+    }
+    Ok(())
+}
+
+/// Whether these files can be configs and secrets, beside those that the project has already.
+fn fit<'a>(
+    context: &Context<'_>,
+    files: impl IntoIterator<Item = (PathBuf, &'a Metadata)>,
+) -> bool {
+    let known = &context.notes.borrow().files;
+    let mut total: usize = known.values().map(|file| file.data.len()).sum();
+    let is_new =
+        |(source, _): &(PathBuf, _)| !known.contains_key(&binds::name_of(context.project, source));
+    files.into_iter().filter(is_new).all(|(_, metadata)| {
+        let length = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
+        total = total.saturating_add(length);
+        length < CONFIG_BYTES_MAX && total <= FILES_BYTES_MAX
+    })
+}
+
+/// Lists a directory without the paths in `skipped`. Returns `None` if it has too many entries, or
+/// one that cannot be a mount of its own.
+fn walk(project: &Path, root: &Path, skipped: &BTreeSet<PathBuf>) -> io::Result<Option<Entries>> {
+    let allowed = [project.canonicalize()?, root.canonicalize()?];
+    let (mut found, mut open, mut count) = (Vec::new(), vec![PathBuf::new()], 0);
+    let mut stray_link = None;
+    while let Some(dir) = open.pop() {
+        let before = count;
+        for entry in fs::read_dir(root.join(&dir))? {
+            let entry = entry?;
+            let inside = dir.join(entry.file_name());
+            count += 1;
+            if count > ENTRIES_MAX {
+                return Ok(None);
+            }
+            if skipped.contains(&inside) {
+                continue;
+            }
+            // Never follow a link that leads outside, so that no unrelated local file is uploaded.
+            let real = entry.path().canonicalize().unwrap_or_default();
+            if !allowed.iter().any(|dir| real.starts_with(dir)) {
+                stray_link = Some(inside);
+                continue;
+            }
+            match fs::metadata(real)? {
+                metadata if metadata.is_dir() => open.push(inside),
+                metadata if metadata.is_file() && inside.to_str().is_some() => {
+                    found.push((inside, metadata))
+                }
+                _ => return Ok(None),
+            }
+        }
+        if count == before && dir != Path::new("") {
+            found.push((dir.clone(), fs::metadata(root.join(dir))?));
+        }
+    }
+    if let Some(link) = stray_link {
+        let why = format!("the link {} does not lead into the project", link.display());
+        return Err(io::Error::other(why));
+    }
+    found.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(Some(found))
+}
+
+/// Mounts one project file as a config or secret, and preserves its owner and mode.
+fn config(b: &mut Builder<'_>, (source, metadata): (&Path, &Metadata), target: &str) -> Result<()> {
+    let context = b.context;
+    let name = binds::name_of(context.project, source);
+    // Configs can be read back from the cluster, so a private file becomes a secret.
+    let kind = match metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
+        true => FileKind::Secret,
+        false => FileKind::Config,
+    };
+    if !context.notes.borrow().files.contains_key(&name) {
+        let file = File::new(
+            context,
+            kind,
+            name.clone(),
+            Source::File(context.project.dir.join(source)),
+        )?;
+        context.notes.borrow_mut().files.insert(name.clone(), file);
+    }
+    let file = FileTarget {
+        name: target.to_owned(),
+        uid: metadata.uid().to_string(),
+        gid: metadata.gid().to_string(),
+        mode: metadata.mode() & 0o777,
+    };
+    files::refer(b, kind, name, file);
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! What a cluster already runs of a project, where that decides the form of a bind mount.
+//!
+//! A deploy must not give a running service other data than it has. Earlier releases mounted every
+//! file read-only, and took every absolute path for a path of the node.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use types::container::{Mount, MountKind};
+use wire::api::ServiceSpec;
+use wire::api::task_spec::Runtime;
+
+use crate::load::Project;
+
+/// The mounts of a project's deployed services.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Deployed {
+    /// The paths of nodes that a service writes to.
+    written: BTreeSet<PathBuf>,
+    /// The names of the secrets and configs that services use, without their versions.
+    files: BTreeSet<String>,
+    /// Whether the feature level predates writable files.
+    copies_all_files: bool,
+}
+
+impl Project {
+    /// Tells the conversion which services of the project the cluster has, and its feature level.
+    pub fn set_deployed(&mut self, services: &[&ServiceSpec], level: u32) {
+        let mut deployed = Deployed {
+            copies_all_files: level < types::level::STORED_CONTENT,
+            ..Deployed::default()
+        };
+        for task in services.iter().flat_map(|spec| &spec.task) {
+            let Some(Runtime::Container(container)) = &task.runtime else {
+                continue;
+            };
+            let secrets = container.secrets.iter().map(|secret| &secret.secret_name);
+            let names = secrets.chain(container.configs.iter().map(|config| &config.config_name));
+            let unversioned = names.map(|name| name.split_once(".v").map_or(&**name, |n| n.0));
+            deployed.files.extend(unversioned.map(str::to_owned));
+            let mounts = container.mounts.iter().filter(|mount| !mount.readonly);
+            let mounts = mounts.filter_map(|mount| Mount::try_from(mount.clone()).ok());
+            deployed.written.extend(mounts.filter_map(node_path));
+        }
+        self.deployed = deployed;
+    }
+}
+
+fn node_path(mount: Mount) -> Option<PathBuf> {
+    match mount.kind {
+        MountKind::Bind => Some(mount.source.into()),
+        _ => mount.original_bind().map(|bind| bind.source.into()),
+    }
+}
+
+impl Deployed {
+    /// Whether a deployed service has data at, above or below this path of its node. A directory
+    /// above the project does not count, because tools that manage a machine mount `/`.
+    pub(super) fn has_data_at(&self, path: &Path, project_dir: &Path) -> bool {
+        let is_above =
+            |written: &Path| path.starts_with(written) && written.starts_with(project_dir);
+        let mut all = self.written.iter();
+        all.any(|written| written.starts_with(path) || is_above(written))
+    }
+
+    /// Whether the file with this name in the cluster stays a read-only copy, unless a mount asks
+    /// for `:rw`.
+    pub(super) fn copies(&self, name: &str) -> bool {
+        self.copies_all_files || self.files.contains(name)
+    }
+}

@@ -1,0 +1,189 @@
+//! Bind mounts of sources inside the project.
+
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use super::Dir;
+use super::project::{parts, stack};
+use crate::{Options, Seed, SeedSize, Stack};
+
+/// One service for each list of volumes.
+fn services(volumes: &[&str]) -> String {
+    let service = |(at, volumes)| format!("  s{at}: {{image: a, volumes: [{volumes}]}}\n");
+    volumes.iter().enumerate().map(service).collect()
+}
+
+fn convert(dir: &Dir, volumes: &[&str]) -> Stack {
+    stack(dir, &services(volumes)).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Converts the files again for a cluster that runs `before`.
+fn convert_again(dir: &Dir, before: &Stack, volumes: &[&str]) -> Stack {
+    dir.write("compose.yaml", format!("services:\n{}", services(volumes)));
+    let mut project = dir.load(&Options::default()).unwrap();
+    let specs: Vec<_> = before.services.iter().map(|s| &s.spec).collect();
+    project.set_deployed(&specs, types::level::NEWEST);
+    Stack::of(&project, &dir.host()).unwrap()
+}
+
+/// The mounts of a service's seeds, as `TARGET=SOURCE[SUBPATH]:MODE`.
+fn mounts(stack: &Stack, at: usize) -> Vec<String> {
+    let shown = |mount: &wire::api::Mount| {
+        let seed = stack.seeds.iter().find(|s| s.volume == mount.source)?;
+        let subpath = &mount.volume_options.as_ref()?.subpath;
+        let mode = match (seed.is_copy, mount.readonly) {
+            (true, _) => "copy",
+            (_, true) => "ro",
+            _ => "rw",
+        };
+        Some(format!("{}={}[{subpath}]:{mode}", mount.target, seed.shown))
+    };
+    parts(stack, at).1.mounts.iter().filter_map(shown).collect()
+}
+
+/// The entries of a seed's archive, as `NAME SIZE`.
+fn entries(seed: &Seed) -> Vec<String> {
+    let archive = seed.pack(Vec::new(), true).unwrap();
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let entries = archive.entries().unwrap().map(|entry| {
+        let entry = entry.unwrap();
+        format!("{} {}", entry.path().unwrap().display(), entry.size())
+    });
+    entries.collect()
+}
+
+#[test]
+fn a_written_directory_is_one_volume_for_everything_in_it() {
+    let dir = Dir::with(&[("data/app.conf", "old")]);
+    let inner = "./data/:/b:ro, ./data/app.conf:/app.conf:ro, ./data/new/sub:/sub";
+    let converted = convert(&dir, &["./data:/a", inner]);
+    assert_eq!(mounts(&converted, 0), ["/a=./data[]:rw"]);
+    let expected = [
+        "/b=./data[]:ro",
+        "/app.conf=./data[app.conf]:ro",
+        "/sub=./data[new/sub]:rw",
+    ];
+    assert_eq!(mounts(&converted, 1), expected);
+    // This name must never change, or existing services would lose their volumes.
+    assert_eq!(converted.seeds[0].volume, "shop_data-56bad212");
+    let expected = ["data 0", "data/app.conf 3", "data/new 0", "data/new/sub 0"];
+    assert_eq!(entries(&converted.seeds[0]), expected);
+    assert_eq!(converted.files, []);
+}
+
+#[test]
+fn a_written_file_is_a_volume_also_for_those_who_read_its_directory() {
+    let dir = Dir::with(&[("conf/app.db", "rows"), ("conf/other", "a")]);
+    let converted = convert(&dir, &["./conf/app.db:/app.db", "./conf:/conf:ro"]);
+    let of = |target, mode| [format!("{target}=./conf/app.db[project-file]:{mode}")];
+    assert_eq!(mounts(&converted, 0), of("/app.db", "rw"));
+    assert_eq!(mounts(&converted, 1), of("/conf/app.db", "ro"));
+    assert_eq!(converted.files.len(), 1);
+    let expected = ["data 0", "data/project-file 4"];
+    assert_eq!(entries(&converted.seeds[0]), expected);
+}
+
+#[test]
+fn a_file_that_is_deployed_as_a_copy_stays_one_until_it_is_marked_rw() {
+    let dir = Dir::with(&[("app.conf", "a")]);
+    let before = convert(&dir, &["./app.conf:/app.conf:ro"]);
+    let kept = convert_again(&dir, &before, &["./app.conf:/app.conf"]);
+    assert_eq!(parts(&kept, 0).1, parts(&before, 0).1);
+    assert!(kept.warnings[0].ends_with("or :rw to keep it in a volume"));
+    let written = convert_again(&dir, &before, &["./app.conf:/app.conf:rw"]);
+    let expected = ["/app.conf=./app.conf[project-file]:rw"];
+    assert_eq!(mounts(&written, 0), expected);
+}
+
+#[test]
+fn an_absolute_path_inside_the_project_travels() {
+    let dir = Dir::with(&[("data/rows", "a"), ("../shop2/data/rows", "b")]);
+    let link = dir.root.path().join("link");
+    symlink(dir.path(), &link).unwrap();
+    let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("socket")).unwrap();
+    let dir = dir.set("PWD", link.to_str().unwrap());
+    let volumes = [
+        "'${PWD}/data:/a', ../shop/data:/b",
+        "'${PWD}/socket:/s', '${PWD}/absent:/c:ro', ../shop2/data:/d",
+    ];
+    let converted = convert(&dir, &volumes);
+    assert_eq!(mounts(&converted, 0), ["/a=./data[]:rw", "/b=./data[]:rw"]);
+    assert_eq!(mounts(&converted, 1), [""; 0]);
+    assert_eq!(parts(&converted, 1).1.mounts.len(), 3);
+}
+
+#[test]
+fn an_absolute_path_stays_on_the_node_where_a_deployed_service_writes_to_it() {
+    let dir = Dir::with(&[("data/rows", "a"), ("site/index.html", "b")]);
+    let (data, site) = (dir.path().join("data"), dir.path().join("site"));
+    let volumes = format!("{}:/data, {}:/www:ro", data.display(), site.display());
+    let elsewhere = Dir::with(&[]);
+    let again = convert_again(&dir, &convert(&elsewhere, &[&volumes]), &[&volumes]);
+    assert_eq!((again.seeds.len(), again.files.len()), (0, 1));
+}
+
+#[test]
+fn a_read_only_source_beyond_the_limits_of_configs_becomes_a_copy() {
+    let dir = Dir::with(&[("large/uploads/photo", "written"), ("loop/a", "a")]);
+    dir.write("large/a", vec![0; 1 << 20]);
+    symlink(".", dir.path().join("loop/again")).unwrap();
+    (0..300).for_each(|n| dir.write(&format!("many/{n}"), "a"));
+    let volumes = [
+        "./large:/l:ro, ./large/a:/a:ro, ./many:/m:ro, ./loop:/o:ro",
+        "./large/uploads:/uploads",
+    ];
+    let converted = convert(&dir, &volumes);
+    let expected = [
+        "/l=./large[]:copy",
+        "/l/uploads=./large/uploads[]:ro",
+        "/a=./large/a[project-file]:copy",
+        "/m=./many[]:copy",
+        "/o=./loop[]:copy",
+    ];
+    assert_eq!(mounts(&converted, 0), expected);
+    let large = converted.seeds.iter().find(|seed| seed.shown == "./large");
+    let expected = ["data 0", "data/a 1048576", "data/uploads 0"];
+    assert_eq!(entries(large.unwrap()), expected);
+    assert_eq!(converted.files, []);
+}
+
+#[test]
+fn a_link_that_leads_out_of_the_project_is_never_followed() {
+    let dir = Dir::with(&[("out/a", "a"), ("../outside", "private")]);
+    symlink("../../outside", dir.path().join("out/link")).unwrap();
+    let said = stack(&dir, &services(&["./out:/a:ro"])).unwrap_err();
+    let why = "the link link does not lead into the project";
+    assert!(said.to_string().contains(why), "{said}");
+    let written = convert(&dir, &["./out:/a"]);
+    let expected = ["data 0", "data/a 1", "data/link 0"];
+    assert_eq!(entries(&written.seeds[0]), expected);
+}
+
+#[test]
+fn an_empty_directory_has_only_an_owner_and_a_mode() {
+    let dir = Dir::with(&[("data/.gitkeep", "")]);
+    std::fs::set_permissions(dir.path().join("data"), PermissionsExt::from_mode(0o2770)).unwrap();
+    let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("data/s")).unwrap();
+    let converted = convert(&dir, &["./data:/a, ./missing:/b"]);
+    let sizes = converted.seeds.iter().map(|seed| match seed.size() {
+        Ok(SeedSize::Empty(owner)) => owner.mode,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(sizes.collect::<Vec<_>>(), [0o2770, 0o755]);
+}
+
+#[test]
+fn the_secrets_of_a_seed_depend_only_on_its_files() {
+    let dir = Dir::with(&[("data/b/rows", "1")]);
+    dir.write("data/a", vec![7; 600 << 10]);
+    let seed = convert(&dir, &["./data:/a"]).seeds.remove(0);
+    let secrets = seed.parts("shop").unwrap();
+    assert_eq!(secrets.len(), 2);
+    let rows = std::fs::File::open(dir.path().join("data/b/rows")).unwrap();
+    rows.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(seed.parts("shop").unwrap() == secrets);
+
+    let large = std::fs::File::create(dir.path().join("data/large")).unwrap();
+    large.set_len(1 << 40).unwrap();
+    let said = seed.size().unwrap_err().to_string();
+    assert_eq!(said, "large: all files together may have 1024 GiB");
+}

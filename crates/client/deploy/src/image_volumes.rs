@@ -1,0 +1,235 @@
+//! Keeps the volumes that only a service's image declares (see [`types::image_volume`]).
+
+use std::collections::BTreeMap;
+
+use compose::Dialect;
+use docker_cli::spec::build::container_mut;
+use docker_cli::spec::options;
+use manager_client::client::{Client, call};
+use manager_client::error::Result;
+use manager_client::{list, node_engine, out};
+use types::image_volume::{self, LABEL};
+use types::level::IMAGE_VOLUMES;
+use wire::api::list_tasks_request::Filters;
+use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState};
+use wire::swarm::v1::EngineRequest;
+
+use crate::adoption::{Adoption, Node, Origin, is_anonymous};
+use crate::plan::{Plan, container};
+use crate::preserve::normalized;
+use crate::volumes::Volumes;
+
+/// Stands for the slot in the name of an anonymous volume.
+const SLOT: &str = "{{.Task.Slot}}";
+
+/// The anonymous volumes in the tasks of services that an earlier release deployed, by service.
+/// Each comes with the ID of its node.
+pub(crate) type Unnamed = BTreeMap<String, Vec<(String, Adoption)>>;
+
+/// The volume that holds what Docker keeps in an anonymous volume at `target`, if there is one.
+pub(crate) fn volume_at(spec: &ServiceSpec, slot: u64, target: &str) -> Option<String> {
+    let (name, container) = (&spec.annotations.as_ref()?.name, container(spec)?);
+    match container.mounts.iter().find(|mount| mount.target == target) {
+        Some(mount) => {
+            (mount.source.contains(SLOT)).then(|| mount.source.replace(SLOT, &slot.to_string()))
+        }
+        None => wants_label(spec).then(|| image_volume::name(name, slot, target)),
+    }
+}
+
+/// Whether `compose up` keeps the image volumes of a service. The runs of a scheduled job are like
+/// those of `docker compose run`, which start empty.
+fn wants_label(spec: &ServiceSpec) -> bool {
+    let given = container(spec).and_then(|container| container.labels.get(LABEL));
+    given.map_or(options::read(spec).0.schedule.is_none(), |v| v == "true")
+}
+
+fn has_label(spec: &ServiceSpec) -> bool {
+    container(spec).is_some_and(|container| container.labels.contains_key(LABEL))
+}
+
+/// Lets an anonymous volume of the file continue with the data that the image's volume had at that
+/// path, as it does under Docker Compose.
+fn inherit(service: &str, container: &mut ContainerSpec, volumes: &Volumes) {
+    let names = || volumes.0.iter().map(|volume| volume.name.as_str());
+    for mount in &mut container.mounts {
+        let Some(prefix) = mount.source.strip_suffix(SLOT) else {
+            continue;
+        };
+        let mut images = names().filter_map(image_volume::parse);
+        if images.any(|name| name.service == service && name.is_at(&mount.target))
+            && !names().any(|name| name.starts_with(prefix))
+        {
+            mount.source = image_volume::name(service, SLOT, &mount.target);
+        }
+    }
+}
+
+impl Plan {
+    fn keeps_image_volumes(&self) -> bool {
+        self.options.dialect == Dialect::Compose && self.level >= IMAGE_VOLUMES
+    }
+
+    /// Finds the data that the services have in the volumes of their images.
+    pub(crate) async fn find_image_volumes(
+        &mut self,
+        client: &Client,
+        volumes: &Volumes,
+    ) -> Result<()> {
+        if !self.keeps_image_volumes() {
+            return Ok(());
+        }
+        for service in &mut self.stack.services {
+            let task = service.spec.task.get_or_insert_default();
+            inherit(&service.name, container_mut(task)?, volumes);
+            let before = self.services.get(&service.name);
+            if let Some(before) = before.filter(|s| !s.spec.as_ref().is_some_and(has_label)) {
+                let found = Box::pin(unnamed(client, before, &service.spec)).await?;
+                self.unnamed.insert(service.name.clone(), found);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the label that keeps the image's volumes. The label alone never replaces the tasks of a
+    /// deployed service, so a service that lacks it gets it once `spec` differs in another way.
+    pub(crate) fn label_image_volumes(
+        &self,
+        before: Option<&ServiceSpec>,
+        spec: &mut ServiceSpec,
+        is_final: bool,
+    ) -> Result<()> {
+        let task = |spec: &ServiceSpec| normalized(spec).map(|spec| spec.task);
+        let is_due = |before| {
+            has_label(before) || (is_final && (self.options.force || task(before) != task(spec)))
+        };
+        if self.keeps_image_volumes() && wants_label(spec) && before.is_none_or(is_due) {
+            let labels = &mut container_mut(spec.task.get_or_insert_default())?.labels;
+            labels.insert(LABEL.to_owned(), true.to_string());
+        }
+        Ok(())
+    }
+
+    /// Gives names to the anonymous volumes of a service's tasks, just before `spec` replaces them.
+    /// A running container keeps its directory when that is renamed.
+    pub(crate) async fn name_image_volumes(
+        &self,
+        client: &Client,
+        service: &str,
+        spec: &ServiceSpec,
+    ) {
+        let unnamed = self.unnamed.get(service).map_or(&[][..], |all| all);
+        if !unnamed.is_empty() && !has_label(spec) {
+            return out::note_with_hints(&format!(
+                "warning: service {service} has data in a volume that only its image declares, and \
+                 loses it when a task is restarted\nhint: deploy with --force-recreate to keep it"
+            ));
+        }
+        for (id, adoption) in unnamed {
+            let (id, name) = (id.clone(), id.clone());
+            let node = Node { client, id, name };
+            let adopted = async {
+                node.create(&self.stack.name, adoption).await?;
+                node.fill(adoption).await?;
+                node.pin(adoption).await
+            };
+            if let Err(why) = Box::pin(adopted).await {
+                out::note(&format!(
+                    "warning: service {service} may start without the data in its image's volume: \
+                     {why}"
+                ));
+            }
+        }
+    }
+
+    /// Says which services would lose the data in their image's volumes with a node.
+    pub(crate) async fn warn_of_image_volumes(&self, client: &Client) {
+        if !self.keeps_image_volumes() {
+            return;
+        }
+        let volumes = Volumes::list(client).await.unwrap_or_default();
+        for service in self.stack.services.iter().filter(|s| wants_label(&s.spec)) {
+            for warning in warnings(service, &volumes) {
+                out::note_with_hints(&warning);
+            }
+        }
+    }
+}
+
+/// One warning for each path of a service that is in an image volume.
+fn warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
+    let mounts = container(&service.spec).map_or(&[][..], |container| &container.mounts);
+    let mut paths = BTreeMap::<String, Vec<&str>>::new();
+    for volume in &volumes.0 {
+        let name = image_volume::parse(&volume.name).filter(|n| n.service == service.name);
+        if let Some(name) = name.filter(|name| !mounts.iter().any(|m| name.is_at(&m.target))) {
+            let path = name.target().unwrap_or_else(|| volume.name.clone());
+            let copy = volumes.copies(&volume.name).first().copied();
+            let nodes = paths.entry(path).or_default();
+            nodes.extend(copy.map(|at| at.hostname.as_str()));
+        }
+    }
+    let warning = |(path, mut nodes): (String, Vec<&str>)| {
+        nodes.sort_unstable();
+        nodes.dedup();
+        format!(
+            "warning: service {} keeps {path} in a volume that only its image declares; if node {} \
+             is lost, the task starts elsewhere without that data\nhint: to make the task wait for \
+             its node, add the path to the service's volumes",
+            service.name,
+            nodes.join(" or ")
+        )
+    };
+    paths.retain(|_, nodes| !nodes.is_empty());
+    paths.into_iter().map(warning).collect()
+}
+
+/// Asks the nodes for the anonymous volumes of a service's tasks. Only an admin gets answers.
+async fn unnamed(
+    client: &Client,
+    deployed: &Service,
+    spec: &ServiceSpec,
+) -> Result<Vec<(String, Adoption)>> {
+    let filters = Filters {
+        service_ids: vec![deployed.id.clone()],
+        desired_states: vec![TaskState::Running.into()],
+        ..Filters::default()
+    };
+    let is_global = normalized(spec).is_some_and(|spec| spec.mode.is_global());
+    let mut found = Vec::new();
+    for task in list::tasks(client, &filters, true).await? {
+        let Some(mounts) = anonymous_mounts(client, &task).await else {
+            continue;
+        };
+        // The other tasks have the same image.
+        if mounts.is_empty() {
+            break;
+        }
+        for (name, target) in mounts {
+            let adoption = |volume| Adoption {
+                volume,
+                origin: Origin::Volume(name),
+                is_pinned: !is_global,
+            };
+            let volume = volume_at(spec, task.slot, &target);
+            found.extend(volume.map(|volume| (task.node_id.clone(), adoption(volume))));
+        }
+    }
+    Ok(found)
+}
+
+/// The names and targets of the anonymous volumes in a task's container.
+async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<(String, String)>> {
+    let request = EngineRequest {
+        task_id: task.id.clone(),
+        ..node_engine::request("", "GET", "json")
+    };
+    let sent = node_engine::send(client, request, None);
+    let container = call("inspect the task", sent).await.ok()?.json();
+    let anonymous = |mount: &serde_json::Value| {
+        let name = mount["Name"].as_str().filter(|name| is_anonymous(name))?;
+        Some((name.to_owned(), mount["Destination"].as_str()?.to_owned()))
+    };
+    let mounts = container["Mounts"].as_array()?.iter();
+    Some(mounts.filter_map(anonymous).collect())
+}

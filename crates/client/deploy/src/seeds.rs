@@ -1,0 +1,315 @@
+//! Gives the volumes of a project's sources their initial content.
+//!
+//! A source is copied only once. After that, a service keeps the references that it has, so that an
+//! edit of the source restarts nothing.
+
+mod stored;
+
+use compose::{FILES_BYTES_MAX, Seed, SeedSize};
+use docker_cli::spec::build::container_mut;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use manager_client::secret_config::Kind;
+use types::claim::PIN_LABEL;
+use types::level::STORED_CONTENT;
+use types::seed::{self, FILE, OWNER_LABEL, Owner, PARTS_LABEL};
+use wire::api::{ContainerSpec, FileTarget, SecretReference, secret_reference};
+use wire::swarm::v1::volume_location::Status;
+
+pub(crate) use self::stored::{Upload, remove_unused};
+use crate::files::File;
+use crate::plan::{Plan, container, exact_match};
+use crate::volumes::Volumes;
+
+/// The parts of a spec that give a volume its initial content.
+#[derive(Debug, Clone, Default)]
+struct Content {
+    labels: Vec<(&'static str, String)>,
+    secrets: Vec<SecretReference>,
+    /// Whether the volume holds a single file, even if the project no longer has it.
+    is_file: bool,
+}
+
+impl Content {
+    /// The content that a container gives a volume, if it mounts the volume.
+    fn of(container: &ContainerSpec, volume: &str) -> Option<Self> {
+        let mount = container.mounts.iter().find(|m| m.source == volume)?;
+        let options = mount.volume_options.as_ref()?;
+        let label = |key| Some((key, options.labels.get(key)?.clone()));
+        let labels = [PARTS_LABEL, OWNER_LABEL].into_iter().filter_map(label);
+        let secrets = container.secrets.iter();
+        let secrets = secrets.filter(|secret| seed::is_target_of(volume, target_of(secret)));
+        Some(Self {
+            labels: labels.collect(),
+            secrets: secrets.cloned().collect(),
+            is_file: options.subpath == FILE,
+        })
+    }
+
+    fn archive(parts: usize, secrets: Vec<SecretReference>) -> Self {
+        Self {
+            labels: vec![(PARTS_LABEL, parts.to_string())],
+            secrets,
+            is_file: false,
+        }
+    }
+
+    /// Adds the content to a container that mounts the volume.
+    fn add_to(&self, container: &mut ContainerSpec, volume: &str) {
+        let mut is_mounted = false;
+        for mount in container.mounts.iter_mut().filter(|m| m.source == volume) {
+            let options = mount.volume_options.get_or_insert_default();
+            let labels = self.labels.iter();
+            let labels = labels.map(|(key, value)| ((*key).to_owned(), value.clone()));
+            options.labels.extend(labels);
+            if self.is_file && options.subpath.is_empty() {
+                FILE.clone_into(&mut options.subpath);
+            }
+            is_mounted = true;
+        }
+        if is_mounted {
+            container.secrets.extend_from_slice(&self.secrets);
+        }
+    }
+}
+
+fn target_of(secret: &SecretReference) -> &str {
+    match &secret.target {
+        Some(secret_reference::Target::File(file)) => &file.name,
+        None => "",
+    }
+}
+
+fn reference(secret: &str, target: String) -> SecretReference {
+    SecretReference {
+        secret_id: String::new(),
+        secret_name: secret.to_owned(),
+        target: Some(secret_reference::Target::File(FileTarget {
+            name: target,
+            uid: "0".to_owned(),
+            gid: "0".to_owned(),
+            mode: 0o400,
+        })),
+    }
+}
+
+fn unreadable(seed: &Seed, why: impl std::fmt::Display) -> CliError {
+    let (field, shown) = (&seed.field, &seed.shown);
+    CliError::Failed(format!(
+        "{field}: {shown} cannot be copied to a volume: {why}\nhint: if Docker Compose runs the \
+         project on a node, --take-over uses its data where it is"
+    ))
+}
+
+fn warn(seed: &Seed, text: &str) {
+    out::note_with_hints(&format!("warning: {}: {text}", seed.field));
+}
+
+impl Plan {
+    /// Makes the specs refer to the content of their seeds. Without a client, the cluster counts as
+    /// empty.
+    pub(crate) async fn attach_seeds(
+        &mut self,
+        client: Option<&Client>,
+        volumes: &Volumes,
+    ) -> Result<()> {
+        for seed in std::mem::take(&mut self.stack.seeds) {
+            if seed.is_copy {
+                self.attach_copy(client, &seed).await?;
+                continue;
+            }
+            let (name, shown) = (&seed.volume, &seed.shown);
+            let copy = volumes.copies(name).first().copied();
+            let deployed = self.deployed_content(name);
+            // A volume that is not pinned may be created again on another node.
+            let is_final =
+                copy.is_some_and(|at| [Status::Pinned, Status::Shared].contains(&at.status()));
+            if let Some((client, at)) = client.zip(copy).filter(|_| is_final || deployed.is_some())
+            {
+                let content = deployed.unwrap_or_default();
+                let change = Box::pin(self.change(client, &seed, &content)).await?;
+                warn(&seed, &change.describe(&seed, &at.hostname));
+                self.keep_content(name, &content)?;
+                continue;
+            }
+            let content = Box::pin(self.new_content(client, &seed)).await?;
+            let text = match content.secrets.is_empty() {
+                true => {
+                    format!("the data of {shown} is kept in volume {name}, on the node of the task")
+                }
+                false => format!(
+                    "{shown} is copied to volume {name} once, when the volume is created; add :ro \
+                     to deploy every change of its files"
+                ),
+            };
+            warn(&seed, &text);
+            self.each_container(|container| content.add_to(container, name))?;
+        }
+        Ok(())
+    }
+
+    fn each_container(&mut self, mut edit: impl FnMut(&mut ContainerSpec)) -> Result<()> {
+        for service in &mut self.stack.services {
+            edit(container_mut(service.spec.task.get_or_insert_default())?);
+        }
+        Ok(())
+    }
+
+    /// The content that the deployed services give a volume, if one of them mounts it.
+    fn deployed_content(&self, volume: &str) -> Option<Content> {
+        let specs = self.services.values().flat_map(|service| &service.spec);
+        let all = specs.filter_map(|spec| Content::of(container(spec)?, volume));
+        all.max_by_key(|content| content.labels.len())
+    }
+
+    /// Gives each service the content that it has, and `shared` if it is new to the volume.
+    fn keep_content(&mut self, volume: &str, shared: &Content) -> Result<()> {
+        for service in &mut self.stack.services {
+            let before = self.services.get(&service.name);
+            let before = before.and_then(|deployed| container(deployed.spec.as_ref()?));
+            let own = before.and_then(|before| Content::of(before, volume));
+            let content = own.as_ref().unwrap_or(shared);
+            let task = service.spec.task.get_or_insert_default();
+            content.add_to(container_mut(task)?, volume);
+            for secret in &content.secrets {
+                let key = (Kind::Secret, secret.secret_name.clone());
+                self.file_ids.insert(key, secret.secret_id.clone());
+            }
+        }
+        Ok(())
+    }
+
+    async fn new_content(&mut self, client: Option<&Client>, seed: &Seed) -> Result<Content> {
+        let used: usize = self.files.iter().map(|file| file.new.data.len()).sum();
+        match seed.size().map_err(|why| unreadable(seed, why))? {
+            SeedSize::Empty(owner) => {
+                let is_set = owner != Owner::ROOT && self.level >= STORED_CONTENT;
+                let label = is_set.then(|| (OWNER_LABEL, owner.to_string()));
+                Ok(Content {
+                    labels: Vec::from_iter(label),
+                    ..Content::default()
+                })
+            }
+            SeedSize::Bytes(bytes) if bytes <= FILES_BYTES_MAX.saturating_sub(used) as u64 => {
+                self.in_secrets(client, seed).await
+            }
+            SeedSize::Bytes(_) => {
+                let ticket = Box::pin(self.store(client, seed)).await?;
+                let target = seed::ticket_target(&seed.volume);
+                Ok(Content::archive(0, vec![reference(&ticket, target)]))
+            }
+        }
+    }
+
+    async fn in_secrets(&mut self, client: Option<&Client>, seed: &Seed) -> Result<Content> {
+        let parts = seed.parts(&self.stack.name);
+        let mut secrets = Vec::new();
+        for part in parts.map_err(|why| unreadable(seed, why))? {
+            let mut file = File::new(&part);
+            if let Some(client) = client {
+                file.choose_version(client).await?;
+            }
+            let found = file.found.as_ref().map(|found| found.id.clone());
+            let key = (Kind::Secret, part.name.clone());
+            self.file_ids.extend(found.map(|id| (key, id)));
+            self.files.push(file);
+            let target = seed::target(&seed.volume, secrets.len());
+            secrets.push(reference(&part.name, target));
+        }
+        Ok(Content::archive(secrets.len(), secrets))
+    }
+
+    /// Mounts the version of a read-only source from a volume that has the name of its ticket.
+    async fn attach_copy(&mut self, client: Option<&Client>, seed: &Seed) -> Result<()> {
+        seed.size().map_err(|why| unreadable(seed, why))?;
+        let name = Box::pin(self.store(client, seed)).await?;
+        let mut content = Content::archive(0, vec![reference(&name, seed::ticket_target(&name))]);
+        content.labels.push((PIN_LABEL, false.to_string()));
+        self.each_container(|container| {
+            let mounts = container.mounts.iter_mut();
+            for mount in mounts.filter(|mount| mount.source == seed.volume) {
+                mount.source.clone_from(&name);
+            }
+            content.add_to(container, &name);
+        })
+    }
+
+    /// Compares a source with the content that its volume began with.
+    async fn change(&self, client: &Client, seed: &Seed, content: &Content) -> Result<Change> {
+        let bytes = match seed.size() {
+            Ok(SeedSize::Empty(_)) => return Ok(Change::None),
+            Ok(SeedSize::Bytes(bytes)) => bytes,
+            Err(_) => return Ok(Change::Unknown),
+        };
+        let is_same = match &content.secrets[..] {
+            [] => None,
+            [ticket] if target_of(ticket) == seed::ticket_target(&seed.volume) => {
+                stored::is_current(client, seed, &ticket.secret_name).await?
+            }
+            _ if bytes > FILES_BYTES_MAX as u64 => Some(false),
+            secrets => match seed.parts(&self.stack.name) {
+                Ok(parts) => Some(have_values(client, secrets, &parts).await?),
+                Err(_) => None,
+            },
+        };
+        Ok(match is_same {
+            Some(true) => Change::None,
+            Some(false) => Change::Edited,
+            None => Change::Unknown,
+        })
+    }
+}
+
+async fn have_values(
+    client: &Client,
+    secrets: &[SecretReference],
+    parts: &[compose::File],
+) -> Result<bool> {
+    for (secret, part) in secrets.iter().zip(parts) {
+        if has_value(client, &secret.secret_name, &part.data).await? != Some(true) {
+            return Ok(false);
+        }
+    }
+    Ok(secrets.len() == parts.len())
+}
+
+/// Whether a secret has this value, or `None` if it does not exist.
+async fn has_value(client: &Client, name: &str, data: &[u8]) -> Result<Option<bool>> {
+    let found = manager_client::resolve::secret(client, name).await;
+    let Some(found) = exact_match(found, name)? else {
+        return Ok(None);
+    };
+    let found = manager_client::secret_config::Entry::from(found);
+    let same = manager_client::secret_config::NewEntry {
+        name: name.to_owned(),
+        labels: found.labels.clone(),
+        data: data.to_vec(),
+        ..<_>::default()
+    };
+    Ok(Some(Kind::Secret.has_value(client, &found, &same).await?))
+}
+
+/// How a source differs from what its volume began with.
+enum Change {
+    None,
+    Edited,
+    Unknown,
+}
+
+impl Change {
+    fn describe(&self, seed: &Seed, node: &str) -> String {
+        let (shown, name) = (&seed.shown, &seed.volume);
+        let place = format!("kept in volume {name}, on node {node}");
+        match self {
+            Self::None => format!("the data of {shown} is {place}"),
+            Self::Edited => format!(
+                "{shown} has changed, but the change is not deployed, because its data is \
+                 {place}\nhint: add :ro to deploy every change of its files"
+            ),
+            Self::Unknown => {
+                format!("{shown} is not deployed, because its data is already {place}")
+            }
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Stores a large source with the managers, outside the cluster state.
+//!
+//! The archive is encrypted here with a random key. Two secrets describe it: the *ticket* has the
+//! key and keeps the blob, and the *checksum* tells a later deploy whether the source has changed.
+//! Both are secrets, because a checksum that others can read would let them test guesses.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufWriter, Read, Seek};
+
+use compose::{STACK_LABEL, Seed};
+use docker_cli::parse::filter::Filters;
+use image_archive::Hasher;
+use manager_client::client::{Client, call, map_transport_error};
+use manager_client::error::{CliError, Result};
+use manager_client::out::{self, human};
+use manager_client::secret_config::{Entry, Kind, NewEntry};
+use seal::{Key, StreamSealer};
+use tokio::sync::mpsc;
+use tonic::Code;
+use types::image::{Blob, Sha256};
+use types::level::STORED_CONTENT;
+use types::seed::{BLOB_LABEL, Ticket, blob_label, parse_blob};
+use wire::swarm::v1::{BlobChunk, ImageBlob};
+
+use super::{has_value, unreadable};
+use crate::files::File;
+use crate::plan::{Plan, container};
+use crate::remove;
+
+/// Secret label: the volume whose source a ticket or checksum belongs to.
+const SOURCE_LABEL: &str = "swarmctl.content-of";
+
+/// Follows the name of a ticket in the name of its checksum.
+const CHECKSUM_SUFFIX: &str = ".sum";
+
+/// How much of a volume's name fits into the name of a checksum.
+const STEM_BYTES_MAX: usize = 47;
+
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The maximum number of attempts across leader changes.
+const ATTEMPTS_MAX: usize = 4;
+const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// A source that the managers do not have yet.
+pub(crate) struct Upload {
+    seed: Seed,
+    key: Key,
+    checksum: Sha256,
+}
+
+fn checksum(seed: &Seed) -> io::Result<Sha256> {
+    Ok(seed.pack(Hasher::default(), false)?.finish())
+}
+
+/// Whether a source is the one that a ticket was made for, if that can be told.
+pub(super) async fn is_current(client: &Client, seed: &Seed, ticket: &str) -> Result<Option<bool>> {
+    match checksum(seed) {
+        Ok(now) => has_value(client, &format!("{ticket}{CHECKSUM_SUFFIX}"), &now.0).await,
+        Err(_) => Ok(None),
+    }
+}
+
+async fn secrets_with(client: &Client, label: &str, value: &str) -> Result<Vec<Entry>> {
+    let filters = Filters::parse(&[format!("label={label}={value}")], &["label"])?;
+    Kind::Secret.list(client, &filters).await
+}
+
+/// Finds the ticket of an archive with this checksum that the managers still have.
+async fn find(client: &Client, seed: &Seed, checksum: Sha256) -> Result<Option<Entry>> {
+    for ticket in secrets_with(client, SOURCE_LABEL, &seed.volume).await? {
+        let Some(blob) = ticket.labels.get(BLOB_LABEL).and_then(|b| parse_blob(b)) else {
+            continue;
+        };
+        let name = format!("{}{CHECKSUM_SUFFIX}", ticket.name);
+        if has_value(client, &name, &checksum.0).await? != Some(true) {
+            continue;
+        }
+        match commit(client, seed, blob).await {
+            // A restored cluster has the secrets, but not the blobs.
+            Err(CliError::Call {
+                code: Code::NotFound,
+                ..
+            }) => {}
+            result => return result.map(|()| Some(ticket)),
+        }
+    }
+    Ok(None)
+}
+
+impl Plan {
+    /// Plans to store a source unless the managers have it, and returns the name of its ticket.
+    pub(super) async fn store(&mut self, client: Option<&Client>, seed: &Seed) -> Result<String> {
+        if self.level < STORED_CONTENT {
+            return Err(CliError::Failed(format!(
+                "{}: {} is too large for secrets and configs, so it needs feature level \
+                 {STORED_CONTENT}; nothing was changed\nhint: upgrade all managers",
+                seed.field, seed.shown
+            )));
+        }
+        let checksum = checksum(seed).map_err(|why| unreadable(seed, why))?;
+        if let Some(client) = client
+            && let Some(ticket) = find(client, seed, checksum).await?
+        {
+            let key = (Kind::Secret, ticket.name.clone());
+            self.file_ids.insert(key, ticket.id);
+            return Ok(ticket.name);
+        }
+        let (key, seed) = (Key::generate(), seed.clone());
+        let stem: String = seed.volume.chars().take(STEM_BYTES_MAX).collect();
+        let name = format!("{stem}-{:012x}", u64::from_be_bytes(key.id()) >> 16);
+        // The value is known only once the archive is encrypted.
+        let mut ticket = File::new(&seed.secret(&self.stack.name, name.clone(), vec![0]));
+        let labels = &mut ticket.new.labels;
+        labels.insert(SOURCE_LABEL.to_owned(), seed.volume.clone());
+        ticket.upload = Some(Upload {
+            seed,
+            key,
+            checksum,
+        });
+        self.files.push(ticket);
+        Ok(name)
+    }
+}
+
+impl Upload {
+    /// Sends the archive, and creates its secrets. Returns the ID of the ticket.
+    pub(crate) async fn send(&self, client: &Client, ticket: &NewEntry) -> Result<String> {
+        let seed = &self.seed;
+        let (mut archive, blob) = self.encrypt().map_err(|why| unreadable(seed, why))?;
+        let size = human::bytes(blob.size_bytes);
+        out::note(&format!("sending {} ({size})", seed.shown));
+        let secret = |name: String, data: Vec<u8>| NewEntry {
+            name,
+            labels: ticket.labels.clone(),
+            data,
+            ..NewEntry::default()
+        };
+        let key = *self.key.expose();
+        let mut own = secret(ticket.name.clone(), Ticket { key, blob }.to_bytes());
+        own.labels.insert(BLOB_LABEL.to_owned(), blob_label(blob));
+        let id = self.put(client, (&mut archive, blob), &own).await?;
+        // The checksum comes last, so that no deploy reuses an unfinished upload.
+        let name = format!("{}{CHECKSUM_SUFFIX}", ticket.name);
+        let checksum = secret(name, self.checksum.0.to_vec());
+        Kind::Secret.create(client, &checksum).await?;
+        Ok(id)
+    }
+
+    /// Gets the archive to a majority of the managers, and returns the ID of its new ticket.
+    async fn put(
+        &self,
+        client: &Client,
+        (archive, blob): (&mut std::fs::File, Blob),
+        ticket: &NewEntry,
+    ) -> Result<String> {
+        let (mut id, mut attempts) = (None, 0);
+        loop {
+            attempts += 1;
+            let attempt = async {
+                upload(client, &self.seed, archive, blob).await?;
+                let created = match id.clone() {
+                    Some(created) => created,
+                    None => Kind::Secret.create(client, ticket).await?,
+                };
+                id = Some(created.clone());
+                commit(client, &self.seed, blob).await.map(|()| created)
+            };
+            match Box::pin(attempt).await {
+                Err(CliError::Call {
+                    code: Code::Aborted | Code::Unavailable | Code::NotFound,
+                    why,
+                    ..
+                }) if attempts < ATTEMPTS_MAX => {
+                    out::note(&format!("{}: {why}; retrying", self.seed.shown));
+                }
+                done => return done,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Writes the encrypted archive to a temporary file, because an upload begins with its digest.
+    fn encrypt(&self) -> io::Result<(std::fs::File, Blob)> {
+        // `/tmp` is often in memory.
+        let file = match std::env::var_os("TMPDIR") {
+            Some(_) => tempfile::tempfile(),
+            None => tempfile::tempfile_in("/var/tmp").or_else(|_| tempfile::tempfile()),
+        }?;
+        let sealer = StreamSealer::new(&self.key, BufWriter::new(file));
+        let mut file = self.seed.pack(sealer, true)?.finish()?.into_inner()?;
+        file.rewind()?;
+        let mut hasher = Hasher::default();
+        let size_bytes = io::copy(&mut file, &mut hasher)?;
+        let digest = hasher.finish();
+        Ok((file, Blob { digest, size_bytes }))
+    }
+}
+
+fn attempt(seed: &Seed) -> String {
+    format!("store {}", seed.shown)
+}
+
+/// Sends the archive unless the leader has it. There is no timeout, since the time depends on the
+/// size.
+async fn upload(client: &Client, seed: &Seed, file: &mut std::fs::File, blob: Blob) -> Result<()> {
+    let (attempt, mut store) = (attempt(seed), client.image_store());
+    let missing = call(&attempt, store.prepare_content(ImageBlob::from(blob))).await?;
+    if missing.blobs.is_empty() {
+        return Ok(());
+    }
+    let (sink, mut chunks) = mpsc::channel(4);
+    let chunks = futures_util::stream::poll_fn(move |context| chunks.poll_recv(context));
+    tokio::select! {
+        stored = Box::pin(store.upload(chunks)) => {
+            let failed = |status| CliError::call(&attempt, &map_transport_error(status));
+            stored.map(drop).map_err(failed)
+        }
+        Err(why) = read(file, blob, sink) => Err(unreadable(seed, why)),
+    }
+}
+
+async fn read(
+    file: &mut std::fs::File,
+    blob: Blob,
+    sink: mpsc::Sender<BlobChunk>,
+) -> io::Result<()> {
+    file.rewind()?;
+    let mut first = Some(blob.into());
+    loop {
+        let mut data = Vec::new();
+        let length = file.take(CHUNK_BYTES).read_to_end(&mut data)?;
+        let (blob, data) = (first.take(), data.into());
+        if length == 0 || sink.send(BlobChunk { blob, data }).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
+    let mut store = client.image_store();
+    let committed = Box::pin(store.commit_content(ImageBlob::from(blob))).await;
+    let failed = |status| CliError::call(&attempt(seed), &map_transport_error(status));
+    committed.map(drop).map_err(failed)
+}
+
+/// Removes the archives of a stack that no service uses or can roll back to.
+pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
+    let mut secrets = secrets_with(client, STACK_LABEL, stack).await?;
+    secrets.retain(|secret| secret.labels.contains_key(SOURCE_LABEL));
+    if secrets.is_empty() {
+        return Ok(());
+    }
+    let services = remove::services(client, Some(stack)).await?;
+    let specs = services
+        .iter()
+        .flat_map(|s| s.spec.iter().chain(&s.previous_spec));
+    let used = specs.filter_map(container).flat_map(|c| &c.secrets);
+    let used: BTreeSet<_> = used.map(|secret| secret.secret_name.as_str()).collect();
+    for Entry { name, .. } in &secrets {
+        if !used.contains(name.strip_suffix(CHECKSUM_SUFFIX).unwrap_or(name)) {
+            Kind::Secret.remove(client, name).await?;
+        }
+    }
+    Ok(())
+}

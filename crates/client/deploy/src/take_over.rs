@@ -1,0 +1,405 @@
+//! Replaces a project that runs under Docker Compose on a node.
+//!
+//! The old containers are stopped and kept, and their data becomes the volumes of the services
+//! where it lies. If the deploy fails, all of that is undone. Every step may be repeated, so a
+//! take-over that was killed is continued by running it again.
+
+mod survey;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use compose::Stack;
+use futures_util::future::join_all;
+use manager_client::client::{CALL_TIMEOUT, Client};
+use manager_client::error::{CliError, Result};
+use manager_client::resolve::Named;
+use manager_client::wait::WaitArgs;
+use manager_client::{list, out, service};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+use types::NodeState;
+use wire::swarm::v1::volume_location::Status;
+
+use self::survey::Container;
+use crate::adoption::{Adoption, Node, parameter};
+use crate::plan::Plan;
+use crate::remove;
+use crate::volumes::{Volumes, feature_level};
+
+/// How long the deploy may take unless the user says otherwise. The project is down meanwhile.
+const DEPLOY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// How long removed services may take to stop, and then to release the ports of the old containers.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The containers of a project on one node.
+struct Found<'a> {
+    node: Node<'a>,
+    can_adopt: bool,
+    containers: Vec<Container>,
+}
+
+/// A project under Docker Compose, and how a stack replaces it.
+pub struct TakeOver<'a> {
+    node: Node<'a>,
+    stack: String,
+    services: Vec<String>,
+    containers: Vec<Container>,
+    adoptions: Vec<Adoption>,
+    /// The volumes that an earlier attempt has left.
+    leftovers: Vec<String>,
+}
+
+/// What a take-over has begun to change.
+#[derive(Default)]
+struct Progress {
+    created: usize,
+    /// The restart policies of the containers, by ID.
+    policies: BTreeMap<String, Value>,
+    filled: usize,
+    is_deploying: bool,
+}
+
+/// Asks one node for the containers of a project.
+async fn ask<'a>(
+    client: &'a Client,
+    known: types::Node,
+    project: &str,
+) -> Result<Found<'a>, String> {
+    let node = Node {
+        client,
+        id: known.id.to_string(),
+        name: known.hostname().to_owned(),
+    };
+    let silent = || format!("node {} does not answer", known.hostname());
+    if known.status.state == NodeState::Down {
+        return Err(silent());
+    }
+    let filter = json!({"label": [format!("com.docker.compose.project={project}")]});
+    let filter = parameter("filters", &filter.to_string());
+    let target = format!("containers/json?all=1&{filter}");
+    let asked = Box::pin(node.ask("list the containers", ("GET", &target), None));
+    let answer = timeout(CALL_TIMEOUT, asked).await.map_err(|_| silent())?;
+    let list = answer.map_err(|error| error.to_string())?.json();
+    let mut plugins = known.description.iter().flat_map(|d| &d.engine.plugins);
+    Ok(Found {
+        can_adopt: plugins.any(|plugin| *plugin == types::seed::stored_plugin()),
+        containers: survey::containers(&list),
+        node,
+    })
+}
+
+/// Asks all nodes for the containers of a project. Also returns the failures.
+async fn search<'a>(client: &'a Client, project: &str) -> Result<(Vec<Found<'a>>, Vec<String>)> {
+    let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for answer in join_all(
+        nodes
+            .flat_map(types::Node::try_from)
+            .map(|node| ask(client, node, project)),
+    )
+    .await
+    {
+        match answer {
+            Ok(one) if one.containers.is_empty() => {}
+            Ok(one) => found.push(one),
+            Err(why) => failures.push(why),
+        }
+    }
+    // Stopped containers on other nodes are older than the running ones.
+    if found.iter().any(Found::is_running) {
+        found.retain(Found::is_running);
+    }
+    Ok((found, failures))
+}
+
+impl Found<'_> {
+    fn is_running(&self) -> bool {
+        self.containers.iter().any(|container| container.is_running)
+    }
+}
+
+async fn deployed(client: &Client, stack: &str, wanted: &[String]) -> Result<Vec<String>> {
+    let services = remove::services(client, Some(stack)).await?;
+    let names = services.iter().map(|service| service.name().to_owned());
+    Ok(names.filter(|name| wanted.contains(name)).collect())
+}
+
+fn refusal(stack: &str, why: impl std::fmt::Display) -> CliError {
+    CliError::Failed(format!(
+        "cannot take over project {stack}, nothing was changed: {why}"
+    ))
+}
+
+impl Plan {
+    /// Warns if a new service's project still runs under Docker Compose on a node.
+    pub async fn warn_of_docker_compose(&self, client: &Client) {
+        let (project, mut services) = (&self.stack.name, self.stack.services.iter());
+        if services.all(|service| self.services.contains_key(&service.name)) {
+            return;
+        }
+        let (found, _) = Box::pin(search(client, project)).await.unwrap_or_default();
+        for one in found.iter().filter(|one| one.is_running()) {
+            out::note_with_hints(&format!(
+                "warning: project {project} also runs under Docker Compose on node {}\nhint: \
+                 deploy with --take-over to stop it and keep its data",
+                one.node.name
+            ));
+        }
+    }
+}
+
+impl<'a> TakeOver<'a> {
+    /// Finds the project, and drops the seeds of the stack whose data the project has. `names` maps
+    /// the names of services in the cluster to those in the files. Returns `None` if the project
+    /// has been taken over already. Nothing is changed.
+    ///
+    /// # Errors
+    /// If no single node has the project, or some of its data could not be kept.
+    pub async fn prepare(
+        client: &'a Client,
+        stack: &mut Stack,
+        names: &BTreeMap<String, String>,
+    ) -> Result<Option<Self>> {
+        let services: Vec<_> = stack.services.iter().map(|s| s.name.clone()).collect();
+        let (found, failures) = Box::pin(search(client, &stack.name)).await?;
+        let deployed = deployed(client, &stack.name, &services).await?;
+        let is_replaced = |old: &Container| {
+            let mut missing = services.iter().filter(|name| !deployed.contains(name));
+            !old.is_running && !missing.any(|name| names.get(name) == Some(&old.service))
+        };
+        if !deployed.is_empty()
+            && found
+                .iter()
+                .flat_map(|one| &one.containers)
+                .all(is_replaced)
+        {
+            out::note(
+                "Docker Compose no longer runs the project, so there is nothing to take over",
+            );
+            return Ok(None);
+        }
+        let found = only(found, &failures).map_err(|why| refusal(&stack.name, why))?;
+        let level = types::level::STORED_CONTENT;
+        if !found.can_adopt || feature_level(client).await? < level {
+            let why = format!(
+                "it needs feature level {level}, and on node {} swarmd 0.4.0 with a local Docker \
+                 Engine that is not rootless",
+                found.node.name
+            );
+            return Err(refusal(&stack.name, why));
+        }
+        let specs = stack.services.iter();
+        let specs = specs.filter_map(|s| Some((names.get(&s.name)?.as_str(), &s.spec)));
+        let specs: BTreeMap<_, _> = specs.collect();
+        let adoptions = survey::adoptions(&found.containers, &specs);
+        for old in found.containers.iter().filter(|old| old.is_running) {
+            if !specs.contains_key(old.service.as_str()) {
+                let name = &old.name;
+                out::note(&format!(
+                    "warning: container {name} will be stopped, and no service replaces it"
+                ));
+            }
+        }
+        let mut this = Self {
+            adoptions: adoptions.map_err(|why| refusal(&stack.name, why))?,
+            node: found.node,
+            stack: stack.name.clone(),
+            services,
+            containers: found.containers,
+            leftovers: Vec::new(),
+        };
+        Box::pin(this.check_volumes()).await?;
+        let is_adopted = |name: &str| this.adoptions.iter().any(|one| one.volume == name);
+        stack.seeds.retain(|seed| !is_adopted(&seed.volume));
+        Ok(Some(this))
+    }
+
+    /// Refuses to choose between the project's data and other data in a volume of the same name.
+    async fn check_volumes(&mut self) -> Result<()> {
+        let volumes = Volumes::list(self.node.client).await?;
+        for one in &mut self.adoptions {
+            let name = one.volume.clone();
+            for at in volumes.copies(&name) {
+                let is_here = at.node_id == self.node.id;
+                let is_other = match one.origin.source() {
+                    None => !is_here && !at.slots.is_empty(),
+                    Some(_) => !is_here || !self.node.has_begun(one).await?,
+                };
+                if is_other {
+                    let why = format!(
+                        "volume {name} has other data on node {}\nhint: if you do not need that \
+                         data, remove the project from the cluster, and then that volume",
+                        at.hostname
+                    );
+                    return Err(refusal(&self.stack, why));
+                }
+                one.is_pinned &= !(is_here && at.status() == Status::Shared);
+                self.leftovers.push(name.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists what the take-over would do, for a dry run.
+    pub fn diff(&self) -> Vec<String> {
+        let node = &self.node.name;
+        let running = self.containers.iter().filter(|old| old.is_running);
+        let stops = running.map(|old| format!("- container {} (stopped on node {node})", old.name));
+        let volumes = self.adoptions.iter().map(|one| match one.origin.source() {
+            Some(source) => format!("+ volume {} (from {source} on node {node})", one.volume),
+            None => format!("  volume {} (kept on node {node})", one.volume),
+        });
+        stops.chain(volumes).collect()
+    }
+
+    /// Stops the project and applies the plan. If that fails or is interrupted, starts the project
+    /// again.
+    ///
+    /// # Errors
+    /// The cause of the failure, and what became of the project.
+    pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<()> {
+        let wait = WaitArgs {
+            timeout: wait.timeout.or(Some(DEPLOY_TIMEOUT)),
+            ..wait.clone()
+        };
+        let mut progress = Progress::default();
+        let result = tokio::select! {
+            biased;
+            _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".to_owned())),
+            result = Box::pin(self.replace(plan, &wait, &mut progress)) => result,
+        };
+        let (project, node) = (&self.stack, &self.node.name);
+        let Err(cause) = result else {
+            out::note(&format!("took over project {project} on node {node}"));
+            return Ok(());
+        };
+        out::note(&format!("giving project {project} back to Docker Compose"));
+        let outcome = match Box::pin(self.undo(&progress)).await {
+            Ok(()) => format!("project {project} is back under Docker Compose on node {node}"),
+            Err(why) => format!(
+                "project {project} could not be given back to Docker Compose: {why}\nhint: its \
+                 data is on node {node}; deploy with --take-over again to continue"
+            ),
+        };
+        Err(match cause {
+            CliError::NotConverged(why) => CliError::NotConverged(format!("{why}\n{outcome}")),
+            cause => CliError::Failed(format!("{cause}\n{outcome}")),
+        })
+    }
+
+    async fn replace(&self, plan: Plan, wait: &WaitArgs, progress: &mut Progress) -> Result<()> {
+        // A task that waits for an old container would start as soon as that stops.
+        self.remove_services().await?;
+        for one in &self.adoptions {
+            self.node.create(&self.stack, one).await?;
+            progress.created += 1;
+        }
+        for one in &self.adoptions {
+            self.node.pin(one).await?;
+        }
+        for old in self.containers.iter().rev() {
+            let (name, path) = (&old.name, format!("containers/{}/json", old.id));
+            let attempt = format!("inspect container {name}");
+            let found = self.node.ask(&attempt, ("GET", &path), None).await?.json();
+            let policy = found["HostConfig"]["RestartPolicy"].clone();
+            progress.policies.insert(old.id.clone(), policy);
+            // With `restart: always`, the engine would start it again after a reboot.
+            let never = json!({"RestartPolicy": {"Name": "no"}});
+            self.control(old, "update", Some(never)).await?;
+            self.control(old, "stop", None).await?;
+            if old.is_running {
+                out::print(&format!("stopped container {name}"))?;
+            }
+        }
+        for one in &self.adoptions {
+            progress.filled += 1;
+            self.node.fill(one).await?;
+        }
+        progress.is_deploying = true;
+        Box::pin(plan.apply(self.node.client, wait)).await
+    }
+
+    async fn undo(&self, progress: &Progress) -> Result<()> {
+        // The old containers must never run beside a task, or without their data.
+        self.remove_services().await?;
+        for (at, one) in self.adoptions.iter().enumerate().take(progress.filled) {
+            let has_failed = at + 1 == progress.filled && !progress.is_deploying;
+            match self.node.give_back(one).await {
+                // Both volumes have data, and the old one has kept its own.
+                Err(_) if has_failed && self.leftovers.contains(&one.volume) => {}
+                result => result?,
+            }
+        }
+        for old in &self.containers {
+            if let Some(policy) = progress.policies.get(&old.id) {
+                let body = json!({"RestartPolicy": policy});
+                self.control(old, "update", Some(body)).await?;
+                self.start_again(old).await?;
+            }
+        }
+        let is_new = |one: &&Adoption| {
+            one.origin.source().is_some() && !self.leftovers.contains(&one.volume)
+        };
+        for one in self.adoptions[..progress.created].iter().filter(is_new) {
+            if let Err(why) = self.node.discard(one).await {
+                out::note(&format!("warning: {why}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn start_again(&self, old: &Container) -> Result<()> {
+        if !old.is_running {
+            return Ok(());
+        }
+        let began = Instant::now();
+        while let Err(error) = self.control(old, "start", None).await {
+            if began.elapsed() > START_TIMEOUT {
+                return Err(error);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        out::note(&format!("started container {}", old.name));
+        Ok(())
+    }
+
+    async fn control(&self, old: &Container, operation: &str, body: Option<Value>) -> Result<()> {
+        let attempt = format!("{operation} container {}", old.name);
+        let path = format!("containers/{}/{operation}", old.id);
+        self.node
+            .ask(&attempt, ("POST", &path), body)
+            .await
+            .map(drop)
+    }
+
+    async fn remove_services(&self) -> Result<()> {
+        let client = self.node.client;
+        let wait = WaitArgs {
+            timeout: Some(STOP_TIMEOUT),
+            ..WaitArgs::default()
+        };
+        let names = deployed(client, &self.stack, &self.services).await?;
+        Box::pin(service::remove_all(client, &names, &wait)).await
+    }
+}
+
+/// The one node that has the project.
+fn only<'a>(mut found: Vec<Found<'a>>, failures: &[String]) -> Result<Found<'a>, String> {
+    let names: Vec<_> = found.iter().map(|one| one.node.name.clone()).collect();
+    match (found.pop(), failures.first()) {
+        (Some(one), _) if found.is_empty() => Ok(one),
+        (Some(_), _) => Err(format!(
+            "nodes {} all have its containers\nhint: run docker compose down on all but one",
+            names.join(", ")
+        )),
+        (None, Some(why)) => Err(format!("no node is known to have its containers ({why})")),
+        (None, None) => Err(
+            "no node has its containers\nhint: join its machine to the cluster, or deploy without \
+             --take-over"
+                .to_owned(),
+        ),
+    }
+}

@@ -1,0 +1,49 @@
+//! What a deploy needs to know of the cluster's volumes.
+
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use wire::swarm::v1::volume_location::Status;
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, StatusRequest, VolumeLocation};
+
+/// The volumes of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Volumes(pub Vec<LocalVolume>);
+
+impl Volumes {
+    /// Lists the volumes. A leader that is too old for that knows of none.
+    pub(crate) async fn list(client: &Client) -> Result<Self> {
+        const ATTEMPT: &str = "list volumes";
+        let (mut volumes, mut all) = (client.volumes(), Vec::new());
+        let request = ListLocalVolumesRequest::default();
+        let mut stream = match call(ATTEMPT, volumes.list(request)).await {
+            Err(error) if error.is_unimplemented() => return Ok(Self::default()),
+            opened => opened?,
+        };
+        let failed = |status| CliError::call(ATTEMPT, &status);
+        while let Some(volume) = stream.message().await.map_err(failed)? {
+            all.push(volume);
+        }
+        Ok(Self(all))
+    }
+
+    /// The copies of a volume that exist, those with a claim first.
+    pub(crate) fn copies(&self, name: &str) -> Vec<&VolumeLocation> {
+        let named = self.0.iter().filter(|volume| volume.name == name);
+        let mut all: Vec<_> = named.flat_map(|volume| &volume.locations).collect();
+        all.retain(|at| !at.is_planned && at.status() != Status::Missing);
+        all.sort_by_key(|at| at.slots.is_empty());
+        all
+    }
+}
+
+/// The feature level of the cluster.
+///
+/// # Errors
+/// If the request fails.
+pub async fn feature_level(client: &Client) -> Result<u32> {
+    let mut cluster = client.cluster();
+    match call("read the feature level", cluster.status(StatusRequest {})).await {
+        Err(error) if error.is_unimplemented() => Ok(types::level::OLDEST),
+        status => Ok(status?.feature_level),
+    }
+}

@@ -1,0 +1,69 @@
+//! Gets a task's volumes ready for its container.
+
+use bollard::models::{ContainerCreateBody, Mount as EngineMount};
+use executor::{ExecError, TaskRun};
+use types::container::Mount;
+use types::image_volume;
+
+use super::Lifecycle;
+use crate::engine::{is_not_found, root_cause};
+use crate::volumes::{file, image};
+
+/// The result of adding the volumes of a task's image.
+pub(super) enum ImageVolumes {
+    None,
+    Added,
+    /// The image is not on the node, in the engine's words.
+    Unknown(String),
+}
+
+impl Lifecycle {
+    /// Adds named mounts for the volumes that only the task's image declares, if it keeps them.
+    pub(super) async fn add_image_volumes(
+        &self,
+        run: &TaskRun,
+        mounts: &[Mount],
+        body: &mut ContainerCreateBody,
+    ) -> Result<ImageVolumes, ExecError> {
+        if !image_volume::are_kept(&run.task.service_spec) {
+            return Ok(ImageVolumes::None);
+        }
+        let name = body.image.as_deref().unwrap_or_default();
+        let found = match self.engine.docker().inspect_image(name).await {
+            Ok(found) => found,
+            Err(e) if is_not_found(&e) => return Ok(ImageVolumes::Unknown(root_cause(&e))),
+            Err(e) => return Err(self.engine.query_error("cannot inspect the image", &e)),
+        };
+        let declared = found.config.and_then(|config| config.volumes);
+        let named = image::mounts(run, mounts, &declared.unwrap_or_default());
+        if named.is_empty() {
+            return Ok(ImageVolumes::None);
+        }
+        add(body, named);
+        Ok(ImageVolumes::Added)
+    }
+
+    /// Gives new volumes their initial content, and mounts the single files among them that the
+    /// engine cannot mount itself.
+    pub(super) async fn fill_volumes(
+        &self,
+        run: &TaskRun,
+        mounts: &[Mount],
+        body: &mut ContainerCreateBody,
+    ) -> Result<(), ExecError> {
+        let (engine, offset) = (&self.engine, self.files.offset());
+        let filled = self
+            .seeder
+            .fill(engine, &self.images.loader, run, mounts, offset);
+        Box::pin(filled).await?;
+        add(body, file::mounts(engine, run.id(), mounts).await?);
+        Ok(())
+    }
+}
+
+fn add(body: &mut ContainerCreateBody, mounts: Vec<EngineMount>) {
+    if !mounts.is_empty() {
+        let host = body.host_config.get_or_insert_default();
+        host.mounts.get_or_insert_default().extend(mounts);
+    }
+}

@@ -1,0 +1,54 @@
+//! Gives names to the volumes that only a task's image declares (see [`types::image_volume`]).
+
+use std::collections::BTreeSet;
+
+use bollard::models::{Mount as EngineMount, MountType, MountVolumeOptions};
+use executor::{TaskFile, TaskRun};
+use types::container::Mount;
+use types::image_volume::{name, normalized};
+use types::naming::STACK_LABEL;
+
+/// Returns a mount for each path in `declared` at which the task mounts nothing itself.
+pub(crate) fn mounts(run: &TaskRun, own: &[Mount], declared: &[String]) -> Vec<EngineMount> {
+    let targets = own.iter().map(|mount| mount.target.clone());
+    let targets = targets.chain(run.files.iter().map(TaskFile::path));
+    let covered: BTreeSet<_> = targets.map(|target| normalized(&target)).collect();
+    let declared: BTreeSet<_> = declared.iter().map(|path| normalized(path)).collect();
+    let service = run.task.service_annotations();
+    let stack = service.labels.get_key_value(STACK_LABEL);
+    let labels = stack.map(|(key, value)| [(key.clone(), value.clone())].into());
+    let mount = |target: &String| EngineMount {
+        typ: Some(MountType::VOLUME),
+        source: Some(name(&service.name, run.task.slot, target)),
+        target: Some(target.clone()),
+        volume_options: Some(MountVolumeOptions {
+            labels: labels.clone(),
+            ..MountVolumeOptions::default()
+        }),
+        ..EngineMount::default()
+    };
+    declared.difference(&covered).map(mount).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use executor::{NodeFacts, testing};
+
+    use super::*;
+
+    #[test]
+    fn names_only_the_paths_at_which_the_task_mounts_nothing() {
+        let run = TaskRun::new(testing::task("db", |_| {}).into(), NodeFacts::default());
+        let own = ["/cache/", "/data/below", "/var"].map(|target| Mount {
+            target: target.to_owned(),
+            ..Mount::default()
+        });
+        let declared = ["/data", "/data/", "/cache", "/var/log"].map(str::to_owned);
+        let named = mounts(&run, &own, &declared).into_iter();
+        let named: Vec<_> = named
+            .map(|m| (m.source.unwrap(), m.target.unwrap()))
+            .collect();
+        let expected = ["/data", "/var/log"].map(|path| (name("db", 1, path), path.to_owned()));
+        assert_eq!(named, expected);
+    }
+}

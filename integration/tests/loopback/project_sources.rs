@@ -1,0 +1,110 @@
+//! What `compose up` sends of a project's files, and when it sends nothing.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use integration::{Cluster, Output};
+
+use crate::commands::{assert_has, ctl};
+use crate::support::SOON;
+
+const SECRET: &[u8] = b"a line that only the task may read\n";
+
+fn project(cluster: &Cluster, volumes: &str) -> Result<PathBuf> {
+    let dir = cluster.dir().join("shop");
+    fs::create_dir_all(dir.join("files"))?;
+    let quick = "deploy: {update_config: {monitor: 1ms}}";
+    let file = format!("services: {{web: {{image: a, {quick}, volumes: [{volumes}]}}}}");
+    fs::write(dir.join("compose.yaml"), file)?;
+    Ok(dir)
+}
+
+fn compose(cluster: &Cluster, line: &str) -> Result<Output> {
+    let file = cluster.dir().join("shop/compose.yaml");
+    ctl(cluster, &format!("compose -f {} {line}", file.display()))
+}
+
+fn up(cluster: &Cluster) -> Result<Output> {
+    compose(cluster, "up -d --pull never --wait-timeout 90")
+}
+
+/// Waits until a manager has this many blobs, and returns them.
+fn blobs(cluster: &Cluster, node: usize, count: usize) -> Result<Vec<PathBuf>> {
+    cluster.wait(&format!("{count} blobs on node {node}"), SOON, |cluster| {
+        let listed = fs::read_dir(cluster.node(node).state_dir.join("images"))?;
+        let paths: Vec<_> = listed.flatten().map(|entry| entry.path()).collect();
+        Ok((paths.len() == count).then_some(paths))
+    })
+}
+
+#[test]
+fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()> {
+    for length in [10, 17 << 20] {
+        let mut cluster = Cluster::loopback("sim")?;
+        cluster.form(1, 0)?;
+        let rows = project(&cluster, "./files:/files")?.join("files/rows");
+        fs::write(&rows, vec![b'a'; length])?;
+        assert_has(up(&cluster)?.err, "./files is copied to volume shop_files-");
+        let again = up(&cluster)?;
+        assert_has(&again.err, "the data of ./files is kept in volume");
+        assert_eq!(again.ok()?, "unchanged service shop_web\n");
+
+        fs::write(&rows, vec![b'b'; length])?;
+        let preview = compose(&cluster, "--dry-run up --pull never")?;
+        assert_eq!(preview.ok()?, "  service shop_web (unchanged)\n");
+        let edited = up(&cluster)?;
+        assert_has(&edited.err, "has changed, but the change is not deployed");
+        assert_eq!(edited.ok()?, "unchanged service shop_web\n");
+
+        compose(&cluster, "down")?.ok()?;
+        assert_has(up(&cluster)?.err, "./files is not deployed");
+        assert_eq!(ctl(&cluster, "secret ls -q")?.ok()?, "");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_large_source_is_encrypted_on_the_managers_for_as_long_as_it_is_needed() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(2, 0)?;
+    let page = project(&cluster, "./files:/files:ro")?.join("files/page");
+    let deploy = |version: usize| {
+        fs::write(&page, SECRET.repeat(40_000 + version))?;
+        up(&cluster)?.ok()
+    };
+    assert_has(deploy(1)?, "created service shop_web");
+    let stored = fs::read(&blobs(&cluster, 1, 1)?[0])?;
+    assert!(stored.len() > 1 << 20 && !stored.windows(SECRET.len()).any(|part| part == SECRET));
+    assert_eq!(deploy(1)?, "unchanged service shop_web\n");
+
+    // The previous version stays for a rollback.
+    for version in [2, 3] {
+        assert_has(deploy(version)?, "updated service shop_web");
+    }
+    blobs(&cluster, 1, 2)?;
+    assert_eq!(deploy(2)?, "updated service shop_web\n");
+
+    // A restored cluster has the secrets without the blobs.
+    for node in [0, 1] {
+        blobs(&cluster, node, 2)?
+            .iter()
+            .try_for_each(fs::remove_file)?;
+    }
+    assert_has(deploy(2)?, "created secret shop_files-");
+    blobs(&cluster, 1, 1)?;
+    compose(&cluster, "down")?.ok()?;
+    blobs(&cluster, 0, 0)?;
+    blobs(&cluster, 1, 0).map(drop)
+}
+
+#[test]
+fn a_deployer_stores_a_large_source_through_a_follower() -> Result<()> {
+    let site = crate::users::Site::new()?;
+    let dir = project(&site.cluster, "./files:/files:ro, ./data:/data")?;
+    fs::write(dir.join("files/page"), SECRET.repeat(40_000))?;
+    let up = "as ci compose -f shop/compose.yaml up -d --pull never --wait-timeout 90";
+    assert_has(site.ok(up)?, "created service shop_web");
+    assert_eq!(site.ok(up)?, "unchanged service shop_web\n");
+    site.ok("as ci compose -f shop/compose.yaml down").map(drop)
+}

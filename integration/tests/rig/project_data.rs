@@ -1,0 +1,340 @@
+//! A project's data on real engines: image volumes, its own files, and coming from Docker Compose.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, Engine, Output, program_or_skip, rig_with_or_skip};
+
+use crate::support::{IMAGE, cluster};
+
+const SLOW: Duration = Duration::from_secs(180);
+
+/// What every service has. Its image declares `/var/db`.
+const BASE: &str = "x-base: &base
+  image: withvolume
+  init: true
+  restart: always
+  stop_signal: SIGKILL
+  deploy: {update_config: {monitor: 3s}, restart_policy: {delay: 100ms}}
+";
+
+/// A project named `shop`.
+struct Shop {
+    cluster: Cluster,
+    dir: PathBuf,
+}
+
+impl Shop {
+    fn new(cluster: Cluster, services: &str) -> Result<Self> {
+        for host in 1..=cluster.nodes().len() {
+            let docker = |line: &[&str]| cluster.rig()?.docker(host, line)?.ok();
+            docker(&["create", "--name=base", "--network=none", IMAGE])?;
+            docker(&["commit", "--change=VOLUME /var/db", "base", "withvolume"])?;
+        }
+        let dir = cluster.dir().join("shop");
+        let shop = Self { cluster, dir };
+        shop.write("compose.yaml", format!("{BASE}{services}"))?;
+        Ok(shop)
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        let path = self.dir.join(name);
+        path.parent().into_iter().try_for_each(fs::create_dir_all)?;
+        Ok(fs::write(path, content)?)
+    }
+
+    fn ctl(&self, line: &str) -> Result<Output> {
+        self.cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn compose(&self, line: &str) -> Result<Output> {
+        let dir = self.dir.display();
+        self.ctl(&format!("compose --project-directory {dir} {line}"))
+    }
+
+    /// Deploys the project, and returns all output.
+    fn up(&self, flags: &str) -> Result<String> {
+        let output = self.compose(format!("up -d --pull never {flags}").trim_end())?;
+        Ok(output.err.clone() + &output.ok()?)
+    }
+
+    fn docker(&self, host: usize, line: &str) -> Result<String> {
+        let words: Vec<_> = line.split(' ').collect();
+        self.cluster.rig()?.docker(host, &words)?.ok()
+    }
+
+    /// Waits until a script in a task prints this.
+    fn sees(&self, service: &str, script: &str, expected: &str) -> Result<()> {
+        self.cluster
+            .wait(&format!("{service} to see {expected:?}"), SLOW, |cluster| {
+                let seen = cluster
+                    .ctl(0, &["exec", service, "sh", "-c", script])?
+                    .ok()?;
+                ensure!(seen == expected, "{seen}");
+                Ok(Some(()))
+            })
+    }
+
+    fn says(&self, line: &str, part: &str) -> Result<()> {
+        self.cluster
+            .wait(&format!("{line} to say {part}"), SLOW, |_| {
+                let output = self.ctl(line)?;
+                ensure!(
+                    output.out.contains(part) || output.err.contains(part),
+                    "{output:?}"
+                );
+                Ok(Some(()))
+            })
+    }
+}
+
+fn has(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in:\n{text}");
+}
+
+const COUNTS_STARTS: &str = "services:
+  db: {<<: *base, command: sh -c 'echo row >> /var/db/rows; exec sleep 900', volumes: []}";
+
+const ROWS: &str = "wc -l < /var/db/rows";
+
+#[test]
+#[ignore = "soak: deploys a project six times, and loses a node"]
+fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let mut shop = Shop::new(cluster, COUNTS_STARTS)?;
+    shop.ctl("node update --availability pause n1")?.ok()?;
+    let warning = "keeps /var/db in a volume that only its image declares; if node n2 is lost";
+    has(&shop.up("")?, warning);
+    shop.ctl("node update --availability active n1")?.ok()?;
+    shop.up("--force-recreate")?;
+    shop.sees("shop_db", ROWS, "2\n")?;
+    let container = shop.cluster.rig()?.containers(2, "shop_db")?.remove(0);
+    shop.docker(2, &format!("kill {container}"))?;
+    shop.sees("shop_db", ROWS, "3\n")?;
+    shop.compose("down")?.ok()?;
+    shop.up("")?;
+    shop.sees("shop_db", ROWS, "4\n")?;
+
+    shop.cluster.cut_power(1)?;
+    shop.sees("shop_db", ROWS, "1\n")?;
+    shop.cluster.power_on(1)?;
+    shop.says("volume ls", "its earlier data is on node n2")?;
+    let volume = shop.docker(2, "volume ls -q --filter name=shop_db")?;
+    shop.ctl(&format!("volume pin {} n2", volume.trim()))?
+        .ok()?;
+    shop.sees("shop_db", ROWS, "5\n")?;
+
+    // The warning's hint keeps the data.
+    let declared = COUNTS_STARTS.replace("volumes: []", "volumes: [/var/db]");
+    shop.write("compose.yaml", format!("{BASE}{declared}"))?;
+    assert!(!shop.up("")?.contains("only its image"));
+    shop.sees("shop_db", ROWS, "6\n")?;
+    shop.compose("down -v")?.ok()?;
+    for host in [1, 2] {
+        assert_eq!(shop.docker(host, "volume ls -q")?, "");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: deploys a project three times"]
+fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let shop = Shop::new(cluster, COUNTS_STARTS)?;
+    shop.up("")?;
+    let without_label = "service update -q --container-label-rm swarm.volume.image shop_db";
+    shop.ctl(without_label)?.ok()?;
+    let volume = shop.docker(1, "volume ls -q --filter name=shop_db")?;
+    shop.docker(1, "container prune --force")?;
+    shop.ctl(&format!("volume rm {}", volume.trim()))?.ok()?;
+    shop.sees("shop_db", ROWS, "1\n")?;
+
+    let output = shop.up("")?;
+    has(&output, "unchanged service shop_db");
+    has(&output, "deploy with --force-recreate to keep it");
+    shop.up("--force-recreate")?;
+    shop.sees("shop_db", ROWS, "2\n")
+}
+
+const FILES: &str = "services:
+  app:
+    <<: *base
+    user: '1000'
+    command: sh -c 'echo row >> /app.db; touch /empty/written; exec sleep 900'
+    volumes: [./app.db:/app.db, ./empty:/empty, ./large:/large, './site:/site:ro']
+";
+
+const NESTED: &str = "  admin:
+    <<: *base
+    command: sh -c 'echo new > /config/app.conf; exec sleep 900'
+    volumes: [./config:/config]
+  reader: {<<: *base, command: sleep 900, volumes: ['./config/app.conf:/app.conf:ro']}
+";
+
+fn sources_travel(engine: Engine, more: &str) -> Result<Option<Shop>> {
+    let Some(rig) = rig_with_or_skip(&[engine])? else {
+        return Ok(None);
+    };
+    let mut cluster = Cluster::on_rig(rig)?;
+    cluster.form(1, 0)?;
+    let shop = Shop::new(cluster, &format!("{FILES}{more}"))?;
+    shop.write("app.db", "first\n")?;
+    shop.write("config/app.conf", "old\n")?;
+    shop.write("empty/.gitkeep", "")?;
+    shop.write("large/base", vec![b'x'; 20 << 20])?;
+    (0..300).try_for_each(|n| shop.write(&format!("site/{n}"), "one\n"))?;
+    for (name, mode) in [("app.db", 0o600), ("empty", 0o750)] {
+        chown(shop.dir.join(name), Some(1000), Some(50))?;
+        fs::set_permissions(shop.dir.join(name), PermissionsExt::from_mode(mode))?;
+    }
+    let check = "cat /app.db /site/299; stat -c '%u:%g %a' /empty; ls /empty; wc -c < /large/base";
+    let rest = "1000:50 750\nwritten\n20971520\n";
+    shop.up("")?;
+    shop.sees("shop_app", check, &format!("first\nrow\none\n{rest}"))?;
+    shop.write("site/299", "two\n")?;
+    shop.write("app.db", "edited\n")?;
+    has(&shop.up("")?, "./app.db has changed, but the change is not");
+    shop.sees("shop_app", check, &format!("first\nrow\nrow\ntwo\n{rest}"))?;
+    Ok(Some(shop))
+}
+
+#[test]
+#[ignore = "soak: sends 20 MiB to a host"]
+fn files_and_directories_of_any_size_travel() -> Result<()> {
+    let Some(shop) = sources_travel(Engine::Docker28Containerd, NESTED)? else {
+        return Ok(());
+    };
+    shop.sees("shop_reader", "cat /app.conf", "new\n")?;
+    shop.compose("down")?.ok()?;
+    shop.cluster.wait("the read-only copies to go", SLOW, |_| {
+        let left = shop.docker(1, "volume ls -q --filter name=shop_site")?;
+        Ok(left.is_empty().then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: sends 20 MiB to a host"]
+fn a_file_is_writable_on_an_engine_without_subpaths() -> Result<()> {
+    sources_travel(Engine::System, "").map(drop)
+}
+
+const PLACES: [&str; 6] = [
+    "/named/f",
+    "/anonymous/f",
+    "/var/db/f",
+    "/dir/f",
+    "/file",
+    "/host/f",
+];
+
+/// Starts a project under Docker Compose on the worker. Each start adds a row to every place, and
+/// with `FAIL` it then fails.
+fn under_docker_compose() -> Result<Option<Shop>> {
+    let (Some(_), Some(cluster)) = (program_or_skip("docker-compose-5")?, cluster(1, 1)?) else {
+        return Ok(None);
+    };
+    let places = PLACES.join(" ");
+    let services = format!(
+        "services:
+  db:
+    <<: *base
+    network_mode: none
+    command: sh -c 'echo row | tee -a {places}; exec ${{RUN:-sleep 900}}'
+    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file, /run/srv/db:/host]
+volumes: {{data: }}"
+    );
+    let shop = Shop::new(cluster, &services)?;
+    shop.write("file", "")?;
+    let line = format!(
+        "docker-compose-5 --project-directory {} up -d",
+        shop.dir.display()
+    );
+    shop.cluster.rig()?.engine(2)?.ok(&line)?;
+    Ok(Some(shop))
+}
+
+/// A script that prints each distinct number of rows in the places.
+fn count_rows() -> String {
+    format!(
+        "for f in {}; do wc -l < $f; done | sort -u",
+        PLACES.join(" ")
+    )
+}
+
+#[test]
+#[ignore = "soak: runs Docker Compose on a host"]
+fn the_first_task_waits_for_docker_compose_and_a_take_over_keeps_all_data() -> Result<()> {
+    let Some(shop) = under_docker_compose()? else {
+        return Ok(());
+    };
+    shop.says("volume ls", "shop_data")?;
+    has(
+        &shop.up("--no-wait")?,
+        "also runs under Docker Compose on node n2",
+    );
+    shop.says(
+        "service ps --no-trunc shop_db",
+        "waiting for container shop-db-1",
+    )?;
+    has(&shop.up("--take-over --dry-run")?, "- container shop-db-1");
+
+    has(
+        &shop.up("--take-over")?,
+        "took over project shop on node n2",
+    );
+    shop.sees("shop_db", &count_rows(), "2\n")?;
+    let old = "inspect --format {{.State.Status}}/{{.HostConfig.RestartPolicy.Name}} shop-db-1";
+    assert_eq!(shop.docker(2, old)?, "exited/no\n");
+    assert_eq!(fs::read_to_string(shop.dir.join("dir/f"))?, "row\nrow\n");
+    has(&shop.up("--take-over")?, "unchanged service shop_db");
+
+    shop.docker(2, "rm --volumes shop-db-1")?;
+    shop.compose("down")?.ok()?;
+    shop.up("")?;
+    shop.sees("shop_db", &count_rows(), "3\n")?;
+
+    // A container that comes after the service holds no task back.
+    shop.docker(2, "run -d --network=none -v shop_data:/d busybox sleep 900")?;
+    shop.up("--force-recreate")?;
+    shop.sees("shop_db", &count_rows(), "4\n")
+}
+
+#[test]
+#[ignore = "soak: runs Docker Compose on a host"]
+fn a_failed_take_over_starts_the_old_project_again_with_its_data() -> Result<()> {
+    let Some(shop) = under_docker_compose()? else {
+        return Ok(());
+    };
+    shop.write(".env", "RUN=false")?;
+    let failed = shop.compose("up -d --pull never --take-over --wait-timeout 20")?;
+    assert_ne!(failed.code, 0);
+    has(
+        &failed.err,
+        "project shop is back under Docker Compose on node n2",
+    );
+    assert!(shop.cluster.list_services(0)?.is_empty());
+    let old = "inspect --format {{.State.Status}}/{{.HostConfig.RestartPolicy.Name}} shop-db-1";
+    assert_eq!(shop.docker(2, old)?, "running/always\n");
+    // The old container has its own rows and those of the failed tasks, in every place.
+    let line = ["exec", "shop-db-1", "sh", "-c", &count_rows()];
+    let rows = shop.cluster.rig()?.docker(2, &line)?.ok()?;
+    let rows = rows
+        .lines()
+        .map(str::parse)
+        .collect::<Result<Vec<u32>, _>>()?;
+    assert!(!rows.is_empty() && rows.iter().all(|n| *n >= 2), "{rows:?}");
+
+    shop.write(".env", "")?;
+    has(
+        &shop.up("--take-over")?,
+        "took over project shop on node n2",
+    );
+    Ok(())
+}
