@@ -57,7 +57,10 @@ fn wait_alerts(cluster: &Cluster, holds: impl Fn(&str) -> bool) -> Result<String
 
 const JOINED: &str = "
 services:
-  db: {image: a, volumes: ['db:/data'], deploy: {QUICK, placement: {constraints: [node.hostname!=n1]}}}
+  db:
+    image: a
+    volumes: ['db:/data']
+    deploy: {QUICK, placement: {constraints: [node.hostname!=n1]}}
   web: {image: a, volumes: ['/srv/files:/data'], deploy: {QUICK, replicas: 2}}
   backup:
     image: a

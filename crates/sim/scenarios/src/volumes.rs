@@ -13,8 +13,8 @@ use crate::{World, show};
 type Outcome = Result<String, String>;
 
 /// Parses a mount such as `data,pin=false,ro`. In the volume name, `SLOT` stands for
-/// `{{.Task.Slot}}` and `NODE` for `{{.Node.ID}}`. A name that begins with `/` is a host path, which
-/// is a bind mount unless it has a label.
+/// `{{.Task.Slot}}` and `NODE` for `{{.Node.ID}}`. A name that begins with `/` is a host path,
+/// which is a bind mount unless it has a label.
 pub(crate) fn mount(word: &str) -> Mount {
     let mut parts = word.split(',');
     let name = parts.next().unwrap_or_default();

@@ -191,8 +191,12 @@ pub(super) fn pin_all_slots(
             all_slots: false,
             ..request.clone()
         };
-        let replaced = super::pin(draft, &one, entropy)?.replaced_tasks;
-        response.replaced_tasks.extend(replaced);
+        let pinned = super::pin(draft, &one, entropy)?;
+        response.replaced_tasks.extend(pinned.replaced_tasks);
+        // The claim of slot 1 is the one that stays.
+        if slot == 1 {
+            response.warning = pinned.warning;
+        }
     }
     Ok(response)
 }

@@ -68,8 +68,10 @@ fn assert_warns(stack: &Stack, parts: &[&str]) {
 
 const EVERY_KIND: &str = "
 services:
-  app: {IMAGE, TWO, volumes: ['v:/v', 'sock:/sock', 'nfs:/nfs', './data:/dir', '/srv/a/db:/db', /own]}
-  web: {IMAGE, volumes: ['v:/v:ro', '/srv/a:/above:ro', '/srv/a/db/x:/below:ro', '/srv/b:/other:ro']}
+  app: {IMAGE, TWO, volumes: ['v:/v', 'sock:/sock', 'nfs:/nfs', './data:/dir',
+        '/srv/a/db:/db', /own]}
+  web: {IMAGE, volumes: ['v:/v:ro', '/srv/a:/above:ro', '/srv/a/db/x:/below:ro',
+        '/srv/b:/other:ro']}
   sys: {IMAGE, volumes: ['/var/run/docker.sock:/s', '/dev/dri:/d', '/:/root:ro']}
 volumes:
   v:
@@ -174,7 +176,8 @@ services:
     {IMAGE, TWO, volumes: ['cache:/cache', 'each:/each', 'kept:/kept', 'one:/one:ro',
       {type: bind, source: /mnt/nas, target: /nas, x-copies: shared}]}
   b: {IMAGE, volumes: ['one:/one', '/mnt/nas/b:/b', '/mnt/nas/c:/c:ro']}
-volumes: {cache: {x-pin: false}, each: {x-copies: per-node}, kept: {x-pin: true}, one: {x-pin: true}}",
+volumes: {cache: {x-pin: false}, each: {x-copies: per-node},
+          kept: {x-pin: true}, one: {x-pin: true}}",
     );
     assert_eq!(
         mounts(&stack),
@@ -219,7 +222,8 @@ volumes: {v: , db: }",
 fn stack_deploy_keeps_the_placement_of_swarm_unless_the_file_chooses() {
     let file = "
 services:
-  a: {IMAGE, TWO, volumes: ['v:/v', 'w:/w', '/srv/a:/a', {type: bind, source: /srv/b, target: /b, x-backup: nas}]}
+  a: {IMAGE, TWO, volumes: ['v:/v', 'w:/w', '/srv/a:/a',
+      {type: bind, source: /srv/b, target: /b, x-backup: nas}]}
 volumes: {v: , w: {x-copies: one}}";
     let options = Options {
         dialect: Dialect::Stack,
