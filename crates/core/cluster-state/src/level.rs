@@ -70,8 +70,10 @@ impl State {
             {
                 level..=NEWEST
             }
-            Action::Create(object) | Action::Update(object) if has_generations(object) => {
-                types::level::COPY_GENERATIONS..=NEWEST
+            Action::Create(object) | Action::Update(object)
+                if let Some(level) = fields_level(object) =>
+            {
+                level..=NEWEST
             }
             Action::Create(object) | Action::Update(object) if has_data_path(object) => {
                 types::level::DATA_PATHS..=NEWEST
@@ -92,18 +94,8 @@ impl State {
             Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
                 VOLUME_CLAIMS..=NEWEST
             }
-            Action::Create(Object::Stack(stack)) | Action::Update(Object::Stack(stack))
-                if stack.quota.is_set() =>
-            {
-                types::level::QUOTAS..=NEWEST
-            }
             Action::Create(Object::User(_) | Object::Stack(_) | Object::UserAuthority(_)) => {
                 types::level::USERS..=NEWEST
-            }
-            Action::Create(Object::Webhook(new)) | Action::Update(Object::Webhook(new))
-                if new.is_text_only || new.is_failing =>
-            {
-                types::level::WEBHOOK_DELIVERY..=NEWEST
             }
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
@@ -143,6 +135,18 @@ impl State {
             TYPED_EVICTIONS => self.tasks().iter().filter_map(|task| typed(task)).collect(),
             _ => Vec::new(),
         }
+    }
+}
+
+/// Returns the level of the fields that an object has gained after its kind was introduced.
+fn fields_level(object: &Object) -> Option<u32> {
+    match object {
+        _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
+        Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
+        Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
+            Some(types::level::WEBHOOK_DELIVERY)
+        }
+        _ => None,
     }
 }
 

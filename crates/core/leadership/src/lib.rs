@@ -7,6 +7,7 @@
 //! - [`Pipeline`], [`stages`]: which stages plan, in which order, and when.
 //! - [`roles`], [`member`]: promotion, demotion and raft membership.
 //! - [`level`]: the feature level.
+//! - [`reserved_names`]: labels that services had before they became settings.
 //! - [`logs`]: which nodes a log subscription waits for.
 
 mod feed;
@@ -16,7 +17,7 @@ mod lifecycle;
 pub mod logs;
 pub mod member;
 mod pipeline;
-mod reserved_names;
+pub mod reserved_names;
 pub mod roles;
 pub mod stages;
 

@@ -64,7 +64,7 @@ impl NameEscaper {
 }
 
 /// Returns whether the stage still has work to do.
-pub(crate) fn are_pending(view: &State) -> bool {
+pub fn are_pending(view: &State) -> bool {
     let is_pending = |service: &Service, level| !steps(view, service, level).is_empty();
     level_to_check(view).is_some_and(|level| view.services().iter().any(|s| is_pending(s, level)))
 }

@@ -10,7 +10,7 @@
     reason = "generated code"
 )]
 
-use ::leadership::stages;
+use ::leadership::{reserved_names, stages};
 
 include!(concat!(env!("OUT_DIR"), "/planted.rs"));
 
