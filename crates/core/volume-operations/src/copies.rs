@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use types::backup::Method;
 use types::operation::OperationKind;
-use types::{Claim, NodeId, Operation, Timestamp};
+use types::{Claim, NodeId, Operation, Timestamp, image_volume};
 
 use crate::history::History;
 use crate::schedule::{Subject, tasks_of};
@@ -85,12 +85,13 @@ impl<'a> Copies<'a> {
     }
 
     /// The copies on a node that are pinned or have a backup, by name. Other copies need no
-    /// recovery, because their tasks start on any node.
+    /// recovery, because their tasks start on any node, and nor do the volumes of images.
     pub fn on(&self, node: NodeId) -> Vec<HeldCopy> {
         let mut claims = BTreeMap::<&str, Vec<&Claim>>::new();
         for claim in self.view.claims().iter().filter(|c| c.node == node) {
             claims.entry(&claim.volume).or_default().push(claim);
         }
+        claims.retain(|volume, _| image_volume::parse(volume).is_none());
         let copies = claims.into_iter().filter_map(|(volume, claims)| {
             let copy = self.copy(volume, &claims);
             (copy.backup.is_some() || claims.iter().any(|claim| claim.pinned)).then_some(copy)
@@ -137,14 +138,13 @@ fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item 
     })
 }
 
-/// Returns the node that a lost node's machine has become by joining again, if that node has the
-/// volume. Its copy is probably newer than any backup.
+/// Returns a node that is up and has the data of a volume that is claimed on a lost node. That is
+/// the same machine after it has joined again, or the destination of a move that a restored cluster
+/// state has forgotten. Of a copy without a generation, only the name of its node tells.
 pub fn rejoined_holder(view: &State, lost: NodeId, volume: &str) -> Option<NodeId> {
-    let name = view.node_name(lost);
-    let claim = view.claims_of(volume).find(|claim| claim.node == lost);
+    let claim = view.claims_of(volume).find(|claim| claim.node == lost)?;
     unclaimed_copies(view, volume).find(|node| {
-        // The name decides only for a copy without a generation.
-        let known = claim.and_then(|claim| volume_claims::is_current_copy(view, claim, *node));
-        *node != lost && known.unwrap_or_else(|| view.node_name(*node) == name)
+        let is_namesake = || view.node_name(*node) == view.node_name(lost);
+        volume_claims::is_current_copy(view, claim, *node).unwrap_or_else(is_namesake)
     })
 }

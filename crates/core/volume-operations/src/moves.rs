@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, State};
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
+use volume_claims::Group;
 use volume_claims::{Data, next_generation};
 
 use crate::generations::check_current;
@@ -92,16 +93,21 @@ pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iter
 }
 
 /// Returns the claims on `node` that must move together with `first`: claims that the same task
-/// needs or that have the same volume name, transitively.
+/// needs, that have the same volume name, or whose host paths overlap, transitively.
 pub(crate) fn group(view: &State, first: &Subject, node: NodeId) -> BTreeSet<Subject> {
     let (demands, mut group) = (demands(view), BTreeSet::new());
-    let mut open = vec![first.clone()];
+    let (mut open, mut connected) = (vec![first.clone()], BTreeSet::new());
     while let Some(next) = open.pop() {
         let is_there = view.claim(&next.0, next.1).is_some_and(|c| c.node == node);
         if !is_there || !group.insert(next.clone()) {
             continue;
         }
         open.extend(view.claims_of(&next.0).map(|c| (c.volume.clone(), c.slot)));
+        if !connected.contains(&next) {
+            let around = Group::around(view, &next.0, next.1).claims;
+            open.extend(around.iter().cloned());
+            connected.extend(around);
+        }
         let together = demands.iter().filter(|(_, needed)| needed.contains(&next));
         open.extend(together.flat_map(|(_, needed)| needed.iter().cloned()));
     }

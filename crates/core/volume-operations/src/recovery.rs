@@ -86,11 +86,11 @@ pub enum GroupState {
 pub enum Obstacle {
     /// It has more than [`GROUP_VOLUMES_MAX`] volumes.
     TooLarge,
-    /// The lost machine has joined again, and still has a volume.
+    /// A node that is up has the current data of a volume.
     Rejoined {
         /// The volume.
         volume: String,
-        /// The machine's new node.
+        /// That node.
         node: NodeId,
     },
     /// These volumes would start empty.

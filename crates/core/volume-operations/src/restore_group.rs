@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::operation::{OperationKind, Phase};
 use types::{Claim, NodeId, NodeState, Operation};
+use volume_claims::Group;
 
-use crate::moves::tasks_using;
 use crate::request::{OperationRequest, RequestKind, slot_of};
 use crate::schedule::Subject;
 
@@ -62,20 +62,17 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
     ))
 }
 
-/// The other claims that the tasks of these claims wait for, and whose nodes are up.
+/// The other claims that must be on the same node as these, and whose nodes are up.
 pub(crate) fn companions<'a>(view: &'a State, claims: &BTreeSet<Subject>) -> Vec<&'a Claim> {
-    let mut found = Vec::new();
-    for task in tasks_using(view, claims).filter(|_| view.pins_volumes()) {
-        let all = volume_claims::uses(view, &task);
-        let needed = all.iter().filter(|one| one.waits);
-        let needed: Vec<&Claim> = needed.filter_map(|one| Some(&**one.claim(view)?)).collect();
-        let is_given = |claim: &&Claim| claims.contains(&(claim.volume.clone(), claim.slot));
-        if needed.iter().any(is_given) {
-            let others = needed.into_iter().filter(|claim| !is_given(claim));
-            found.extend(others.filter(|claim| !is_silent(view, claim.node)));
+    let mut connected = BTreeSet::new();
+    for own in claims.iter().filter(|_| view.pins_volumes()) {
+        if !connected.contains(own) {
+            connected.extend(Group::around(view, &own.0, own.1).claims);
         }
     }
-    found
+    let others = connected.difference(claims);
+    let others = others.filter_map(|(volume, slot)| Some(&**view.claim(volume, *slot)?));
+    others.filter(|c| !is_silent(view, c.node)).collect()
 }
 
 /// Returns a claim that a restore would leave behind on a node that is up, so that no node could

@@ -227,7 +227,8 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
     };
     let to = match &group.state {
         GroupState::Ready { to, warning } => {
-            shown.warning = warning.clone().unwrap_or_default();
+            let unconfirmed = || unconfirmed(state, recovery.node, group);
+            shown.warning = warning.clone().or_else(unconfirmed).unwrap_or_default();
             to
         }
         GroupState::Active { to, .. } => {
@@ -243,6 +244,17 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
     shown
 }
 
+/// Warns if another node may have newer data, of which a restored cluster state knows nothing.
+fn unconfirmed(state: &State, lost: NodeId, group: &RecoveryGroup) -> Option<String> {
+    let volumes = group.volumes.iter();
+    let mut claims = volumes.flat_map(|(copy, _)| state.claims_of(&copy.volume));
+    claims.find_map(|claim| {
+        let found = volume_claims::obstacle(state, claim)?;
+        let is_other = found != volume_claims::Obstacle::Unconfirmed(lost);
+        (claim.node == lost && is_other).then(|| found.describe(state, claim))
+    })
+}
+
 /// Describes an obstacle, with a hint.
 fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
     let (cause, hint) = match obstacle {
@@ -251,7 +263,10 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
             "restore them one at a time on the same node".to_owned(),
         ),
         Obstacle::Rejoined { volume, node } => (
-            format!("the machine has joined again, and still has volume {volume:?}"),
+            format!(
+                "node {} has the current data of volume {volume:?}",
+                state.node_name(*node)
+            ),
             format!(
                 "{}; --to recovers the volume without that copy",
                 hint::use_rejoined(volume, *node)

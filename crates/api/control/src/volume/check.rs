@@ -189,6 +189,8 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     let claims = state.claims().iter();
     let held = claims.filter(|claim| claim.node == node.id && claim.pinned && claim.created);
     let mut names: Vec<_> = held.map(|claim| claim.volume.as_str()).collect();
+    // No task waits for an image volume on a node that is down.
+    names.retain(|name| !state.is_node_lost(node.id) || types::image_volume::parse(name).is_none());
     if names.is_empty() || !state.pins_volumes() {
         return Ok(());
     }

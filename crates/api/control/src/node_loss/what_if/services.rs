@@ -81,8 +81,13 @@ impl Comparison<'_> {
     /// The data that a task has written on its node.
     fn data_left_by(&self, task: &Task) -> Option<String> {
         let mut all = volume_claims::uses(self.before, task).into_iter();
-        let written = all.find(|one| one.slot.is_some() && !one.mount.readonly)?;
-        Some(format!("volume {}", written.volume))
+        let written = all.find(|one| one.slot.is_some() && !one.mount.readonly);
+        let path = || volume_claims::unpinned_paths(&task.service_spec).next();
+        match written {
+            Some(one) if one.is_image() => Some("a volume of its image".to_owned()),
+            Some(one) => Some(format!("volume {}", one.volume)),
+            None => path().map(|path| format!("path {path}")),
+        }
     }
 
     /// Why a service runs fewer tasks than before.
