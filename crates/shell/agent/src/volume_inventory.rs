@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
 use rpc::v1::volumes_client::VolumesClient;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
