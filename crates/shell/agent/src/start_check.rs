@@ -27,7 +27,8 @@ pub(crate) async fn check(
         return Ok(());
     };
     let homes = homes(volumes, run).await?;
-    if homes.is_empty() {
+    // Only the leader knows the names of image volumes, and their records are in its inventories.
+    if homes.is_empty() && !types::image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
     let copies = homes.read().await;

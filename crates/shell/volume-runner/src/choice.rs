@@ -53,8 +53,10 @@ fn rival<'a>(all: &'a [Snapshot], best: &Snapshot, own: &str) -> Option<&'a Snap
         // A program fills an empty volume with its initial files, so only growth beyond the earlier
         // data shows that a new copy has data of its own.
         true => !is_restored(&best.origin) && other.bytes >= best.bytes,
+        // A restored cluster state may not know that the claim has gone to other data since.
+        false if is_same_claim(&best.origin, &other.origin) => other.time > best.time,
         // Two clusters have written at the same time, and neither is this one.
-        false => !is_same_claim(&best.origin, own) && !is_same_claim(&best.origin, &other.origin),
+        false => !is_same_claim(&best.origin, own),
     })
 }
 
@@ -142,6 +144,11 @@ mod tests {
         assert_eq!(chosen(&[("a", 90), ("a.7", 91)], "a.7").unwrap(), "1");
         let restored = [("a", 90), ("a.7.restored", 80)];
         assert_eq!(chosen(&restored, "a.7.restored").unwrap(), "1");
+    }
+
+    #[test]
+    fn a_later_origin_that_the_cluster_state_has_lost_is_not_ignored() {
+        assert!(is_refused(&[("a", 90), ("a.7.restored", 80)], "a"));
     }
 
     #[test]
