@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -28,7 +28,7 @@ fn answer(stream: TcpStream, counts: &Counts) -> Result<()> {
     reader.read_exact(&mut body)?;
     let fields = serde_json::from_slice::<BTreeMap<String, Value>>(&body)?;
     let path = head[0].split(' ').nth(1).unwrap_or_default();
-    let mut counts = counts.lock().unwrap();
+    let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
     let count = counts.entry(path.to_owned()).or_default();
     *count += 1;
     let (status, text) = match path {

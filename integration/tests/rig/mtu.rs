@@ -161,7 +161,8 @@ impl Site {
                 self.in_task(host, &curl("8000", &self.targets(host)?))?;
                 self.outside(&curl(port, &self.hosts()?))?;
             }
-            self.outside(&self.through_ingress(1, 1)?).map(Some)
+            self.outside(&self.through_ingress(1, 1)?)?;
+            Ok(Some(()))
         })
     }
 

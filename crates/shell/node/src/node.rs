@@ -353,10 +353,10 @@ fn forget_token(start: &mut Start) {
 /// Adds what the executor cannot know to the node's description.
 fn amend(
     config: &Arc<NodeConfig>,
-    (data_path, addresses): (Option<String>, Addresses),
+    (data_path, addresses): (&Option<String>, &Addresses),
     stored_tls: watch::Receiver<Option<TlsInfo>>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
-    let config = config.clone();
+    let (config, data_path, addresses) = (config.clone(), data_path.clone(), addresses.clone());
     Arc::new(move |description| {
         if let Some(hostname) = &config.hostname {
             description.hostname.clone_from(hostname);
@@ -442,11 +442,7 @@ impl Node {
             database,
             connect: connect.clone(),
             managers: startup.managers,
-            amend: amend(
-                &config,
-                (data_path.clone(), addresses.clone()),
-                supervisor.stored_tls(),
-            ),
+            amend: amend(&config, (&data_path, &addresses), supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
