@@ -220,11 +220,10 @@ fn the_user_selects_among_copies_on_several_nodes() -> Result<()> {
     )?;
     let alone = SHOP.replace(r#", "/run/srv/db.log:/log""#, "");
     let alone = alone.replace("/run/srv/db/export", "/run/srv/db");
-    let refused = up(&cluster, &alone)?.refused(1)?;
-    assert_has(&refused, "/run/srv/db has data on nodes n1, n2");
-    assert!(cluster.list_services(0)?.is_empty());
-    follow(&cluster, &refused, ("volume pin", "NODE"), "n2")?;
-    up(&cluster, &alone)?.ok()?;
+    let warned = compose(&cluster, &alone, "up -d --pull never --no-wait")?.err;
+    assert_has(&warned, "/run/srv/db has data on nodes n1, n2");
+    wait_output(&cluster, "service ps --no-trunc shop_db", "none is pinned")?;
+    follow(&cluster, &warned, ("volume pin", "NODE"), "n2")?;
     exec(&cluster, 2, "shop_db", &["cat", "/data/export/file"])?;
     sh(&cluster, 1, "grep stale /run/srv/db/rows").map(drop)
 }

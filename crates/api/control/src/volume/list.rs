@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::State;
+use types::claim::Copies;
 use types::container::Mount;
 use types::{Claim, NodeId, Service, SlotKey, Task, TaskId};
 use wire::swarm::v1 as pb;
@@ -139,7 +140,7 @@ fn volume(state: &State, name: String, nodes: &BTreeSet<NodeId>, users: &Users) 
             node_id: node.to_string(),
             hostname: state.node_name(*node),
             node_is_up: !state.is_node_lost(*node),
-            status: status(state, &name, *node, &claims).into(),
+            status: status(state, &name, *node, &claims, users).into(),
             slots: claims.iter().map(|claim| claim.slot).collect(),
             is_planned: !claims.is_empty() && claims.iter().all(|claim| !claim.created),
             tasks: tasks.remove(node).unwrap_or_default(),
@@ -153,16 +154,18 @@ fn volume(state: &State, name: String, nodes: &BTreeSet<NodeId>, users: &Users) 
     }
 }
 
-fn status(state: &State, name: &str, node: NodeId, claims: &[&Claim]) -> Status {
+fn status(state: &State, name: &str, node: NodeId, claims: &[&Claim], users: &Users) -> Status {
     if let Some(status) = super::generations::status(state, name, node) {
         return status;
     }
     let is_pinned = claims.iter().any(|claim| claim.pinned);
     let inventory = state.inventories().get(node);
+    let is_declared_shared = |user: &User| user.mount.copies() == Some(Copies::Shared);
     match claims {
         _ if inventory.is_some_and(|i| i.shared.contains(name) && !i.local.contains(name)) => {
             Status::Shared
         }
+        [] if users.tasks.iter().any(is_declared_shared) => Status::Shared,
         [] => Status::Unclaimed,
         _ if claims.iter().any(|c| problems::is_missing(state, c)) => Status::Missing,
         _ if !is_pinned => Status::Preferred,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::claim::PIN_LABEL;
+use types::claim::{Copies, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path::probe::Content;
 use types::{Labels, Node, NodeId, ServiceSpec, host_path};
@@ -51,9 +51,13 @@ fn path_of(mount: &Mount) -> Option<&str> {
 }
 
 fn is_pinned(spec: &ServiceSpec, mount: &Mount) -> bool {
-    let mut labels = mount.volume.iter().flat_map(|volume| &volume.labels);
-    let is_one = labels.any(|(key, value)| key == "swarm.volume.copies" && value == "one");
+    let is_one = mount.copies() == Some(Copies::One);
     !spec.mode.is_global() && (is_one || mount.volume_flag(PIN_LABEL) == Some(true))
+}
+
+/// Whether the user has accepted that nodes have different data.
+fn may_differ(mount: &Mount) -> bool {
+    mount.copies() == Some(Copies::PerNode) || mount.volume_flag(PIN_LABEL) == Some(false)
 }
 
 pub(super) fn has_paths(specs: &[ServiceSpec]) -> bool {
@@ -101,7 +105,7 @@ impl<'a> Survey<'a> {
                 match is_pinned(spec, mount) {
                     true if is_claimed => {}
                     true => _ = unclaimed.insert(mount.source.as_str(), (path, mount)),
-                    false if nodes.len() > NODES_TO_COMPARE_MAX => {}
+                    false if may_differ(mount) || nodes.len() > NODES_TO_COMPARE_MAX => {}
                     false => unpinned.entry(path).or_default().push(spec),
                 }
             }

@@ -163,3 +163,31 @@ fn a_host_path_is_not_given_to_a_node_that_would_take_it_for_an_ordinary_volume(
     }
     world.move_to(Some(3)).unwrap();
 }
+
+#[test]
+fn nested_host_paths_of_different_services_move_together() {
+    let bound = |source: &str, path: &str| {
+        let mut mount = mount(&[]);
+        source.clone_into(&mut mount.source);
+        let volume = mount.volume.as_mut().unwrap();
+        let (name, options) = (String::new(), types::host_path::driver_options(path));
+        volume.driver = Some(types::Driver { name, options });
+        volume.labels = [(types::claim::COPIES_LABEL.to_owned(), "one".to_owned())].into();
+        vec![mount]
+    };
+    for (path, claims) in [("/srv/db/wal", 2), ("/srv", 2), ("/srv/db2", 1)] {
+        let mut world = World::new(&[], false);
+        let mut other = ServiceSpec::default();
+        world.edit_service(|spec| {
+            spec.task.container_mut().unwrap().mounts = bound("data", "/srv/db");
+            other = spec.clone();
+        });
+        other.annotations = Annotations::named("other");
+        other.task.container_mut().unwrap().mounts = bound("second", path);
+        let claim = Claim::new(ClaimId::MAX, "second", 1, node(2));
+        let objects = [Service::new(ServiceId::MAX, other).into(), claim.into()];
+        world.write(objects.map(Action::Create).into());
+        let group = crate::moves::group(&world.state, &("data".to_owned(), 1), node(2));
+        assert_eq!(group.len(), claims, "{path}");
+    }
+}

@@ -28,7 +28,7 @@ fn pinned(name: &str, options: Labels) -> Mount {
         kind: MountKind::Volume,
         source: name.to_owned(),
         volume: Some(VolumeOptions {
-            labels: [("swarm.volume.copies".to_owned(), "one".to_owned())].into(),
+            labels: [(types::claim::COPIES_LABEL.to_owned(), "one".to_owned())].into(),
             driver: Some(Driver {
                 name: String::new(),
                 options,
