@@ -123,12 +123,12 @@ fn an_absolute_path_stays_on_the_node_where_a_deployed_service_writes_to_it() {
 
 #[test]
 fn a_read_only_source_beyond_the_limits_of_configs_becomes_a_copy() {
-    let dir = Dir::with(&[("large/uploads/photo", "written"), ("loop/a", "a")]);
+    let dir = Dir::with(&[("large/uploads/photo", "written"), ("odd/a", "a")]);
     dir.write("large/a", vec![0; 1 << 20]);
-    symlink(".", dir.path().join("loop/again")).unwrap();
+    let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("odd/s")).unwrap();
     (0..300).for_each(|n| dir.write(&format!("many/{n}"), "a"));
     let volumes = [
-        "./large:/l:ro, ./large/a:/a:ro, ./many:/m:ro, ./loop:/o:ro",
+        "./large:/l:ro, ./large/a:/a:ro, ./many:/m:ro, ./odd:/o:ro",
         "./large/uploads:/uploads",
     ];
     let converted = convert(&dir, &volumes);
@@ -137,7 +137,7 @@ fn a_read_only_source_beyond_the_limits_of_configs_becomes_a_copy() {
         "/l/uploads=./large/uploads[]:ro",
         "/a=./large/a[project-file]:copy",
         "/m=./many[]:copy",
-        "/o=./loop[]:copy",
+        "/o=./odd[]:copy",
     ];
     assert_eq!(mounts(&converted, 0), expected);
     let large = converted.seeds.iter().find(|seed| seed.shown == "./large");
