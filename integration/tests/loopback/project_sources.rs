@@ -103,6 +103,7 @@ fn a_deployer_stores_a_large_source_through_a_follower() -> Result<()> {
     let site = crate::users::Site::new()?;
     let dir = project(&site.cluster, "./files:/files:ro, ./data:/data")?;
     fs::write(dir.join("files/page"), SECRET.repeat(40_000))?;
+    site.ok("root user token ci > ci.token")?;
     let up = "as ci compose -f shop/compose.yaml up -d --pull never --wait-timeout 90";
     assert_has(site.ok(up)?, "created service shop_web");
     assert_eq!(site.ok(up)?, "unchanged service shop_web\n");
