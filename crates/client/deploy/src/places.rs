@@ -4,28 +4,22 @@
 use compose::Dialect;
 use docker_cli::spec::build::container_mut;
 use manager_client::check::check;
-use manager_client::client::{Client, call};
+use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use types::claim::{COPIES_LABEL, Copies, FIRST_NODE_LABEL, PIN_LABEL};
 use types::level::SINGLE_COPIES;
 use wire::api::{Mount, ServiceSpec};
+use wire::swarm::v1::CheckChangesResponse;
 use wire::swarm::v1::proposed_change::Change;
-use wire::swarm::v1::{CheckChangesResponse, StatusRequest};
 
 use crate::plan::{Plan, container};
 
 impl Plan {
     /// Decides the form of each mount, now that the deployed services are known.
-    pub(crate) async fn place(&mut self, client: &Client) -> Result<()> {
-        if !self.stack.has_places() {
-            return Ok(());
-        }
-        let mut cluster = client.cluster();
-        let status = call("read the feature level", cluster.status(StatusRequest {})).await?;
-        self.has_groups = status.feature_level >= SINGLE_COPIES;
+    pub(crate) fn place(&mut self) -> Result<()> {
         let deployed: Vec<_> = self.services.values().flat_map(|s| &s.spec).collect();
-        let placed = self.stack.place(&deployed, status.feature_level);
+        let placed = self.stack.place(&deployed, self.level);
         for warning in placed.map_err(|error| CliError::Failed(error.to_string()))? {
             out::note(&format!("warning: {warning}"));
         }
@@ -35,7 +29,7 @@ impl Plan {
     /// Lets the leader check the plan, and remembers the nodes that it chooses for new groups.
     pub(crate) async fn ask_leader(&mut self, client: &Client) -> Result<CheckChangesResponse> {
         let mut changes = self.changes()?;
-        if !self.has_groups {
+        if self.level < SINGLE_COPIES || !self.stack.has_places() {
             return check(client, changes).await;
         }
         for service in &self.stack.unselected {

@@ -65,7 +65,7 @@ pub struct Plan {
     pub(crate) stack: Stack,
     pub(crate) options: Options,
     pub(crate) files: Vec<File>,
-    /// The cluster's feature level, if the dialect depends on it.
+    /// The cluster's feature level, if the specs depend on it.
     pub(crate) level: u32,
     pub(crate) unnamed: Unnamed,
     /// The services that the cluster has under the names or with the label of the stack.
@@ -74,9 +74,7 @@ pub struct Plan {
     pub(crate) networks: BTreeMap<String, Network>,
     /// The secrets and configs that exist.
     pub(crate) file_ids: FileIds,
-    /// Whether the leader chooses nodes for services that share volumes.
-    pub(crate) has_groups: bool,
-    /// The IDs of those nodes, by service.
+    /// The ID of the node that the leader has chosen for each service that shares new volumes.
     pub(crate) first_nodes: BTreeMap<String, String>,
     /// The resolved image of each service.
     images: Vec<Pinned>,
@@ -96,7 +94,6 @@ impl Plan {
             networks: BTreeMap::new(),
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
-            has_groups: false,
             first_nodes: BTreeMap::new(),
             images: stack
                 .services
@@ -221,10 +218,12 @@ impl Plan {
     }
 
     async fn check(&mut self, client: &Client) -> Result<()> {
-        self.place(client).await?;
+        if self.options.dialect == Dialect::Compose || self.stack.has_places() {
+            self.level = feature_level(client).await?;
+        }
+        self.place()?;
         conflicts::check(self)?;
         if self.options.dialect == Dialect::Compose {
-            self.level = feature_level(client).await?;
             let volumes = Volumes::list(client).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
             Box::pin(self.find_image_volumes(client, &volumes)).await?;

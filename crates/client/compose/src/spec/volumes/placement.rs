@@ -14,9 +14,6 @@ use crate::field::{Field, keyed};
 use crate::spec::service::Builder;
 use crate::spec::{Service, Stack};
 
-/// Marks a volume that holds a read-only copy of project files. Every node can create it.
-const PROJECT_COPY_LABEL: &str = "swarmctl.project-copy";
-
 /// A mount that can be a place, and the form that it has in the spec now.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Placed {
@@ -31,10 +28,11 @@ pub(super) fn record(b: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs) -> Re
     let bind = converted.is_some().then(|| pairs.clone());
     let volume = converted.unwrap_or_else(|| pairs.clone());
     let mount = parse(&volume).ok().and_then(|m| Mount::try_from(m).ok());
+    // Every node can create a read-only copy of project files by itself.
     let is_place = |mount: &Mount| {
         mount.kind == MountKind::Volume
             && !mount.source.is_empty()
-            && mount.volume_label(PROJECT_COPY_LABEL).is_none()
+            && mount.volume_label(types::seed::COPY_LABEL).is_none()
     };
     if let Some(mount) = mount.filter(is_place) {
         let declared = Declared {
@@ -63,7 +61,7 @@ pub(in crate::spec) fn warn_of_unused_keys(b: &Builder<'_>) -> Result<()> {
 }
 
 impl Stack {
-    /// Whether some mount depends on the cluster, so that a deploy must call [`Self::place`].
+    /// Whether the form of some mount depends on the cluster.
     pub fn has_places(&self) -> bool {
         self.services.iter().any(|s| !s.places.is_empty())
     }
