@@ -192,6 +192,10 @@ fn the_hints_about_a_lost_node_lead_to_a_running_service_and_a_removed_node() ->
         .run(cluster, 0)?;
     wait_moved(cluster, "shop_redis")?;
     wait_moved(cluster, "bound")?;
+    // `machine rm` prints this one, and needs SSH.
+    advice("restore them with `swarmctl node recover NODE` first")
+        .with(&["n2"])
+        .run(cluster, 0)?;
     let again = ctl(cluster, "node recover n2")?;
     assert_has(&again.err, "holds no volume");
     let remove = advice("`swarmctl node rm {name}`").printed_in(&again.err)?;

@@ -10,7 +10,7 @@ use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use manager_client::wait::removal::{self, Tasks};
 use wire::api::node_spec::Availability;
-use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest};
+use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest, node_status};
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
 
@@ -196,9 +196,14 @@ async fn check_volumes(
     let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
     names.truncate(NAMED_MAX);
     let (name, names) = (node.name(), names.join(", "));
+    let state = node.status.as_ref().map(|status| status.state());
+    let hint = match state == Some(node_status::State::Down) {
+        true => "restore them with `swarmctl node recover NODE` first, or add --abandon-volumes",
+        false => "move or remove these volumes first, or add --abandon-volumes",
+    };
     Err(failed(
         format!("cannot remove node {name}: it holds the only copy of volumes: {names}{more}"),
-        "move or remove these volumes first, or add --abandon-volumes",
+        hint,
     ))
 }
 

@@ -78,7 +78,7 @@ impl World {
         (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
         let mut world = Self {
             state: crate::testing::state_with(NOW, [cluster.into()]),
-            entropy: SeededEntropy::new(53),
+            entropy: SeededEntropy::new(u64::MAX),
         };
         (1..=3).for_each(|number| world.join(number, &format!("n{number}"), &[]));
         world.create(Target {

@@ -71,7 +71,7 @@ impl DryRun {
         Self {
             changed: unsettled.map(|task| task.id).collect(),
             // A run that continues from another one must not draw the same IDs.
-            entropy: SeededEntropy::new(state.version() ^ state.time().0),
+            entropy: SeededEntropy::new(state.version()),
             stages,
             state,
             now,
