@@ -8,8 +8,7 @@ use integration::Cluster;
 
 use crate::backups::assert_has;
 use crate::ipv6::{add_ipv6, form_without_ipv4};
-use crate::overlay::create;
-use crate::support::{SOON, empty_cluster};
+use crate::support::{IMAGE, SOON, empty_cluster};
 
 const TRANSFER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/mtu/transfer.py");
 
@@ -100,13 +99,15 @@ impl Site {
         }
         let networks = NETWORKS.map(|(name, _)| format!("--network={name}"));
         for (host, (name, port)) in (1..).zip(SERVICES) {
-            let flags = format!(
-                "--update-monitor=10ms --constraint=node.hostname==n{host} -p={port}:8000 \
-                 -p={port}:8000/udp --route={name}.internal:8000 {}",
+            self.ctl(&format!(
+                "service create -d --no-resolve-image --name={name} -p={port}:8000 \
+                 -p={port}:8000/udp --constraint=node.hostname==n{host} \
+                 --route={name}.internal:8000 {} {IMAGE} sleep 1800",
                 networks.join(" ")
-            );
-            let flags: Vec<_> = flags.split(' ').collect();
-            create(&self.cluster, name, &flags, "exec sleep 1800")?;
+            ))?;
+            // The task counts as running only once the server listens.
+            let exists = |_: &Cluster| self.in_task(host, "true").map(Some);
+            self.cluster.wait("the container", 3 * SOON, exists)?;
             let serve = format!("{TRANSFER} serve 8000 </dev/null >/dev/null 2>&1 &");
             self.in_task(host, &serve)?;
             self.sh(host, &serve)?;
