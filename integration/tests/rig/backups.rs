@@ -1,5 +1,7 @@
 //! Backups and restores of volumes, with real engines, restic, SeaweedFS and PostgreSQL.
 
+mod assurance;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -228,6 +230,8 @@ fn with_files() -> Result<Option<(Cluster, String)>> {
     let add = format!("backup target add disk {} --cron=@yearly", store.display());
     let password = ctl(&cluster, 0, &add)?.ok()?;
     deploy_on_worker(&cluster, FILES)?;
+    let status = "backup status --format={{.Volume}}={{.Status}}";
+    wait_listed(&cluster, 0, status, "shop_files=ok")?;
     Ok(Some((cluster, password.trim().to_owned())))
 }
 
@@ -410,13 +414,15 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     cluster.resume(1)?;
     app(&cluster, 2, "true")?;
     let states = "backup ps --format={{.Kind}}={{.State}}";
+    let ids = "backup ps --no-trunc --format={{.ID}}={{.State}}";
     cluster.wait("a backup", SLOW, |cluster| {
         // The backup fails if the node was marked down before it accepted the operation.
-        let states = ctl(cluster, 0, states)?.ok()?;
-        if states.starts_with("backup=failed") {
+        let all = ctl(cluster, 0, ids)?.ok()?;
+        let is = |state| all.contains(&format!("{}={state}", operation.trim()));
+        if is("failed") {
             ctl(cluster, 0, "volume backup shop_files")?.ok()?;
         }
-        Ok(states.contains("backup=done").then_some(()))
+        Ok((is("failed") || is("done")).then_some(()))
     })?;
 
     // An unmanaged container blocks the last phase of the restore until both daemons are killed.

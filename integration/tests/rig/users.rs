@@ -85,6 +85,19 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
             .ok()
             .filter(|rows| rows == "seeded\n"))
     })?;
+    ci("backup verify shop_data")?;
+    let kept = cluster.wait(
+        "the previous data to be listed",
+        crate::support::SOON,
+        |_| {
+            let all = root("volume ls -q")?;
+            Ok(all
+                .lines()
+                .find(|name| name.contains(".before-"))
+                .map(str::to_owned))
+        },
+    )?;
+    ci(&format!("volume rm {kept}"))?;
     ci("volume restore shop_data --as other 2>&1 | grep 'does not belong'")?;
     ci("compose down --volumes")?;
     assert!(

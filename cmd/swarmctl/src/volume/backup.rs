@@ -4,6 +4,7 @@ pub(crate) mod create;
 pub(super) mod restore;
 pub(crate) mod show;
 mod target;
+mod verify;
 
 use clap::{Args, Subcommand};
 use wire::swarm::v1::start_operation_request::Kind;
@@ -34,7 +35,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// List the backups, restores and moves that are running or have ended lately
+    /// Test a backup of a volume, or of the cluster state, with a trial restore
+    Verify(verify::VerifyArgs),
+    /// List the backups, checks, restores and moves that are running or have ended lately
     Ps(ListArgs),
     /// Cancel a backup, a restore or a move
     Cancel {
@@ -88,6 +91,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             let snapshots = listed.outcome.unwrap_or_default().snapshots;
             show::snapshots(&snapshots, &listed.origin, &list)
         }
+        Command::Verify(args) => Box::pin(verify::run(client, args)).await,
         Command::Ps(list) => show::operations(client, &list).await,
         Command::Cancel { id } => {
             let (attempt, request) = (format!("cancel {id}"), CancelOperationRequest { id });

@@ -63,8 +63,11 @@ pub(crate) async fn follow(
 fn step(status: &OperationStatus) -> Option<String> {
     let (id, kind, node) = (&status.id, status.kind.as_str(), &status.hostname);
     match (kind, status.phase()) {
-        ("backup" | "restore", OperationPhase::Assigned) => {
+        ("backup" | "restore" | "verification", OperationPhase::Assigned) => {
             Some(format!("{kind} {id:.12} started on node {node}"))
+        }
+        ("backup" | "verification", OperationPhase::Running) => {
+            Some(status.outcome.clone()?.message).filter(|waiting| !waiting.is_empty())
         }
         ("move", OperationPhase::Assigned) => Some(format!(
             "move {id:.12} started: {} from node {} to node {node}",

@@ -4,11 +4,13 @@
 
 use std::sync::Arc;
 
+use types::backup::Method;
 use types::claim::VolumePolicy;
 use types::data_path::{DataPath, TrafficEncryption};
 use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
+use types::operation::{Integrity, OperationKind};
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
 
@@ -146,6 +148,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
             Some(types::level::WEBHOOK_DELIVERY)
         }
+        _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
     }
 }
@@ -157,6 +160,21 @@ fn has_data_path(object: &Object) -> bool {
         Object::Cluster(new) => {
             new.traffic_encryption != TrafficEncryption::Off || new.traffic_key_generation != 0
         }
+        _ => false,
+    }
+}
+
+fn has_backup_checks(object: &Object) -> bool {
+    match object {
+        Object::Target(target) => !target.check_cron.is_empty(),
+        Object::Operation(operation) => match &operation.work {
+            OperationKind::Verify(_) => true,
+            OperationKind::Backup {
+                method: Method::Command { timeout, .. },
+                ..
+            } if timeout.is_some() => true,
+            _ => operation.outcome.integrity != Integrity::Unknown,
+        },
         _ => false,
     }
 }

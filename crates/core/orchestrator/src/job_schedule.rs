@@ -82,9 +82,9 @@ pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
 
 /// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
 ///
-/// An update reruns a job unless it has a schedule. A scheduled job runs only when it is due or
-/// `force_update` changes. A changed schedule applies from `now`, so earlier due times are not
-/// treated as missed.
+/// An update reruns a job unless it has a schedule, or only backup settings change. A scheduled job
+/// runs only when it is due or `force_update` changes. A changed schedule applies from `now`, so
+/// earlier due times are not treated as missed.
 pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
     if !spec.mode.is_job() {
         return None;
@@ -98,7 +98,8 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     let Some(schedule) = &spec.options.schedule else {
         // Cancelling a schedule does not start a run.
         let is_cancelled = old.options.schedule.is_some() && old.task == spec.task;
-        return Some(if is_cancelled { had } else { again });
+        let keeps_run = is_cancelled || crate::spec_diff::changes_only_backups(old, spec);
+        return Some(if keeps_run { had } else { again });
     };
     let due = |s: &Schedule| (s.cron.clone(), s.time_zone.clone());
     Some(if old.task.force_update != spec.task.force_update {

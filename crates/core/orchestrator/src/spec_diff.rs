@@ -1,12 +1,13 @@
 //! Compares a task's spec with its service's current spec.
 
-use types::container::PullOptions;
+use types::backup::label as backup;
+use types::container::{PullOptions, VolumeOptions};
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
 
 use crate::node_fit;
 
-/// How a task's spec differs from the current one. The replica count, update policies, and the
-/// service's name and labels are ignored.
+/// How a task's spec differs from the current one. The replica count, update policies, the
+/// service's name and labels, and the backup settings of volumes are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Difference {
     /// A difference that does not always require replacing a running task.
@@ -57,7 +58,7 @@ impl Difference {
             && *networks == new.networks
             && *force_update == new.force_update
             && *resource_references == new.resource_references;
-        let credentials = *runtime != new.runtime;
+        let credentials = !runs_the_same(runtime, &new.runtime);
         if !same
             || (credentials && without_credentials(runtime) != without_credentials(&new.runtime))
         {
@@ -112,11 +113,106 @@ pub fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     Difference::between(old, new) == Difference::Hard
 }
 
-/// The runtime without pull credentials.
-fn without_credentials(runtime: &Runtime) -> Runtime {
+/// Whether two specs of a service differ, and only in the backup settings of their volumes.
+pub(crate) fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let with_new_runtime = || {
+        let mut spec = old.clone();
+        spec.task.runtime = new.task.runtime.clone();
+        spec
+    };
+    old.task.runtime != new.task.runtime
+        && runs_the_same(&old.task.runtime, &new.task.runtime)
+        && with_new_runtime() == *new
+}
+
+fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {
+    old == new || without_backups(old) == without_backups(new)
+}
+
+/// The runtime without backup labels. The leader reads those from the service, never from a task.
+fn without_backups(runtime: &Runtime) -> Runtime {
     let mut copy = runtime.clone();
+    if let Runtime::Container(container) = &mut copy {
+        for mount in &mut container.mounts {
+            if let Some(volume) = &mut mount.volume {
+                volume
+                    .labels
+                    .retain(|key, _| !backup::ALL.contains(&key.as_str()));
+            }
+            mount
+                .volume
+                .take_if(|volume| *volume == VolumeOptions::default());
+        }
+    }
+    copy
+}
+
+/// The runtime without pull credentials and backup labels.
+fn without_credentials(runtime: &Runtime) -> Runtime {
+    let mut copy = without_backups(runtime);
     if let Runtime::Container(container) = &mut copy {
         container.pull_options = None::<PullOptions>;
     }
     copy
+}
+
+#[cfg(test)]
+mod tests {
+    use types::container::{Mount, MountKind};
+    use types::{ContainerSpec, Service, ServiceId, ServiceMode, Timestamp};
+
+    use super::*;
+
+    fn spec(image: &str, labels: &[(&str, &str)]) -> ServiceSpec {
+        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let mount = Mount {
+            kind: MountKind::Volume,
+            source: "data".to_owned(),
+            volume: (!labels.is_empty()).then(|| VolumeOptions {
+                labels: labels.iter().map(label).collect(),
+                ..<_>::default()
+            }),
+            ..Mount::default()
+        };
+        let container = ContainerSpec {
+            image: image.to_owned(),
+            mounts: vec![mount],
+            ..<_>::default()
+        };
+        let mut spec = ServiceSpec::default();
+        spec.task.runtime = Runtime::Container(container.into());
+        spec
+    }
+
+    #[test]
+    fn backup_settings_replace_no_task() {
+        let (target, hourly) = ((backup::TARGET, "offsite"), (backup::CRON, "@hourly"));
+        let specs = [&[][..], &[target], &[target, hourly]].map(|labels| spec("db", labels));
+        for old in &specs {
+            for new in &specs {
+                assert_eq!(Difference::between(old, new), Difference::NONE);
+            }
+            for new in [spec("db:2", &[target]), spec("db", &[target, ("a", "b")])] {
+                assert_eq!(Difference::between(old, &new), Difference::Hard);
+            }
+        }
+    }
+
+    #[test]
+    fn backup_settings_rerun_no_job() {
+        let job = |image, labels| ServiceSpec {
+            mode: ServiceMode::GlobalJob,
+            ..spec(image, labels)
+        };
+        let mut service = Service::new(ServiceId::MIN, job("db", &[]));
+        service.job_status = Some(<_>::default());
+        let run = |spec| {
+            let status = crate::job_schedule::job_after_update(&service, &spec, Timestamp::ZERO);
+            status.unwrap().iteration
+        };
+        let labels = [(backup::TARGET, "offsite")];
+        assert_eq!(run(job("db", &labels)), 0);
+        assert_eq!(run(job("db:2", &labels)), 1);
+        assert_eq!(run(job("db", &[])), 1);
+    }
 }

@@ -113,6 +113,9 @@ pub const IMAGE_VOLUMES: u32 = 4;
 /// owner.
 pub const STORED_CONTENT: u32 = 4;
 
+/// Repositories are checked on a schedule, a backup can be verified, and a dump may have a timeout.
+pub const BACKUP_CHECKS: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

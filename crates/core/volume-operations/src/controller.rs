@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
-use types::operation::{OperationKind, OperationOutcome, Phase};
+use types::operation::{OperationKind, Phase};
 use types::task::Eviction;
-use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
+use types::{Entropy, NodeId, Operation, Task, TaskState, Timestamp};
 
-use crate::history::{History, Latest};
+use crate::history::History;
 use crate::progress::fail;
-use crate::restore_group;
-use crate::schedule::{Job, Scheduled, has_settings, jobs, manager};
+use crate::schedule::has_settings;
+use crate::{checks, due, restore_group};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,9 +20,6 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 
 /// How long an operation may stay in one phase.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
-
-/// A scheduled backup that failed is tried again after this time.
-const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// How long the record of an ended operation stays, unless it is the latest backup.
 const RECORD_TTL: Duration = Duration::from_secs(10 * 60);
@@ -41,7 +38,7 @@ pub struct BackupController {
     wake_at: Option<Timestamp>,
     /// Whether an operation is active, so that nodes matter.
     is_busy: bool,
-    /// Whether an operation waits for tasks to stop.
+    /// Whether an operation waits for tasks to stop, or a first backup for them to start.
     awaits_tasks: bool,
 }
 
@@ -64,6 +61,7 @@ impl BackupController {
             Change::Service(_) if self.is_busy => true,
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
             Change::Node(_) => self.is_busy,
+            Change::Cluster(_) => true,
             Change::Task(diff) => self.awaits_tasks && volume_claims::needs_review(diff.latest()),
             _ => false,
         };
@@ -77,22 +75,30 @@ impl BackupController {
             plan.wake_at = self.wake_at;
             return plan;
         }
+        let mut awaits_start = false;
         if !view.targets().is_empty() || !view.operations().is_empty() {
             let history = History::of(view);
-            let needed = history.needed();
+            let (needed, displaced) = (history.needed(), history.displaced());
             for operation in view.operations().iter() {
                 match operation.is_active() {
+                    // This leaves no failure behind, so the work starts again when it can.
+                    true if displaced.contains(&operation.id) => remove(operation, &mut plan),
                     true => advance(view, operation, now, &mut plan),
                     false if needed.contains(&operation.id) => {}
                     false => expire(operation, now, &mut plan),
                 }
             }
-            start_due(view, history, now, entropy, &mut plan);
+            awaits_start = due::start_backups(view, &history, now, entropy, &mut plan);
+            // Only a plan without other steps is sure that no backup of the subject starts.
+            if plan.steps.is_empty() {
+                checks::start_next(view, &history, now, entropy, &mut plan);
+            }
         }
         plan.steps.truncate(STEPS_MAX);
         let operations = || view.operations().iter();
         self.is_busy = operations().any(|operation| operation.is_active());
-        self.awaits_tasks = operations().any(|operation| operation.phase == Phase::Stopping);
+        self.awaits_tasks =
+            awaits_start || operations().any(|operation| operation.phase == Phase::Stopping);
         // A step may be dropped, so reconcile again until the plan is empty.
         self.is_stale = !plan.steps.is_empty();
         self.wake_at = plan.wake_at;
@@ -101,7 +107,7 @@ impl BackupController {
 }
 
 /// Whether `at` has passed. If not, schedules a wake-up for it.
-fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+pub(crate) fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
     if at > now {
         plan.wake(at);
     }
@@ -114,9 +120,13 @@ fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
         false => RECORD_TTL,
     };
     if has_passed(operation.meta.updated_at.plus(life), now, plan) {
-        let remove = Action::Remove(Key::Operation(operation.id));
-        plan.push(Step::unguarded(remove));
+        remove(operation, plan);
     }
+}
+
+fn remove(operation: &Operation, plan: &mut Plan) {
+    let remove = Action::Remove(Key::Operation(operation.id));
+    plan.push(Step::unguarded(remove));
 }
 
 fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
@@ -162,7 +172,11 @@ fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan)
     let since = op.meta.updated_at;
     match op.phase {
         Phase::Assigned => has_passed(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
-            format!("node {name} did not respond\nhint: it must run swarmd 0.3.0 or later")
+            let release = match op.work {
+                OperationKind::Verify(_) => "0.4.0",
+                _ => "0.3.0",
+            };
+            format!("node {name} did not respond\nhint: it must run swarmd {release} or later")
         }),
         _ => has_passed(since.plus(PHASE_TIMEOUT), now, plan)
             .then(|| "it did not finish within 24 hours".to_owned()),
@@ -236,65 +250,4 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         step.actions.push(Action::Desire { task: id, state });
     }
     plan.push(step);
-}
-
-fn start_due(
-    view: &State,
-    mut history: History<'_>,
-    now: Timestamp,
-    entropy: &mut dyn Entropy,
-    plan: &mut Plan,
-) {
-    let mut busy: std::collections::BTreeSet<_> =
-        std::mem::take(&mut history.active).into_keys().collect();
-    for job in jobs(view) {
-        let Job {
-            subject,
-            target,
-            schedule: Ok(schedule),
-        } = job
-        else {
-            continue;
-        };
-        if (schedule.claim).is_some_and(|claim| volume_claims::obstacle(view, claim).is_some()) {
-            continue;
-        }
-        let latest = history.latest(&subject, &target);
-        let is_due = next_run(&schedule, latest).is_some_and(|at| has_passed(at, now, plan));
-        let failed = latest.failure.map(|failure| failure.node);
-        let node = schedule.claim.map(|c| c.node);
-        let node = node.or_else(|| manager(view, failed)).filter(|_| is_due);
-        let Some(node) = node.filter(|_| busy.insert(subject.clone())) else {
-            continue;
-        };
-        let operation = Operation {
-            id: OperationId::random(entropy),
-            meta: Meta::default(),
-            volume: subject.0,
-            slot: subject.1,
-            node,
-            target,
-            work: OperationKind::Backup {
-                method: schedule.method,
-                retention: Some(schedule.retention),
-            },
-            phase: Phase::Assigned,
-            outcome: OperationOutcome::default(),
-        };
-        let mut step = Step::unguarded(Action::Create(operation.into()));
-        step.guards.extend(schedule.claim.map(|c| Guard::claim(c)));
-        plan.push(step);
-    }
-}
-
-/// Returns when the next backup is due. Several missed due times result in a single backup.
-fn next_run(schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
-    let since = latest.success.map_or(schedule.since, |s| s.meta.created_at);
-    let due = schedule.calendar.next_after(since)?;
-    let Some(failure) = latest.failure else {
-        return Some(due);
-    };
-    let retry = failure.meta.updated_at.plus(RETRY_PAUSE);
-    let next = schedule.calendar.next_after(failure.meta.updated_at);
-    Some(due.max(next.map_or(retry, |next| next.min(retry))))
 }

@@ -6,21 +6,25 @@
 //! - [`BackupSettings`]: the backup labels of a mount.
 //! - [`start`], [`start_move`] and [`cancel`]: requests from operators.
 //! - [`report`]: progress reports from nodes, including the commit of a restore.
-//! - [`BackupController`]: the pipeline stage that starts scheduled backups, stops the tasks of a
-//!   volume that is restored, fails what cannot finish, and deletes old records.
+//! - [`BackupController`]: the pipeline stage that starts scheduled backups and checks, stops the
+//!   tasks of a volume that is restored, fails what cannot finish, and deletes old records.
+//! - [`captured_together`]: which backups share one pause.
+//! - [`health`]: which backups have failed, are overdue or are damaged.
 //! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
-//! - [`health`]: which backups have failed or are overdue.
 //!
 //! A *target* is a location that stores backups. A *subject* is what gets backed up: one copy of a
 //! volume, or the cluster state. A restore or move *holds* a volume so that no task is placed with
 //! it, stops the volume's tasks, and then lets the node *swap* the new data in.
 
+mod checks;
 mod controller;
 mod copies;
+mod due;
 mod generations;
 mod health;
 mod history;
 pub mod host_paths;
+mod moment;
 mod moves;
 mod progress;
 mod recovery;
@@ -34,6 +38,8 @@ mod tests;
 pub use controller::BackupController;
 pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
 pub use health::{BackupProblem, BackupStatus, health};
+pub use history::has_predecessor;
+pub use moment::captured_together;
 pub use moves::{MoveRequest, start_move};
 pub use progress::{cancel, report};
 pub use recovery::{GROUP_VOLUMES_MAX, GroupState, Obstacle, Recovery, RecoveryGroup, Source};

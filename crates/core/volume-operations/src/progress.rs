@@ -1,7 +1,7 @@
 //! Handles progress reports from nodes and cancellations from operators.
 
 use cluster_state::{Action, State};
-use types::operation::{OperationOutcome, Phase};
+use types::operation::{Integrity, OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation};
 
 use crate::generations::after_restore;
@@ -19,15 +19,21 @@ pub(crate) fn fail(operation: &Operation, message: String) -> Action {
 pub fn report(
     view: &State,
     (operation, node): (&Operation, NodeId),
-    (phase, outcome): (Phase, OperationOutcome),
+    (phase, mut outcome): (Phase, OperationOutcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
+    // The message still describes any damage.
+    if view.feature_level() < types::level::BACKUP_CHECKS {
+        outcome.integrity = Integrity::Unknown;
+    }
     if let Some(moved) = operation.as_move() {
         return crate::moves::report(view, (operation, moved), node, (phase, outcome));
     }
     let replaces = operation.work.replaces_data();
     let is_valid_transition = match (operation.phase, phase) {
         (Phase::Assigned, Phase::Running) => true,
+        // The node says what the operation waits for.
+        (Phase::Running, Phase::Running) => outcome.message != operation.outcome.message,
         (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces,
         (Phase::Running, Phase::Done) => !replaces,
         (_, Phase::Failed) => operation.is_active(),

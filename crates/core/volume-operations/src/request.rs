@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::{Action, State};
 use types::backup::{Method, PAUSE_DEFAULT};
-use types::operation::{OperationKind, OperationOutcome, Phase, Restore};
+use types::operation::{OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
 
 use crate::history::History;
@@ -57,6 +57,13 @@ pub enum RequestKind {
     Backup(Option<Method>),
     /// Restore a backup.
     Restore(RestoreRequest),
+    /// Restore a backup into temporary files.
+    Verify {
+        /// A prefix of the snapshot's ID; empty for the one that a restore would take.
+        prefix: String,
+        /// The node to restore on; `None` for the node of the volume.
+        node: Option<NodeId>,
+    },
 }
 
 /// The choices of a restore.
@@ -97,6 +104,11 @@ pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result
             (source, node, OperationKind::Backup { method, retention })
         }
         RequestKind::Restore(request) => restore(view, source, request)?,
+        RequestKind::Verify { prefix, node } => {
+            let node = node_to_verify_on(view, &history, &source, node)?;
+            let work = OperationKind::Verify(Verify::Snapshot { prefix });
+            (source, node, work)
+        }
     };
     let busy = history.active.get(&subject);
     let busy = busy.filter(|_| !matches!(work, OperationKind::Check | OperationKind::List));
@@ -214,6 +226,35 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
     crate::host_paths::check_node(view, volume, claim.node)?;
     crate::generations::check_current(view, claim)?;
     check_node(view, claim.node, "bring the node back")
+}
+
+fn node_to_verify_on(
+    view: &State,
+    history: &History<'_>,
+    subject: &Subject,
+    wanted: Option<NodeId>,
+) -> Result<NodeId> {
+    // If the first backup yielded, there would be nothing to verify.
+    let is_backup = |one: &&&Operation| matches!(one.work, OperationKind::Backup { .. });
+    if let Some(first) = history.background.get(subject).filter(is_backup) {
+        return Err(busy(first));
+    }
+    let (volume, slot) = subject;
+    let elsewhere = "select the node to restore on with --node";
+    let claimed = view.claim(volume, *slot).map(|claim| claim.node);
+    match (volume.as_str(), wanted.or(claimed)) {
+        ("", None) => any_manager(view),
+        // Its repository has the password from which all others are derived.
+        ("", Some(_)) => Err(Refusal::new(
+            "the cluster state is verified on a manager",
+            "leave out --node",
+        )),
+        (_, Some(node)) => check_node(view, node, elsewhere),
+        (_, None) => {
+            let cause = format!("volume {volume:?} is not claimed on any node");
+            Err(Refusal::new(cause, elsewhere))
+        }
+    }
 }
 
 /// Checks that a node is up, and that its agent supports volume operations.

@@ -39,7 +39,7 @@ pub(crate) struct Scheduled<'a> {
     pub(crate) retention: Retention,
     /// The claim of the volume, or `None` for a backup of the cluster state.
     pub(crate) claim: Option<&'a Arc<Claim>>,
-    /// The first backup is due at the first time of the schedule after this.
+    /// When both the target and the claim existed.
     pub(crate) since: Timestamp,
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use types::backup::label::{ALL, COMMAND, CRON, HOW, KEEP, MAX_PAUSE, SERVICE, TARGET};
-use types::backup::{Method, PAUSE_DEFAULT, PAUSE_MAX, Retention};
+use types::backup::label::{ALL, COMMAND, CRON, HOW, KEEP, MAX_PAUSE, SERVICE, TARGET, TIMEOUT};
+use types::backup::{DUMP_TIMEOUT_MAX, Method, PAUSE_DEFAULT, PAUSE_MAX, Retention};
 use types::container::Mount;
 
 use crate::schedule::calendar;
@@ -70,8 +70,15 @@ fn method(service: &str, mount: &Mount) -> Result<Method, String> {
         (None | Some("command"), Some(line)) => Ok(Method::Command {
             service: label(mount, SERVICE).unwrap_or(service).to_owned(),
             line: line.to_owned(),
+            timeout: seconds(mount, TIMEOUT, DUMP_TIMEOUT_MAX)?,
         }),
-        (None | Some("snapshot"), None) => pause(mount).map(Method::Snapshot),
+        (_, None) if label(mount, TIMEOUT).is_some() => {
+            Err(format!("label {TIMEOUT} applies only to a dump command"))
+        }
+        (None | Some("snapshot"), None) => {
+            let pause = seconds(mount, MAX_PAUSE, PAUSE_MAX)?;
+            Ok(Method::Snapshot(pause.unwrap_or(PAUSE_DEFAULT)))
+        }
         (Some("live"), None) => Ok(Method::Live),
         (Some("command"), None) => Err(format!("label {COMMAND} is missing")),
         (Some(how @ ("snapshot" | "live")), Some(_)) => Err(format!(
@@ -83,15 +90,15 @@ fn method(service: &str, mount: &Mount) -> Result<Method, String> {
     }
 }
 
-fn pause(mount: &Mount) -> Result<Duration, String> {
-    let Some(text) = label(mount, MAX_PAUSE) else {
-        return Ok(PAUSE_DEFAULT);
+fn seconds(mount: &Mount, key: &str, most: Duration) -> Result<Option<Duration>, String> {
+    let Some(text) = label(mount, key) else {
+        return Ok(None);
     };
-    let most = PAUSE_MAX.as_secs();
+    let most = most.as_secs();
     match text.strip_suffix('s').unwrap_or(text).parse() {
-        Ok(secs) if (1..=most).contains(&secs) => Ok(Duration::from_secs(secs)),
+        Ok(secs) if (1..=most).contains(&secs) => Ok(Some(Duration::from_secs(secs))),
         _ => Err(format!(
-            "label {MAX_PAUSE} must be 1s to {most}s in whole seconds, not {text:?}"
+            "label {key} must be 1s to {most}s in whole seconds, not {text:?}"
         )),
     }
 }

@@ -16,6 +16,9 @@ use types::{
 
 use crate::*;
 
+mod checks;
+mod first_backups;
+mod moments;
 mod moves;
 mod recovery;
 
@@ -52,6 +55,7 @@ fn target(has_cluster_state: bool) -> Target {
         credentials: <_>::default(),
         password: <_>::default(),
         cron: "0 3 * * *".to_owned(),
+        check_cron: types::backup::CHECKS_OFF.to_owned(),
         time_zone: String::new(),
         retention: Retention::default(),
         has_cluster_state,
@@ -226,6 +230,42 @@ impl World {
         self.state.claim("data", 1).unwrap().node
     }
 
+    /// Lets the active operations succeed, and returns the names of their volumes.
+    fn finish(&mut self) -> Vec<String> {
+        let mut volumes = Vec::new();
+        for operation in self.active() {
+            self.reports(operation.id, &[Phase::Running, Phase::Done]);
+            volumes.push(operation.volume);
+        }
+        volumes.sort();
+        volumes
+    }
+
+    /// Replaces the mounts of the service and of its task, and claims their volumes on node 2.
+    fn set_mounts(&mut self, mounts: Vec<Mount>) {
+        let mut actions = Vec::new();
+        for mount in mounts
+            .iter()
+            .filter(|m| self.state.claim(&m.source, 1).is_none())
+        {
+            let id = ClaimId::random(&mut self.entropy);
+            let mut claim = Claim::new(id, &mount.source, 1, node(2));
+            (claim.pinned, claim.created) = (true, true);
+            actions.push(Action::Create(claim.into()));
+        }
+        let mut service = Service::clone(self.state.services().get(ServiceId::MIN).unwrap());
+        let container = ContainerSpec {
+            mounts,
+            ..<_>::default()
+        };
+        let spec = std::sync::Arc::make_mut(&mut service.spec);
+        spec.task.runtime = Runtime::Container(container.into());
+        let mut task = self.task().clone();
+        task.service_spec = service.spec.clone();
+        actions.extend([service.into(), task.into()].map(Action::Update));
+        self.write(actions);
+    }
+
     fn problems(&self) -> Vec<&'static str> {
         let all = health(&self.state, self.now).into_iter();
         all.filter_map(|one| Some(one.problem?.kind)).collect()
@@ -235,6 +275,7 @@ impl World {
 #[test]
 fn a_volume_and_the_cluster_state_follow_the_schedule_of_their_target() {
     let mut world = World::new(&[("to", "offsite"), ("keep", "last=2")], true);
+    assert_eq!(world.finish(), ["", "data"]);
     for _day in 0..3 {
         world.wait(3 * HOUR - MINUTE);
         assert_eq!(world.active(), []);
@@ -260,6 +301,7 @@ fn a_volume_and_the_cluster_state_follow_the_schedule_of_their_target() {
 #[test]
 fn a_failed_backup_is_a_problem_and_is_retried_until_one_succeeds() {
     let mut world = World::new(&[("to", "offsite")], false);
+    world.finish();
     world.set(2, NodeState::Down);
     world.wait(5 * HOUR + MINUTE);
     assert_eq!(world.problems(), ["failed"]);
@@ -273,6 +315,7 @@ fn a_failed_backup_is_a_problem_and_is_retried_until_one_succeeds() {
 #[test]
 fn hanging_backup_is_overdue_and_unaccepted_backup_fails() {
     let mut world = World::new(&[("to", "offsite")], false);
+    world.finish();
     world.wait(3 * HOUR);
     let id = world.active()[0].id;
     world.reports(id, &[Phase::Running]);
@@ -385,10 +428,11 @@ fn a_new_volume_of_the_same_name_does_not_inherit_the_last_backup() {
 
 #[test]
 fn the_empty_copy_that_a_task_failed_over_to_is_not_backed_up_on_schedule() {
-    let mut world = World::new(&[("to", "offsite")], false);
+    let mut world = World::new(&[], false);
     let mut claim = Claim::clone(world.state.claim("data", 1).unwrap());
     (claim.node, claim.left_on) = (node(3), vec![node(2)]);
     world.write(vec![Action::Update(claim.into())]);
+    world.set_mounts(vec![mount(&[("to", "offsite")])]);
     world.wait(4 * HOUR);
     assert!(world.state.operations().is_empty());
     assert_eq!(world.problems(), ["invalid"]);
@@ -451,6 +495,7 @@ fn labels_that_would_silently_back_up_nothing_are_refused() {
         (("how", "stop"), "snapshot, command or live"),
         (("how", "command"), "missing"),
         (("max-pause", "0s"), "1s to 3600s"),
+        (("timeout", "60s"), "only to a dump command"),
     ] {
         let error = read(&[("to", "offsite"), label]).unwrap_err();
         assert!(error.contains(why), "{error}");

@@ -5,14 +5,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use executor::{CommandOutput, ExecCommand, Output};
+use executor::{CommandOutput, ExecCommand, Output, RunningCommand};
 use rpc::v1::cluster_client::ClusterClient;
 use tokio::io::AsyncWriteExt;
-use types::Timestamp;
-use types::backup::{Method, Retention, Snapshot};
-use types::operation::OperationOutcome;
+use types::OperationId;
+use types::backup::{DUMP_TIMEOUT_MAX, Method, Retention, Snapshot};
+use types::operation::{Integrity, OperationOutcome};
 use wire::swarm::v1::BackupRequest;
 
 use crate::choice::apply_retention;
@@ -20,18 +20,24 @@ use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::pause_guard::PauseGuard;
-use crate::restic::Tags;
+use crate::moment::{self, Moment, Seat};
+use crate::queue::Resource;
+use crate::restic::{Damage, Reading, Restic, Tags};
 use crate::snapshot::Copier;
+use crate::verify::{self, DAMAGE_HINT};
 
 /// The file that holds the output of a command.
 const DUMP_FILE: &str = "dump";
 
 /// The file that holds the cluster state.
-const CLUSTER_FILE: &str = "cluster.backup";
+pub(crate) const CLUSTER_FILE: &str = "cluster.backup";
 
 /// How much of a command's standard error is kept.
 const STDERR_BYTES_MAX: usize = 1_000;
+
+/// How long no container is paused after a dump command was started. The engine confirms a command
+/// before its process exists.
+const DUMP_START_TIME: Duration = Duration::from_secs(2);
 
 /// Takes a backup, and then applies the retention.
 pub(crate) async fn run(
@@ -40,23 +46,41 @@ pub(crate) async fn run(
     method: &Method,
     retention: Option<Retention>,
 ) -> Result<OperationOutcome> {
-    // Backups run one at a time: each needs disk space for a copy, and two must not pause the same
-    // container.
-    let _exclusive = job.unless_canceled(job.node.backups.lock()).await?;
+    let (id, seat) = (job.operation.id, job.take_seat().await);
+    if !job.operation.outcome.message.is_empty() {
+        // What the job waited for before a restart is out of date.
+        job.say("").await;
+    }
+    let address = job.order.repository.clone().unwrap_or_default().address;
+    let _repository = job.turn(Resource::Repository(address), id).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
-    restic.create(false).await?;
-    let mut outcome = OperationOutcome::default();
-    let dir = capture(job, journal, source.as_deref(), method, &mut outcome).await?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let was_lost = restic.create(false).await? && job.order.has_predecessor;
+    let _space = match (&source, method) {
+        (Some(_), Method::Snapshot(_)) => Some(job.turn(Resource::Copy, seat.group_id).await?),
+        _ => None,
+    };
+    let (dir, moment) = capture(job, journal, source.as_deref(), method, seat).await?;
+    let _upload = job.turn(Resource::Upload, id).await?;
+    let checked = restic.check(Reading::Structure).await;
+    if let Ok(Some(damage)) = &checked {
+        verify::repair(job, journal, damage).await?;
+    }
     let tags = Tags {
         is_scheduled: retention.is_some(),
         is_dump: matches!(method, Method::Command { .. }),
     };
-    let (id, bytes) = restic.backup(&dir, tags, *method != Method::Live).await?;
+    // The inodes and change times of a copy do not show whether the original has changed, and a
+    // damaged repository may lack the data of files that have not.
+    let reads_all = *method != Method::Live || !matches!(checked, Ok(None));
+    let (id, bytes) = restic.backup(&dir, tags, moment.time, reads_all).await?;
+    let mut outcome = OperationOutcome {
+        paused_millis: u64::try_from(moment.paused.as_millis()).unwrap_or(u64::MAX),
+        ..OperationOutcome::default()
+    };
     outcome.snapshots.push(Snapshot {
         id,
-        time: Timestamp::ZERO.plus(now.unwrap_or_default()),
+        time: moment.time,
         bytes,
         host: job.order.hostname.clone(),
         is_dump: tags.is_dump,
@@ -69,17 +93,46 @@ pub(crate) async fn run(
     {
         outcome.message = format!("old backups were not removed: {why}");
     }
+    record_integrity(&restic, checked, &mut outcome).await;
+    if was_lost {
+        outcome.integrity = Integrity::Damaged;
+        outcome.message =
+            format!("the repository was gone, with all earlier snapshots\n{DAMAGE_HINT}");
+    }
     Ok(outcome)
 }
 
-/// Returns the directory whose `_data` is to be uploaded.
+/// Records what the check before the upload has found, and whether the backup has healed it.
+async fn record_integrity(
+    restic: &Restic<'_>,
+    checked: Result<Option<Damage>>,
+    outcome: &mut OperationOutcome,
+) {
+    match checked {
+        Ok(None) => outcome.integrity = Integrity::Intact,
+        Ok(Some(Damage { finding, .. })) => {
+            let state;
+            (outcome.integrity, state) = match restic.check(Reading::Structure).await {
+                Ok(None) => (Integrity::Repaired, "all snapshots are complete again"),
+                _ => (Integrity::Damaged, "only older snapshots lack data"),
+            };
+            outcome.message =
+                format!("the repository had lost data ({finding}); {state}\n{DAMAGE_HINT}");
+        }
+        Err(why) if outcome.message.is_empty() => outcome.message = format!("restic {why}"),
+        Err(_) => {}
+    }
+}
+
+/// Returns the directory whose `_data` is to be uploaded, and when its data was captured.
 async fn capture(
     job: &Job,
     journal: &mut Journal,
     source: Option<&Path>,
     method: &Method,
-    outcome: &mut OperationOutcome,
-) -> Result<PathBuf> {
+    seat: Seat,
+) -> Result<(PathBuf, Moment)> {
+    let mut moment = Moment::now();
     // The staging directory is next to the volume's files, so that they can be cloned. The engine
     // ignores it.
     let elsewhere = job.host_paths().staging_home(&job.operation.volume).await?;
@@ -92,7 +145,7 @@ async fn capture(
                 "a host path cannot be backed up live\nhint: use a snapshot or a dump command";
             return Err(why.to_owned());
         }
-        (Some(_), Method::Live) => return Ok(home.to_owned()),
+        (Some(_), Method::Live) => return Ok((home.to_owned(), moment)),
         (Some(source), Method::Snapshot(limit)) => {
             let copier = Copier {
                 source: source.to_owned(),
@@ -100,12 +153,18 @@ async fn capture(
                 cancel: job.cancel.clone(),
                 deadline: None,
             };
-            let paused = snapshot(job, journal, copier, &staging.join(DATA), *limit).await?;
-            outcome.paused_millis = u64::try_from(paused.as_millis()).unwrap_or(u64::MAX);
+            moment = snapshot(job, journal, (seat, *limit), copier, &staging.join(DATA)).await?;
         }
-        (Some(_), Method::Command { service, line }) => {
+        (
+            Some(_),
+            Method::Command {
+                service,
+                line,
+                timeout,
+            },
+        ) => {
             let data = journal.stage(staging.clone()).await?.join(DATA);
-            job.unless_canceled(dump(job, service, line, &data))
+            job.unless_canceled(dump(job, service, line, *timeout, &data))
                 .await??;
         }
         (None, _) => {
@@ -113,7 +172,7 @@ async fn capture(
             job.unless_canceled(cluster_state(job, &data)).await??;
         }
     }
-    Ok(staging)
+    Ok((staging, moment))
 }
 
 async fn blocking<T: Send + 'static>(
@@ -134,80 +193,37 @@ async fn prefetch(copier: &Copier) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes a point-in-time copy of the volume. Returns how long its containers were paused.
+/// Takes a point-in-time copy of the volume.
 async fn snapshot(
     job: &Job,
     journal: &mut Journal,
+    (seat, limit): (Seat, Duration),
     copier: Copier,
     copy: &Path,
-    limit: Duration,
-) -> Result<Duration> {
+) -> Result<Moment> {
     let pool = copier.pool.clone();
     disk::create_private(&pool)?;
     prefetch(&copier).await.cannot("copy the volume")?;
-    let writers = writers(job).await?;
-    journal
-        .update(|record| record.paused.clone_from(&writers))
-        .await?;
-    let guard = PauseGuard::start(job.node.docker_host.as_deref(), &writers, limit)?;
-    let began = Instant::now();
-    let with_deadline = Copier {
-        deadline: (!writers.is_empty()).then(|| began + limit),
-        ..copier.clone()
-    };
-    let copied = copy_paused(job, &writers, with_deadline, limit).await;
-    let paused = began.elapsed();
-    journal.resume(job.node.volumes()).await?;
-    drop(guard);
-    copied?;
+    let moment = moment::capture(job, journal, seat, copier.clone(), limit).await?;
     let copy = copy.to_owned();
     let assembled = blocking(move || copier.assemble(&copy)).await;
     assembled.cannot("copy the volume")?;
     // The copy consists of hard links into the pool. Remove the pool, or restic would record every
     // file as a hard link.
     disk::remove(&pool).await?;
-    Ok(if writers.is_empty() {
-        Duration::ZERO
-    } else {
-        paused
-    })
-}
-
-async fn writers(job: &Job) -> Result<Vec<String>> {
-    let volume = &job.operation.volume;
-    let users = job.node.volumes().users(volume).await?.into_iter();
-    let writers = users.filter(|user| user.is_running && user.can_write);
-    Ok(writers.map(|user| user.id).collect())
-}
-
-async fn copy_paused(
-    job: &Job,
-    containers: &[String],
-    copier: Copier,
-    limit: Duration,
-) -> Result<()> {
-    for container in containers {
-        let paused = job.node.volumes().pause(container).await;
-        paused.cannot("pause a container")?;
-    }
-    match blocking(move || copier.capture()).await {
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            return Err(format!(
-                "the snapshot needs a pause of more than {}s\nhint: raise max-pause, use a dump \
-                 command, or keep the volumes on XFS or Btrfs",
-                limit.as_secs()
-            ));
-        }
-        copied => copied.cannot("copy the volume")?,
-    }
-    match writers(job).await?.is_empty() {
-        true => Ok(()),
-        false => Err("a container started during the snapshot\nhint: try again".to_owned()),
-    }
+    Ok(moment)
 }
 
 /// Writes the output of a command in a task to a file in `dir`.
-async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
+async fn dump(
+    job: &Job,
+    service: &str,
+    line: &str,
+    timeout: Option<Duration>,
+    dir: &Path,
+) -> Result<()> {
+    // Dumps start side by side, so they are all of one group.
+    let unpaused = job.turn(Resource::Pause, OperationId::MIN).await?;
     let users = job.node.volumes().users(&job.operation.volume).await?;
     let mut own = users
         .iter()
@@ -219,7 +235,33 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
         ..ExecCommand::default()
     };
     let running = job.node.executor.command(task, command).await;
-    let mut running = running.cannot("run the dump command")?;
+    let running = running.cannot("run the dump command")?;
+    let allow_pauses = async {
+        tokio::time::sleep(DUMP_START_TIME).await;
+        drop(unpaused);
+    };
+    tokio::join!(store_dump(running, service, timeout, dir), allow_pauses).0
+}
+
+/// Stores the output of a command. One that exceeds its timeout is ended.
+async fn store_dump(
+    running: RunningCommand,
+    service: &str,
+    timeout: Option<Duration>,
+    dir: &Path,
+) -> Result<()> {
+    let limit = timeout.unwrap_or(DUMP_TIMEOUT_MAX);
+    let stored = tokio::time::timeout(limit, store_output(running, service, dir)).await;
+    stored.unwrap_or_else(|_| {
+        Err(format!(
+            "the dump command in service {service} did not end within {}s\nhint: correct the \
+             command, or raise its timeout",
+            limit.as_secs()
+        ))
+    })
+}
+
+async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) -> Result<()> {
     disk::create_private(dir)?;
     let path = dir.join(DUMP_FILE);
     let file = tokio::fs::File::create(&path).await;
@@ -280,6 +322,32 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Stores the dump of a command that prints `text`, and then exits with a code or hangs.
+    async fn stored(text: &'static str, code: Option<i32>) -> Result<String> {
+        let (dir, (running, command)) = (tempfile::tempdir().unwrap(), RunningCommand::channel());
+        let printed = CommandOutput::Data(Output::Stdout, text.into());
+        for output in [printed].into_iter().chain(code.map(CommandOutput::Exit)) {
+            command.output.send(Ok(output)).await.unwrap();
+        }
+        let timeout = code.is_none().then_some(Duration::from_millis(10));
+        let result = store_dump(running, "db", timeout, dir.path()).await;
+        assert!(command.output.is_closed(), "the command is ended");
+        result.map(|()| std::fs::read_to_string(dir.path().join(DUMP_FILE)).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_dump_must_print_something_succeed_and_end_in_time() {
+        assert_eq!(stored("rows", Some(0)).await.unwrap(), "rows");
+        for (text, code, fault) in [
+            ("", Some(0), "wrote nothing"),
+            ("rows", Some(2), "exited with code 2"),
+            ("rows", None, "did not end within"),
+        ] {
+            let error = stored(text, code).await.unwrap_err();
+            assert!(error.contains(fault), "{error}");
+        }
+    }
 
     #[tokio::test]
     async fn prefetches_a_burst_of_new_files() {

@@ -6,7 +6,7 @@ use types::operation::{OperationKind, OperationOutcome, Phase};
 use crate::error::Result;
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::{backup, moves, restore};
+use crate::{backup, moves, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
@@ -16,11 +16,20 @@ pub(crate) async fn execute(job: Job) {
         job.report(Phase::Running, &OperationOutcome::default())
             .await;
     }
-    let result = run_journaled(&job).await;
+    let result = match job.operation.as_move().filter(|_| job.order.is_source) {
+        Some(moved) => (Box::pin(moves::send::run(&job, moved)).await).map(|never| match never {}),
+        None => run_journaled(&job).await,
+    };
+    // Let the rest of its group continue, even if the report has to wait for a leader.
+    drop(job.take_seat().await);
     if job.cancel.is_cancelled() {
         return;
     }
     match result {
+        Ok(outcome) if verify::has_failed(&job.operation.work, &outcome) => {
+            tracing::warn!(%id, kind, volume, error = ?outcome.message, "operation failed");
+            job.report(Phase::Failed, &outcome).await;
+        }
         Ok(outcome) => {
             tracing::info!(%id, kind, volume, "operation succeeded");
             job.report(Phase::Done, &outcome).await;
@@ -52,10 +61,8 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
     let mut outcome = OperationOutcome::default();
     match &job.operation.work {
         OperationKind::Check => {
-            let restic = job.restic(journal)?;
-            match restic.probe(true).await? {
-                true => outcome.message = "the location already holds backups".to_owned(),
-                false => restic.create(true).await?,
+            if !job.restic(journal)?.create(true).await? {
+                outcome.message = "the location already holds backups".to_owned();
             }
         }
         OperationKind::List => {
@@ -69,9 +76,7 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
         OperationKind::Restore(restore) => {
             outcome = Box::pin(restore::run(job, journal, restore)).await?
         }
-        OperationKind::Move(moved) if job.order.is_source => {
-            match Box::pin(moves::send::run(job, journal, moved)).await? {}
-        }
+        OperationKind::Verify(test) => outcome = Box::pin(verify::run(job, journal, test)).await?,
         OperationKind::Move(moved) => {
             outcome = Box::pin(moves::receive::run(job, journal, moved)).await?;
         }

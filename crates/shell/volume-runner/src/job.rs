@@ -5,19 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rpc::v1::backups_client::BackupsClient;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use types::Operation;
 use types::operation::{OperationOutcome, Phase};
+use types::{Operation, OperationId};
 use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
 use crate::error::{CANCELED, Result};
 use crate::journal::Journal;
+use crate::moment::Seat;
 use crate::node::{Node, RETRY_DELAY};
+use crate::queue::{Entry, Resource, Ticket};
 use crate::restic::Restic;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a job waits before it reports what it waits for.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// An operation that this node works on.
 pub(crate) struct Job {
@@ -25,6 +30,8 @@ pub(crate) struct Job {
     /// The operation as it was when the job began.
     pub(crate) operation: Operation,
     pub(crate) order: OperationOrder,
+    /// The place of a backup among those that are captured with it, until the backup takes it.
+    pub(crate) seat: Mutex<Option<Seat>>,
     /// The phase that the managers have stored.
     pub(crate) phase: watch::Receiver<Phase>,
     /// Set when the operation has ended in the cluster, or the daemon stops. The job is never
@@ -68,6 +75,66 @@ impl Job {
             () = self.cancel.cancelled() => Err(CANCELED.to_owned()),
             done = work => Ok(done),
         }
+    }
+
+    /// The job's place in its group. A leader of 0.3.0 assigns none, so the job is then alone.
+    pub(crate) async fn take_seat(&self) -> Seat {
+        let seat = self.seat.lock().await.take();
+        seat.unwrap_or_else(|| Seat::first(self.operation.id))
+    }
+
+    /// Joins the queue for a resource.
+    pub(crate) fn join(&self, resource: Resource, group: OperationId) -> Ticket<'_> {
+        let job = match (self.operation.id, self.operation.volume.as_str()) {
+            (id, "") => format!("backup {id:.12} of the cluster state"),
+            (id, volume) => format!("backup {id:.12} of volume {volume}"),
+        };
+        self.node.queue.join(Entry {
+            resource,
+            group,
+            job,
+        })
+    }
+
+    /// Waits until the job's group may use a resource.
+    pub(crate) async fn turn(&self, resource: Resource, group: OperationId) -> Result<Ticket<'_>> {
+        let ticket = self.join(resource, group);
+        self.wait_for(|| ticket.blocker(), ticket.admitted())
+            .await?;
+        Ok(ticket)
+    }
+
+    /// Waits for `event`, and meanwhile tells the managers what `obstacle` names. It fails if the
+    /// job is canceled before the event.
+    pub(crate) async fn wait_for<T>(
+        &self,
+        obstacle: impl Fn() -> Option<String>,
+        event: impl Future<Output = T>,
+    ) -> Result<T> {
+        let (mut event, mut said) = (Box::pin(event), String::new());
+        loop {
+            let waited = self.unless_canceled(timeout(NOTICE_DELAY, &mut event));
+            let happened = waited.await?.ok();
+            let obstacle = obstacle().filter(|_| happened.is_none());
+            let text = obstacle.map_or_else(String::new, |it| format!("waiting for {it}"));
+            if text != said {
+                self.say(&text).await;
+                said = text;
+            }
+            if let Some(result) = happened {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Sets the message of a running operation, unless no leader can be reached.
+    pub(crate) async fn say(&self, message: &str) {
+        let outcome = OperationOutcome {
+            message: message.to_owned(),
+            ..OperationOutcome::default()
+        };
+        let report = Box::pin(self.report(Phase::Running, &outcome));
+        let _the_work_continues = timeout(REPORT_TIMEOUT, report).await;
     }
 
     /// Repeats a report until a leader has stored it, or the job is canceled.

@@ -9,18 +9,22 @@
 mod backup;
 mod choice;
 mod disk;
+mod download;
 mod error;
 mod execute;
 mod host_path;
 mod job;
 mod journal;
+mod moment;
 mod moves;
 mod node;
 mod pause_guard;
+mod queue;
 mod restic;
 mod restore;
 mod runner;
 mod snapshot;
+mod verify;
 mod volumes;
 
 pub use node::Dial;

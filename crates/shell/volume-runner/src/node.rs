@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{BoxFuture, Executor};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::queue::Queue;
 use crate::volumes::LocalVolumes;
 
 /// The delay before a call to the managers or the executor is retried.
@@ -27,8 +28,8 @@ pub(crate) struct Node {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) docker_host: Option<String>,
     pub(crate) dir: PathBuf,
-    /// Held for the duration of a backup.
-    pub(crate) backups: Mutex<()>,
+    /// The order of the backups.
+    pub(crate) queue: Queue,
     pub(crate) dial: Dial,
     pub(crate) session: watch::Receiver<Option<Channel>>,
 }

@@ -1,6 +1,8 @@
 //! Runs restic on one repository.
 
-use std::collections::VecDeque;
+mod check;
+mod diagnostics;
+
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -21,6 +23,8 @@ use types::Timestamp;
 use types::backup::{CLUSTER_REPOSITORY, Retention, Snapshot};
 use wire::swarm::v1::OperationOrder;
 
+pub(crate) use self::check::{Damage, Reading};
+use self::diagnostics::Diagnostics;
 use crate::disk::DATA;
 use crate::error::{CANCELED, Context, Result};
 
@@ -45,8 +49,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
-const LINE_BYTES_MAX: u64 = 4_096;
-const ERROR_LINES_MAX: usize = 4;
+const LINE_BYTES_MAX: u64 = 16 << 10;
+
+/// Makes restic wait for a lock that is about to be released, such as that of a canceled job.
+const RETRY_LOCK: &str = "--retry-lock=15s";
 
 /// The daemon's variables that restic gets.
 const INHERITED: &str = "PATH TMPDIR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy \
@@ -71,7 +77,7 @@ struct Exit {
     /// The exit code, or `None` if the runner stopped restic.
     code: Option<i32>,
     output: Vec<u8>,
-    errors: VecDeque<String>,
+    errors: Diagnostics,
 }
 
 #[derive(Deserialize)]
@@ -105,13 +111,19 @@ impl Restic<'_> {
         }
     }
 
-    /// Creates the repository unless it exists.
-    pub(crate) async fn create(&self, is_check: bool) -> Result<()> {
+    /// Creates the repository unless it exists. Returns whether it is new.
+    pub(crate) async fn create(&self, is_check: bool) -> Result<bool> {
         if self.probe(is_check).await? {
-            return Ok(());
+            return Ok(false);
         }
-        let exit = self.run(self.command(&["init"]), true).await?;
-        exit.ok().map(drop).cannot("create the repository")
+        // An interrupted `init` may leave a key without a configuration, which blocks later ones.
+        let uninterrupted = Restic {
+            order: self.order,
+            lock: self.lock.try_clone().cannot("start restic")?,
+            cancel: &CancellationToken::new(),
+        };
+        let exit = uninterrupted.run(self.command(&["init"]), true).await?;
+        exit.ok().map(|_| true).cannot("create the repository")
     }
 
     /// All snapshots of a volume, oldest first. An empty name stands for the cluster's state.
@@ -128,23 +140,26 @@ impl Restic<'_> {
         read_snapshots(&listed.cannot("list the snapshots")?)
     }
 
-    /// Stores the directory `_data` of `dir`. Returns the snapshot's ID and size.
+    /// Stores the directory `_data` of `dir` as a snapshot of `time`. Returns its ID and size.
+    /// Without `reads_all`, restic skips the files that are as in the previous snapshot.
     pub(crate) async fn backup(
         &self,
         dir: &Path,
         tags: Tags,
-        is_copy: bool,
+        time: Timestamp,
+        reads_all: bool,
     ) -> Result<(String, u64)> {
         let mut names = vec![self.origin()];
         names.extend(tags.is_scheduled.then(|| TAG_SCHEDULED.to_owned()));
         names.extend(tags.is_dump.then(|| TAG_DUMP.to_owned()));
         let tags = format!("--tag={}", names.join(","));
         let host = format!("--host={}", self.order.hostname);
+        let time = format!("--time={time}").replace('T', " ").replace('Z', "");
         let command = || {
-            let mut command = self.command(&["backup", "--json", &tags, &host, DATA]);
-            // Make restic read every file of a copy, because the copy's inodes and change times do
-            // not show whether the original has changed.
-            command.args(is_copy.then_some("--force")).current_dir(dir);
+            let mut command = self.command(&["backup", "--json", &tags, &host, &time, DATA]);
+            command
+                .args(reads_all.then_some("--force"))
+                .current_dir(dir);
             command
         };
         let exit = self.run_locking(command).await?;
@@ -227,19 +242,25 @@ impl Restic<'_> {
             return Ok(exit);
         }
         self.run(self.command(&["unlock"]), true).await?.ok()?;
-        self.run(command(), false).await
+        let mut again = command();
+        again.arg(RETRY_LOCK);
+        self.run(again, false).await
     }
 
     /// Runs a command that may write to the repository.
     async fn run(&self, command: Command, is_probe: bool) -> Result<Exit> {
+        self.run_with(command, is_probe, self.repository_directories())
+            .await
+    }
+
+    fn repository_directories(&self) -> Vec<PathBuf> {
         // The repository may not exist yet, and any directory on its path may be a symbolic link.
         let location = Path::new(&self.order.location);
         let repository = self.order.repository.iter();
         let directories = repository
             .flat_map(|repository| Path::new(&repository.address).ancestors())
             .filter(|directory| location.is_absolute() && directory.starts_with(location));
-        let writable = directories.map(Path::to_owned).collect();
-        self.run_with(command, is_probe, writable).await
+        directories.map(Path::to_owned).collect()
     }
 
     async fn run_with(
@@ -263,7 +284,7 @@ impl Restic<'_> {
         let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
             return Err("cannot read the output of restic".to_owned());
         };
-        let (mut output, mut errors) = (Vec::new(), VecDeque::new());
+        let (mut output, mut errors) = (Vec::new(), Diagnostics::default());
         let gives_up = self.cancel.child_token();
         let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
         let retries_max = if is_probe {
@@ -299,15 +320,18 @@ impl Restic<'_> {
 impl Exit {
     /// The output, or why it failed.
     fn ok(mut self) -> Result<Vec<u8>> {
-        match (self.code, self.errors.is_empty()) {
+        match (self.code, self.errors.lines.is_empty()) {
             (Some(0), _) => Ok(self.output),
             (Some(WRONG_PASSWORD), _) => Err("it was created with a different password\n\
                 hint: add the target with its original password, using --password-file"
                 .to_owned()),
-            (None, _) => Err((self.errors.pop_back()).unwrap_or("restic timed out".to_owned())),
+            (Some(LOCKED), _) => Err(self.errors.lock()),
+            (None, _) => {
+                Err((self.errors.lines.pop_back()).unwrap_or("restic timed out".to_owned()))
+            }
             (Some(-1), true) => Err("restic was killed by a signal".to_owned()),
             (Some(code), true) => Err(format!("restic exited with code {code}")),
-            (Some(_), false) => Err(Vec::from(self.errors).join("; ")),
+            (Some(_), false) => Err(self.errors.text()),
         }
     }
 }
@@ -321,11 +345,11 @@ async fn interrupt(mut child: Child) {
     }
 }
 
-/// Keeps the last lines, and gives up after too many retries.
+/// Reads restic's diagnostics, and gives up after too many retries.
 async fn read_errors(
     stderr: impl AsyncRead + Unpin,
-    errors: &mut VecDeque<String>,
-    mut retries_left: usize,
+    errors: &mut Diagnostics,
+    retries_max: usize,
     gives_up: &CancellationToken,
 ) {
     let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
@@ -335,16 +359,8 @@ async fn read_errors(
         if !matches!(bounded.read_until(b'\n', &mut line).await, Ok(1..)) {
             return;
         }
-        let line = String::from_utf8_lossy(&line);
-        let retried = line.split_once("retrying after ");
-        let cause = retried.and_then(|(_, rest)| rest.split_once(": "));
-        let text = cause.map_or(&*line, |(_, cause)| cause).trim();
-        if !text.is_empty() && errors.back().is_none_or(|last| last != text) {
-            errors.push_back(text.trim_start_matches("Fatal: ").to_owned());
-            errors.drain(..errors.len().saturating_sub(ERROR_LINES_MAX));
-        }
-        retries_left = retries_left.saturating_sub(usize::from(retried.is_some()));
-        if retries_left == 0 {
+        errors.read(&String::from_utf8_lossy(&line));
+        if errors.retries >= retries_max {
             gives_up.cancel();
         }
     }

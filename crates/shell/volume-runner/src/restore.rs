@@ -20,7 +20,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 fn spare_name(operation: &Operation) -> String {
-    format!("{:.200}.before-{:.8}", operation.volume, operation.id)
+    operation.spare_volume()
 }
 
 /// Fills the spare volume, waits until the leader has stopped the tasks, and swaps the data in.
@@ -70,8 +70,7 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
         .create_spare(&job.operation.volume, &spare)
         .await?;
     let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
-    disk::ensure_free_space(&staging, snapshot.bytes).cannot("restore")?;
-    restic.restore(&snapshot.id, &staging).await?;
+    crate::download::run(job, journal, &snapshot, &staging).await??;
     let restored = staging.join(DATA);
     if !restored
         .symlink_metadata()

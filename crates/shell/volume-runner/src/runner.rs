@@ -23,7 +23,9 @@ use crate::error::Result;
 use crate::execute::execute;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::moment::Seat;
 use crate::node::{Dial, Node, RETRY_DELAY};
+use crate::queue::Queue;
 
 /// The delay before a failed cleanup is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -71,7 +73,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
             executor: config.executor,
             docker_host: config.docker_host,
             dir: config.dir,
-            backups: Mutex::new(()),
+            queue: Queue::new(),
             dial: config.dial,
             session: config.session,
         }),
@@ -138,6 +140,9 @@ impl Runner {
     fn apply_orders(&mut self, orders: Vec<OperationOrder>) {
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
+        // The backups of one moment arrive in one list. These seats keep each group open until all
+        // of its jobs have started.
+        let mut groups = BTreeMap::new();
         for mut order in orders {
             // An operation of an unknown kind is not accepted, and times out.
             let Some(Ok(operation)) = order.operation.take().map(Operation::try_from) else {
@@ -146,7 +151,14 @@ impl Runner {
             ended.remove(&operation.id);
             match self.jobs.get(&operation.id) {
                 Some(running) => _ = running.phase.send_replace(operation.phase),
-                None => self.start(operation, order),
+                None => {
+                    let together = &order.captured_together;
+                    let seat = (!together.is_empty()).then(|| {
+                        let group = groups.entry(together.clone());
+                        group.or_insert_with(|| Seat::first(operation.id)).clone()
+                    });
+                    self.start(operation, order, seat);
+                }
             }
         }
         for id in ended {
@@ -155,13 +167,14 @@ impl Runner {
         }
     }
 
-    fn start(&mut self, operation: Operation, order: OperationOrder) {
+    fn start(&mut self, operation: Operation, order: OperationOrder, seat: Option<Seat>) {
         let (id, cancel) = (operation.id, self.stop.child_token());
         let (phase, seen) = watch::channel(operation.phase);
         let job = Job {
             node: self.node.clone(),
             operation,
             order,
+            seat: Mutex::new(seat),
             phase: seen,
             cancel: cancel.clone(),
         };
@@ -191,6 +204,11 @@ async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: Ca
 }
 
 async fn clean_up_journal(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
+    crate::moves::send::clean_up(id).await?;
+    // The source of a move has no journal, and its disk may have no room for one.
+    if !Journal::all(&node.dir).contains(&id) {
+        return Ok(());
+    }
     let mut journal = Journal::open(&node.dir, id)?;
     journal.lock(stop).await?;
     journal.clean_up(node.volumes()).await?;

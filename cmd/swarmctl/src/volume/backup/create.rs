@@ -8,10 +8,11 @@ use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
 use super::RepositoryArgs;
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::out;
+use crate::out::inspect::combine_errors;
 use crate::parse::scalar;
-use crate::volume::operation::perform;
+use crate::volume::operation::{follow, list_operations, perform};
 
 /// Flags of `volume backup`.
 #[derive(Debug, Args)]
@@ -27,23 +28,48 @@ pub(crate) struct BackupArgs {
     /// Print the ID of the operation instead of waiting for it
     #[arg(short, long)]
     detach: bool,
-    /// Volume name, or an absolute host path
-    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
-    volume: String,
+    /// Volume names or absolute host paths; several on one node are captured at the same moment
+    #[arg(required = true, value_name = "VOLUME")]
+    #[arg(value_parser = crate::volume::host_paths::volume_argument)]
+    volumes: Vec<String>,
 }
 
-/// Backs up a volume, and prints the ID of the snapshot.
+/// Backs up volumes, and prints the ID of each snapshot.
 pub(crate) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
+    let Some((first, others)) = args.volumes.split_first() else {
+        return Ok(());
+    };
     let request = StartOperationRequest {
         live: args.live,
         max_pause_secs: args.max_pause.map_or(0, |pause| pause.as_secs().max(1)),
-        ..args.repository.request(Kind::Backup, &args.volume)
+        other_volumes: others.to_vec(),
+        ..args.repository.request(Kind::Backup, first)
     };
-    let attempt = format!("back up volume {}", args.volume);
-    match args.detach {
-        true => out::print(&call(&attempt, client.backups().start(request)).await?.id),
-        false => print_snapshot(perform(client, &attempt, request).await?),
+    let attempt = format!("back up volume {}", args.volumes.join(", "));
+    let started = call(&attempt, client.backups().start(request)).await?;
+    if started.other_ids.len() != others.len() {
+        return Err(CliError::Failed(format!(
+            "cannot {attempt}: the leader has started only the backup of {first}\nhint: upgrade \
+             the managers, or name one volume at a time"
+        )));
     }
+    let other_ids = started.other_ids.clone();
+    let mut all = vec![started];
+    for id in &other_ids {
+        all.extend(list_operations(client, id).await?);
+    }
+    let mut errors = Vec::new();
+    for status in all {
+        let attempt = format!("back up volume {}", status.volume);
+        match args.detach {
+            true => out::print(&status.id)?,
+            false => match follow(client, &attempt, status).await {
+                Ok(done) => print_snapshot(done)?,
+                Err(error) => errors.push(error),
+            },
+        }
+    }
+    combine_errors(errors)
 }
 
 /// Backs up the cluster state to a target, and prints the ID of the snapshot.
@@ -65,5 +91,8 @@ fn print_snapshot(done: OperationStatus) -> Result<()> {
     };
     let size = out::human::bytes(snapshot.bytes);
     out::note(&format!("stored {size} on target {}{pause}", done.target));
+    if !outcome.message.is_empty() {
+        out::note_with_hints(&format!("warning: {}", outcome.message));
+    }
     out::print(&format!("{:.8}", snapshot.id))
 }

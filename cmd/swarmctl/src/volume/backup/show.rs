@@ -132,6 +132,8 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             "Target": health.target,
             "Schedule": health.cron,
             "LastBackup": age(health.last_success_ns),
+            "LastCheck": age(health.last_check_ns),
+            "LastVerified": age(health.last_verified_ns),
             "Status": match (health.problem.as_str(), health.last_success_ns) {
                 ("", 0) => "pending",
                 ("", _) => "ok",

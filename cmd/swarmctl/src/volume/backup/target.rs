@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use types::level::BACKUP_CHECKS;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{self as pb, TargetChanges, TargetCredential};
 
@@ -69,6 +70,9 @@ pub(crate) struct SettingsArgs {
     /// Schedule of the cluster state, and the default for volumes (default: "0 3 * * *")
     #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
+    /// Schedule of repository checks, or "off" (default: "0 5 * * 0")
+    #[arg(long, value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
+    check_cron: Option<String>,
     /// Time zone of all schedules, such as Europe/Berlin (default: UTC)
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -86,6 +90,24 @@ pub(crate) struct SettingsArgs {
 }
 
 impl SettingsArgs {
+    /// Rejects a flag that an older leader would ignore.
+    async fn check_level(&self, client: &Client) -> Result<()> {
+        let Some(cron) = &self.check_cron else {
+            return Ok(());
+        };
+        let mut cluster = client.cluster();
+        let status = call(
+            "read the feature level",
+            cluster.status(pb::StatusRequest {}),
+        )
+        .await?;
+        if status.feature_level < BACKUP_CHECKS {
+            let why = format!("it needs feature level {BACKUP_CHECKS}; upgrade all managers");
+            return Err(CliError::flag("check-cron", cron, why));
+        }
+        Ok(())
+    }
+
     fn changes(self) -> Result<TargetChanges> {
         let read = |path: PathBuf| {
             let unreadable =
@@ -96,6 +118,7 @@ impl SettingsArgs {
         Ok(TargetChanges {
             credentials: credentials.unwrap_or_default(),
             cron: self.cron,
+            check_cron: self.check_cron,
             time_zone: self.time_zone,
             retention: self.keep,
             has_cluster_state: self.cluster_state,
@@ -151,6 +174,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
             name,
             location,
         } => {
+            settings.check_level(client).await?;
             let password = password_file.as_deref().map(text_of).transpose()?;
             let request = pb::AddTargetRequest {
                 name,
@@ -161,6 +185,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
             Box::pin(add(client, request)).await
         }
         Command::Update { settings, name } => {
+            settings.check_level(client).await?;
             let changes = settings.changes()?;
             let has_credentials = !changes.credentials.is_empty();
             update(client, &name, changes, false).await?;
@@ -263,6 +288,10 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             "Name": target.name,
             "Location": target.location,
             "Schedule": format!("{} {}", target.cron, target.time_zone).trim_end(),
+            "CheckSchedule": match target.check_cron.as_str() {
+                "" => types::backup::CHECK_CRON_DEFAULT,
+                cron => cron,
+            },
             "Keep": target.retention,
             "Status": match (target.confirmed, target.read_only) {
                 (false, _) => "unverified",

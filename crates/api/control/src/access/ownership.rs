@@ -82,13 +82,17 @@ pub(super) fn has_image_volume(state: &State, stack: &Stack, name: &str) -> bool
 
 /// Whether nothing in the cluster knows a volume of this name.
 fn is_new_volume(state: &State, name: &str) -> bool {
+    owner(state, |owned| owned.volumes.contains(name)).is_none() && !is_in_use(state, name)
+}
+
+/// Whether a claim, a node, an operation or a service has a volume of this name.
+fn is_in_use(state: &State, name: &str) -> bool {
     let mounts_it =
         |s: &Arc<Service>| volume_claims::named_volumes(&s.spec).any(|m| m.source == name);
-    owner(state, |owned| owned.volumes.contains(name)).is_none()
-        && state.claims_of(name).next().is_none()
-        && !state.inventories().iter().any(|i| i.contains(name))
-        && !state.operations().iter().any(|o| o.volume == name)
-        && !state.services().iter().any(mounts_it)
+    state.claims_of(name).next().is_some()
+        || state.inventories().iter().any(|i| i.contains(name))
+        || state.operations().iter().any(|o| o.volume == name)
+        || state.services().iter().any(mounts_it)
 }
 
 /// Changes what a stack owns, and forgets its objects that are gone.
@@ -356,7 +360,10 @@ impl Authorizer<'_> {
         let work = &operation.work;
         if !matches!(
             work,
-            OperationKind::List | OperationKind::Backup { .. } | OperationKind::Restore(_)
+            OperationKind::List
+                | OperationKind::Backup { .. }
+                | OperationKind::Restore(_)
+                | OperationKind::Verify(_)
         ) {
             return forbid(format!("only an admin may start a {}", work.name()));
         }
@@ -367,6 +374,10 @@ impl Authorizer<'_> {
                 stack.filter(|s| is_within(s.name(), volume) && is_new_volume(before, volume))
             {
                 return self.claim(stack.name(), volume);
+            }
+            if diff.old.is_none() {
+                self.principal.require_volume(before, volume)?;
+                return self.record_spare(operation);
             }
         }
         // A backup of the cluster state has an empty volume name, which no stack owns.
@@ -382,6 +393,29 @@ impl Authorizer<'_> {
             || volume_operations::host_paths::definition(before, name).is_some();
         let what = format!("volume {name:?}, which has driver options");
         spec::admin_only(has_options, &what).or_else(forbid)
+    }
+
+    /// Gives the volume that will keep the data from before a restore to the stack of that data,
+    /// and forgets those of its earlier restores that are gone.
+    fn record_spare(&mut self, restore: &Operation) -> Result<()> {
+        let (before, spare) = (self.before, restore.spare_volume());
+        let stack = owner(before, |owned| owned.volumes.contains(&restore.volume));
+        let Some(stack) = stack.filter(|_| is_new_volume(before, &spare)) else {
+            return Ok(());
+        };
+        let prefix = spare.rsplit_once('-').map_or(&*spare, |(prefix, _)| prefix);
+        let is_gone = |name: &String| {
+            name.starts_with(prefix)
+                && !is_in_use(before, name)
+                && !before
+                    .operations()
+                    .iter()
+                    .any(|o| o.spare_volume() == *name)
+        };
+        record(self.draft, stack.name(), |owned| {
+            owned.volumes.retain(|name| !is_gone(name));
+            owned.volumes.insert(spare.clone());
+        })
     }
 
     fn inventory(&self, diff: &Diff<Inventory>) -> Result<()> {

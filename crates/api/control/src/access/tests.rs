@@ -546,6 +546,42 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
 }
 
 #[test]
+fn a_stack_owns_the_data_that_its_latest_restores_have_replaced() {
+    use types::operation::{OperationKind, Phase, Restore};
+    let (mut world, mut kept) = (World::new(), Vec::new());
+    for id in [types::OperationId::MIN, types::OperationId::MAX] {
+        let operation = types::Operation {
+            id,
+            meta: <_>::default(),
+            volume: "shop_data".into(),
+            slot: 1,
+            node: types::NodeId::MIN,
+            target: "s3".into(),
+            work: OperationKind::Restore(Restore {
+                source: "shop_data".into(),
+                source_slot: 1,
+                snapshot: String::new(),
+                abandoned: None,
+            }),
+            phase: Phase::Assigned,
+            outcome: <_>::default(),
+        };
+        kept.push(operation.spare_volume());
+        let remove = Action::Remove(cluster_state::Key::Operation(id));
+        for action in [Action::Create(operation.into()), remove] {
+            let edit = |d: &mut Draft, _: &mut SeededEntropy| crud::run(d, action);
+            world.edit(&deployer("shop"), edit).unwrap();
+        }
+    }
+    let owns = |stack, name: &String| deployer(stack).require_volume(&world.state, name).is_ok();
+    assert!(owns("shop", &kept[1]) && !owns("blog", &kept[1]));
+    assert!(
+        !owns("shop", &kept[0]),
+        "no node has it, so it is forgotten"
+    );
+}
+
+#[test]
 fn operations_stay_with_the_volumes_of_the_stack() {
     use types::operation::{OperationKind, Phase, Restore};
     let restore = |source: &str| {

@@ -89,6 +89,7 @@ impl World {
             credentials: <_>::default(),
             password: <_>::default(),
             cron: "@yearly".to_owned(),
+            check_cron: String::new(),
             time_zone: String::new(),
             retention: <_>::default(),
             has_cluster_state: false,

@@ -3,13 +3,14 @@
 
 mod target;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Draft, Kind, State, Step};
 use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
 use types::claim::{PIN_LABEL, is_volume_name};
-use types::level::BACKUPS;
+use types::level::{BACKUP_CHECKS, BACKUPS};
 use types::operation::{OperationKind, OperationOutcome};
 use types::{ContainerSpec, Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use volume_operations::{
@@ -27,6 +28,9 @@ const TEXT_MAX: usize = 2_000;
 
 /// Length of a snapshot ID, and the maximum stored length of a snapshot's host name.
 const SNAPSHOT_ID_LEN: usize = 64;
+
+/// Maximum number of volumes in one request for a backup.
+const VOLUMES_MAX: usize = 32;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -80,8 +84,14 @@ pub fn start(
     if request.kind() == WireKind::Move {
         return start_move(draft, request, OperationId::random(entropy));
     }
+    if !request.other_volumes.is_empty() {
+        return start_together(draft, request, entropy);
+    }
     let state = draft.state();
     crud::require_level(state, BACKUPS, "a backup")?;
+    if request.kind() == WireKind::Verify {
+        crud::require_level(state, BACKUP_CHECKS, "verifying a backup")?;
+    }
     let request = OperationRequest {
         volume: volume_name(&request.volume)?.unwrap_or_default(),
         slot: Some(request.slot).filter(|slot| *slot > 0 && !request.volume.is_empty()),
@@ -111,6 +121,38 @@ fn check_group(state: &State, request: &OperationRequest) -> Result<()> {
         ))),
         false => refuse(cause, &format!("restore it with --node {host}")),
     }
+}
+
+/// Starts the backups of several volumes in one transaction, so that they share one pause.
+fn start_together(
+    draft: &mut Draft,
+    request: &pb::StartOperationRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::OperationStatus> {
+    let mut one = request.clone();
+    let others = std::mem::take(&mut one.other_volumes);
+    let names: BTreeSet<_> = others.iter().chain([&request.volume]).collect();
+    if request.kind() != WireKind::Backup || names.iter().any(|name| name.is_empty()) {
+        return invalid("only a backup of volumes can name several".to_owned());
+    }
+    if names.len() <= others.len() || names.len() > VOLUMES_MAX {
+        return invalid(format!("name up to {VOLUMES_MAX} volumes, each only once"));
+    }
+    let mut first = start(draft, &one, entropy)?;
+    for volume in others {
+        one.volume = volume;
+        let other = start(draft, &one, entropy)?;
+        let node = |id| crud::find(draft.state().operations(), id).map(|found| found.node);
+        if node(&other.id)? != node(&first.id)? {
+            let cause = format!(
+                "volume {:?} is on node {}, but volume {:?} is on node {}",
+                first.volume, first.hostname, other.volume, other.hostname
+            );
+            return refuse(cause, "back up the volumes of each node separately");
+        }
+        first.other_ids.push(other.id);
+    }
+    Ok(first)
 }
 
 fn start_move(
@@ -166,6 +208,10 @@ fn request_kind(request: &pb::StartOperationRequest) -> Result<RequestKind> {
             node: node(&request.node_id)?,
             abandoned: node(&request.abandoned_node_id)?,
         }),
+        (WireKind::Verify, _) => RequestKind::Verify {
+            prefix: snapshot.to_ascii_lowercase(),
+            node: node(&request.node_id)?,
+        },
         _ => return invalid("unknown kind of operation".to_owned()),
     })
 }
@@ -259,6 +305,7 @@ fn status(state: &State, operation: &Operation) -> pb::OperationStatus {
         phase: pb::OperationPhase::from(operation.phase).into(),
         outcome: Some((&operation.outcome).into()),
         created_at_ns: operation.meta.created_at.0,
+        other_ids: Vec::new(),
     }
 }
 
@@ -284,6 +331,8 @@ pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
             target: health.target,
             cron: health.cron,
             last_success_ns: health.last_success.unwrap_or_default().0,
+            last_check_ns: health.last_check.unwrap_or_default().0,
+            last_verified_ns: health.last_verified.unwrap_or_default().0,
             problem,
             message,
         }
@@ -369,8 +418,12 @@ fn order(state: &State, operation: &Operation, node: NodeId) -> Option<pb::Opera
         Some(claim) => claim.origin(),
         None => state.cluster()?.id.to_string(),
     };
+    let together = volume_operations::captured_together(state, operation);
     Some(pb::OperationOrder {
         operation: Some(operation.into()),
+        captured_together: together.iter().map(ToString::to_string).collect(),
+        is_read_only: target.is_read_only,
+        has_predecessor: volume_operations::has_predecessor(state, operation),
         location: target.location.clone(),
         credentials: wire::operation::credentials(target),
         repository: Some(target::repository_of(target, volume, slot)),

@@ -63,10 +63,19 @@ fn volume_rows(snapshot: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> 
     volume.locations.iter().map(row).collect()
 }
 
-fn backup_name(volume: &str) -> &str {
-    match volume {
-        "" => "cluster state",
-        name => name,
+fn backup_name(volume: &str, slot: u64) -> String {
+    match (volume, slot) {
+        ("", _) => "cluster state".to_owned(),
+        (_, ..=1) => volume.to_owned(),
+        _ => format!("{volume} (slot {slot})"),
+    }
+}
+
+fn backup_status(backup: &pb::BackupHealth) -> Cell {
+    match (backup.problem.as_str(), backup.last_success_ns) {
+        ("", 0) => Cell::badge(tone::WARN, "pending").note("no backup has been taken yet"),
+        ("", _) => health(""),
+        _ => health(&backup.message),
     }
 }
 
@@ -90,18 +99,19 @@ pub(crate) fn volumes(
     let volumes = Table::new(("", "Volume,Status,Node,Services,"), rows, empty);
     let backup = |one: &pb::BackupHealth| {
         vec![
-            Cell::styled("strong", backup_name(&one.volume)),
-            health(if one.problem.is_empty() {
-                ""
-            } else {
-                &one.message
-            }),
+            Cell::styled("strong", backup_name(&one.volume, one.slot)),
+            backup_status(one),
             Cell::text(&one.target),
             Cell::styled("mono", &one.cron),
             snapshot.ago(one.last_success_ns),
+            snapshot.ago(one.last_check_ns),
+            snapshot.ago(one.last_verified_ns),
         ]
     };
-    let head = ("Backups", "Of,Status,Target,Schedule,Last success");
+    let head = (
+        "Backups",
+        "Of,Status,Target,Schedule,Last success,Checked,Verified",
+    );
     let add = "swarmctl backup target add --help";
     let empty = ("Nothing is backed up yet. Add a target first.", add);
     let backups = Table::new(head, backups.iter().map(backup), empty);
@@ -113,7 +123,11 @@ pub(crate) fn volumes(
         };
         vec![
             snapshot.ago(one.created_at_ns),
-            Cell::text(format!("{} of {}", one.kind, backup_name(&one.volume))),
+            Cell::text(format!(
+                "{} of {}",
+                one.kind,
+                backup_name(&one.volume, one.slot)
+            )),
             phase.note(one.outcome.unwrap_or_default().message),
             Cell::text(one.hostname),
         ]
@@ -180,4 +194,24 @@ pub(crate) fn routes(
         )));
     }
     Page::new("routes", "Routes and certificates", parts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_ok_only_after_it_has_succeeded() {
+        let status = |problem: &str, last_success_ns| {
+            let backup = pb::BackupHealth {
+                problem: problem.to_owned(),
+                message: problem.to_owned(),
+                last_success_ns,
+                ..<_>::default()
+            };
+            backup_status(&backup).text
+        };
+        let all = [status("", 0), status("", 1), status("damaged", 1)];
+        assert_eq!(all, ["pending", "ok", "problem"]);
+    }
 }

@@ -122,6 +122,9 @@ pub struct TargetSettings {
     pub confirmed: bool,
     #[prost(bool, tag = "10")]
     pub read_only: bool,
+    /// The schedule of repository checks: a cron expression, `off`, or empty for the default.
+    #[prost(string, tag = "250")]
+    pub check_cron: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TargetCredential {
@@ -132,7 +135,7 @@ pub struct TargetCredential {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationWork {
-    #[prost(oneof = "operation_work::Kind", tags = "1, 2, 3, 4, 100")]
+    #[prost(oneof = "operation_work::Kind", tags = "1, 2, 3, 4, 100, 250, 251")]
     pub kind: ::core::option::Option<operation_work::Kind>,
 }
 /// Nested message and enum types in `OperationWork`.
@@ -149,6 +152,12 @@ pub mod operation_work {
         Restore(super::RestoreWork),
         #[prost(message, tag = "100")]
         Relocate(super::MoveWork),
+        /// A scheduled check of a repository, which reads this part of the data.
+        #[prost(uint32, tag = "250")]
+        CheckPart(u32),
+        /// A trial restore: a prefix of the snapshot's ID, or empty.
+        #[prost(string, tag = "251")]
+        VerifySnapshot(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -159,6 +168,9 @@ pub struct BackupWork {
     /// Empty for a backup on demand.
     #[prost(string, tag = "5")]
     pub retention: ::prost::alloc::string::String,
+    /// How long the command may run.
+    #[prost(uint64, optional, tag = "250")]
+    pub timeout_ms: ::core::option::Option<u64>,
     #[prost(oneof = "backup_work::Method", tags = "1, 2, 3")]
     pub method: ::core::option::Option<backup_work::Method>,
 }
@@ -204,7 +216,7 @@ pub struct MovedClaim {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationOutcome {
-    /// The cause of a failure, or a warning after a success.
+    /// The cause of a failure, a warning after a success, or what a running backup waits for.
     #[prost(string, tag = "1")]
     pub message: ::prost::alloc::string::String,
     /// Oldest first; at most 1,000.
@@ -220,6 +232,8 @@ pub struct OperationOutcome {
     pub copied_bytes: u64,
     #[prost(uint64, tag = "101")]
     pub total_bytes: u64,
+    #[prost(enumeration = "RepositoryIntegrity", tag = "250")]
+    pub integrity: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSnapshot {
@@ -273,6 +287,39 @@ impl OperationPhase {
             "OPERATION_PHASE_SWAPPING" => Some(Self::Swapping),
             "OPERATION_PHASE_DONE" => Some(Self::Done),
             "OPERATION_PHASE_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RepositoryIntegrity {
+    Unknown = 0,
+    Intact = 1,
+    /// Data was missing, and the backup has stored all of it again.
+    Repaired = 2,
+    Damaged = 3,
+}
+impl RepositoryIntegrity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "REPOSITORY_INTEGRITY_UNKNOWN",
+            Self::Intact => "REPOSITORY_INTEGRITY_INTACT",
+            Self::Repaired => "REPOSITORY_INTEGRITY_REPAIRED",
+            Self::Damaged => "REPOSITORY_INTEGRITY_DAMAGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPOSITORY_INTEGRITY_UNKNOWN" => Some(Self::Unknown),
+            "REPOSITORY_INTEGRITY_INTACT" => Some(Self::Intact),
+            "REPOSITORY_INTEGRITY_REPAIRED" => Some(Self::Repaired),
+            "REPOSITORY_INTEGRITY_DAMAGED" => Some(Self::Damaged),
             _ => None,
         }
     }
@@ -1210,6 +1257,8 @@ pub struct TargetChanges {
     pub has_cluster_state: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "6")]
     pub read_only: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "250")]
+    pub check_cron: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveTargetRequest {
@@ -1279,6 +1328,9 @@ pub struct StartOperationRequest {
     /// Of a move without a node: nodes that must not be chosen.
     #[prost(string, repeated, tag = "100")]
     pub avoided_node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of a backup: more volumes of the same node, which are captured at the same moment.
+    #[prost(string, repeated, tag = "250")]
+    pub other_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `StartOperationRequest`.
 pub mod start_operation_request {
@@ -1301,6 +1353,8 @@ pub mod start_operation_request {
         Backup = 3,
         Restore = 4,
         Move = 5,
+        /// A trial restore. It takes `snapshot` and `node_id` as a restore does.
+        Verify = 250,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1315,6 +1369,7 @@ pub mod start_operation_request {
                 Self::Backup => "BACKUP",
                 Self::Restore => "RESTORE",
                 Self::Move => "MOVE",
+                Self::Verify => "VERIFY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1326,6 +1381,7 @@ pub mod start_operation_request {
                 "BACKUP" => Some(Self::Backup),
                 "RESTORE" => Some(Self::Restore),
                 "MOVE" => Some(Self::Move),
+                "VERIFY" => Some(Self::Verify),
                 _ => None,
             }
         }
@@ -1347,7 +1403,7 @@ pub struct ListOperationsRequest {
 pub struct OperationStatus {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// check, list, backup, restore or move.
+    /// check, list, backup, restore, move or verification.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -1372,6 +1428,9 @@ pub struct OperationStatus {
     /// The origin of the data that the volume has now; empty if it has no claim.
     #[prost(string, tag = "230")]
     pub origin: ::prost::alloc::string::String,
+    /// In the response to a start with `other_volumes`: the IDs of their operations, in that order.
+    #[prost(string, repeated, tag = "250")]
+    pub other_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupHealthRequest {}
@@ -1390,11 +1449,18 @@ pub struct BackupHealth {
     /// When the last successful backup began; 0 if there is none.
     #[prost(fixed64, tag = "5")]
     pub last_success_ns: u64,
-    /// For programs: failed, overdue, retention, invalid; empty if all is well.
+    /// For programs: failed, overdue, retention, invalid, damaged, repaired, unchecked; empty if all
+    /// is well.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
     pub message: ::prost::alloc::string::String,
+    /// When the last scheduled check that ran to its end began; 0 if there is none.
+    #[prost(fixed64, tag = "250")]
+    pub last_check_ns: u64,
+    /// When the last successful trial restore began; 0 if there is none.
+    #[prost(fixed64, tag = "251")]
+    pub last_verified_ns: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchOperationsRequest {}
@@ -1429,6 +1495,15 @@ pub struct OperationOrder {
     /// The operation's volumes that services declare as host paths or as memory.
     #[prost(message, repeated, tag = "210")]
     pub definitions: ::prost::alloc::vec::Vec<VolumeDefinition>,
+    /// Of a backup: the IDs of all operations whose volumes are captured in one pause, including this.
+    #[prost(string, repeated, tag = "250")]
+    pub captured_together: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the repository must not be changed, not even to repair it.
+    #[prost(bool, tag = "251")]
+    pub is_read_only: bool,
+    /// Of a backup: whether an earlier one has succeeded, so that the repository should exist.
+    #[prost(bool, tag = "252")]
+    pub has_predecessor: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeDefinition {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Move, OperationKind, OperationOutcome, Phase, Restore};
+use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
 use super::Gen;
@@ -20,6 +20,7 @@ impl Gen {
             credentials: credentials.into_iter().collect(),
             password: self.secret_bytes(),
             cron: self.text(),
+            check_cron: self.text(),
             time_zone: self.text(),
             retention: self.retention(),
             has_cluster_state: self.flip(),
@@ -30,6 +31,7 @@ impl Gen {
 
     /// An operation on a volume.
     pub fn operation(&mut self) -> Operation {
+        use Integrity::{Damaged, Intact, Repaired, Unknown};
         use Phase::{Assigned, Done, Failed, Running, Stopping, Swapping};
         let snapshot = |g: &mut Self| Snapshot {
             id: g.text(),
@@ -56,6 +58,7 @@ impl Gen {
                 paused_millis: self.number(),
                 copied_bytes: self.number(),
                 total_bytes: self.number(),
+                integrity: self.pick(&[Unknown, Intact, Repaired, Damaged]),
             },
         }
     }
@@ -66,10 +69,15 @@ impl Gen {
     }
 
     fn work(&mut self) -> OperationKind {
-        let (service, line) = (self.text(), self.text());
+        let dump = Method::Command {
+            service: self.text(),
+            line: self.text(),
+            timeout: self.maybe(|g| Duration::from_millis(g.number())),
+        };
+        let (part, prefix) = (self.pick(&[0, 1, 4]), self.text());
         let snapshot = Method::Snapshot(Duration::from_millis(self.number()));
         let backup = OperationKind::Backup {
-            method: self.pick(&[snapshot, Method::Live, Method::Command { service, line }]),
+            method: self.pick(&[snapshot, Method::Live, dump]),
             retention: self.maybe(Self::retention),
         };
         let restore = OperationKind::Restore(Restore {
@@ -89,6 +97,8 @@ impl Gen {
             backup,
             restore,
             moved,
+            OperationKind::Verify(Verify::Repository { part }),
+            OperationKind::Verify(Verify::Snapshot { prefix }),
         ])
     }
 }

@@ -324,6 +324,10 @@ pub static SETTINGS: &[Setting] = &[
     backup_label(backup::label::SERVICE, Access::ByValue),
     backup_label(backup::label::MAX_PAUSE, Access::Deployer),
     Setting {
+        level: Level::IgnoredBelow(level::BACKUP_CHECKS, "the timeout of a dump"),
+        ..backup_label(backup::label::TIMEOUT, Access::Deployer)
+    },
+    Setting {
         key: "swarm.strategy",
         carrier: Carrier::ClusterLabel,
         level: Level::Any,

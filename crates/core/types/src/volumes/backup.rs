@@ -26,8 +26,12 @@ pub mod label {
     pub const SERVICE: &str = "swarm.volume.backup.service";
     /// The longest pause of a snapshot.
     pub const MAX_PAUSE: &str = "swarm.volume.backup.max-pause";
+    /// How long the dump command may run.
+    pub const TIMEOUT: &str = "swarm.volume.backup.timeout";
     /// All backup labels.
-    pub const ALL: [&str; 7] = [TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE];
+    pub const ALL: [&str; 8] = [
+        TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE, TIMEOUT,
+    ];
 }
 
 /// How long a snapshot may pause containers by default.
@@ -35,6 +39,18 @@ pub const PAUSE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// The longest pause that a volume may allow.
 pub const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+
+/// The longest timeout of a dump, which is that of any operation.
+pub const DUMP_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// When repositories are checked by default: on Sundays at 05:00.
+pub const CHECK_CRON_DEFAULT: &str = "0 5 * * 0";
+
+/// The value of [`Target::check_cron`] that turns scheduled checks off.
+pub const CHECKS_OFF: &str = "off";
+
+/// The number of scheduled checks that together read all data of a repository.
+pub const CHECK_PARTS: u32 = 4;
 
 /// Maximum number of snapshots that a listing holds. The newest are kept.
 pub const SNAPSHOTS_MAX: usize = 1_000;
@@ -60,6 +76,9 @@ pub struct Target {
     pub password: SecretBytes,
     /// The backup schedule of the cluster state, and of volumes that have no schedule of their own.
     pub cron: String,
+    /// The schedule of repository checks: a cron expression, [`CHECKS_OFF`], or empty for the
+    /// default.
+    pub check_cron: String,
     /// IANA name of the time zone of all schedules; empty is UTC.
     pub time_zone: String,
     /// Which scheduled backups are kept, unless a volume says otherwise.
@@ -77,6 +96,15 @@ impl Target {
     pub fn name(&self) -> &str {
         &self.annotations.name
     }
+
+    /// The schedule of repository checks, unless they are turned off.
+    pub fn check_schedule(&self) -> Option<&str> {
+        match self.check_cron.as_str() {
+            "" => Some(CHECK_CRON_DEFAULT),
+            CHECKS_OFF => None,
+            cron => Some(cron),
+        }
+    }
 }
 
 /// How the data of a volume is read.
@@ -92,6 +120,8 @@ pub enum Method {
         service: String,
         /// The command.
         line: String,
+        /// How long the command may run; `None` for the limit of the operation.
+        timeout: Option<Duration>,
     },
 }
 
@@ -100,7 +130,7 @@ pub enum Method {
 pub struct Snapshot {
     /// The ID that restic gave it.
     pub id: String,
-    /// When it was taken.
+    /// When its data was captured. Volumes that were captured in one pause have the same time.
     pub time: Timestamp,
     /// Size of its files.
     pub bytes: u64,

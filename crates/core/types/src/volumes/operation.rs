@@ -47,6 +47,37 @@ pub enum OperationKind {
     Restore(Restore),
     /// Copies volumes from another node, and binds them to the node.
     Move(Move),
+    /// Tests whether backups can be restored.
+    Verify(Verify),
+}
+
+/// The ways to test backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verify {
+    /// A scheduled check of a repository's structure, which also reads one part of its data.
+    Repository {
+        /// The part, from 1 to [`CHECK_PARTS`](crate::backup::CHECK_PARTS).
+        part: u32,
+    },
+    /// A trial restore into temporary files.
+    Snapshot {
+        /// A prefix of the snapshot's ID; empty for the one that a restore would take.
+        prefix: String,
+    },
+}
+
+/// What an operation has found out about its repository.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Integrity {
+    /// The repository was not checked.
+    #[default]
+    Unknown,
+    /// The check found no damage.
+    Intact,
+    /// Data was missing, and the backup has stored all of it again.
+    Repaired,
+    /// Some snapshots may lack data.
+    Damaged,
 }
 
 /// The parameters of a move.
@@ -100,7 +131,7 @@ pub enum Phase {
 /// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OperationOutcome {
-    /// The cause of a failure, or a warning after a success.
+    /// The cause of a failure, a warning after a success, or what a running backup waits for.
     pub message: String,
     /// The snapshots that were listed, or the one that was taken or restored.
     pub snapshots: Vec<Snapshot>,
@@ -112,6 +143,8 @@ pub struct OperationOutcome {
     pub copied_bytes: u64,
     /// The size of the files that a move copies.
     pub total_bytes: u64,
+    /// The state of the repository. The message describes any damage.
+    pub integrity: Integrity,
 }
 
 impl Operation {
@@ -139,6 +172,11 @@ impl Operation {
         self.volume == volume || moved.any(|(name, _)| name == volume)
     }
 
+    /// The name of the volume that a restore fills, and that then keeps the previous data.
+    pub fn spare_volume(&self) -> String {
+        format!("{:.200}.before-{:.8}", self.volume, self.id)
+    }
+
     /// Whether a node takes part in it.
     pub fn involves(&self, node: NodeId) -> bool {
         self.node == node || self.as_move().is_some_and(|moved| moved.from == node)
@@ -149,7 +187,8 @@ impl OperationKind {
     /// The kind, as users see it.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Check => "check",
+            Self::Check | Self::Verify(Verify::Repository { .. }) => "check",
+            Self::Verify(Verify::Snapshot { .. }) => "verification",
             Self::List => "list",
             Self::Backup { .. } => "backup",
             Self::Restore(_) => "restore",

@@ -25,6 +25,6 @@ pub(crate) fn render(out: &mut String, state: &State) {
     );
     let unhealthy = all.iter().filter(|health| !health.problem.is_empty());
     let problems = unhealthy.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
-    let help = "1 for each backup that has failed, is overdue or cannot run.";
+    let help = "1 for each backup that has a problem, such as a failure or damage.";
     gauge(out, "swarm_backup_problem", help, problems);
 }

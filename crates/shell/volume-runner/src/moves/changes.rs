@@ -22,6 +22,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The maximum directory depth. Each level uses two file descriptors and a stack frame.
 const DEPTH_MAX: usize = 256;
 
+/// The total size of holes from which a volume counts as sparse.
+const SPARSE_BYTES_MIN: u64 = 16 << 20;
+
 /// The state of a volume before a pass.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
@@ -36,8 +39,16 @@ pub(super) struct Scan {
     pub(super) fingerprint: u64,
     pub(super) file_bytes: u64,
     pub(super) disk_bytes: u64,
+    hole_bytes: u64,
     /// The number of changed files that the scan wrote to its list.
     pub(super) listed: u64,
+}
+
+impl Scan {
+    /// Whether the files have enough holes to make sending them matter.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.hole_bytes >= SPARSE_BYTES_MIN
+    }
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -142,6 +153,7 @@ impl Walk<'_> {
             } else {
                 1
             };
+        found.hole_bytes += meta.len().saturating_sub(meta.blocks() * 512);
         found.file_bytes += if meta.is_file() { meta.len() } else { 0 };
     }
 }

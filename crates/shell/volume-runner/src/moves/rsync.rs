@@ -141,10 +141,15 @@ pub(super) fn sender(
     (work, list): (&Path, &Path),
     volume: &Path,
     scope: Scope,
+    is_sparse: bool,
 ) -> Result<(Process, UnixStream)> {
     let mut command = jailed(work, (volume, "ro"), list)?;
     command.args(["sh", "-c", SENDER, "sender"]);
     command.args(FLAGS.split_whitespace());
+    // rsync reads a hole as zeros, and only compression keeps those off the network.
+    if is_sparse {
+        command.args(["--compress", "--compress-level=1"]);
+    }
     let flags = match scope {
         Scope::All => "--ignore-times --delete",
         Scope::Listed => "--ignore-times --files-from=- --from0 --ignore-missing-args",
@@ -179,6 +184,8 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::MetadataExt;
 
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     /// A work directory with the empty file `list`, and the volumes `from` and `to`.
@@ -194,15 +201,34 @@ mod tests {
         })
     }
 
-    async fn copy(work: &Path, scope: Scope) {
+    /// Returns the number of bytes that were sent.
+    async fn copy(work: &Path, scope: Scope) -> u64 {
         let (list, from) = (work.join("list"), work.join("from"));
-        let (sender, mut source) = sender((work, &list), &from, scope).unwrap();
+        let scan = crate::moves::changes::scan(&from, None, &work.join("unused")).unwrap();
+        let (sender, source) = sender((work, &list), &from, scope, scan.is_sparse()).unwrap();
         let (mut receiver, mut destination) = receiver(work, &work.join("to")).unwrap();
-        let _may_be_reset = tokio::io::copy_bidirectional(&mut source, &mut destination).await;
-        drop((source, destination));
+        let (reader, writer) = source.into_split();
+        let mut counted = tokio::io::join(reader.take(u64::MAX), writer);
+        let _may_be_reset = tokio::io::copy_bidirectional(&mut counted, &mut destination).await;
+        let sent = u64::MAX - counted.reader().limit();
+        drop((counted, destination));
         let output = sender.wait_with_output().await.unwrap();
         assert!(output.status.success(), "{}", failure(&output));
         receiver.wait().await.unwrap();
+        sent
+    }
+
+    #[tokio::test]
+    async fn holes_are_neither_sent_nor_written() {
+        let Some(work) = work_directory().await else {
+            return;
+        };
+        let path = |name| work.path().join(name);
+        let file = fs::File::create(path("from/disk")).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&file, b"end", 64 << 20).unwrap();
+        assert!(copy(work.path(), Scope::All).await < 1 << 20);
+        assert!(path("to/disk").metadata().unwrap().blocks() < 2_048);
+        assert!(fs::read(path("to/disk")).unwrap() == fs::read(path("from/disk")).unwrap());
     }
 
     #[tokio::test]
@@ -229,8 +255,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_receiver_has_neither_the_network_nor_the_files_of_the_node() {
-        use tokio::io::AsyncReadExt;
-
         let Some(work) = work_directory().await else {
             return;
         };

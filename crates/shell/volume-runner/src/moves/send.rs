@@ -1,4 +1,5 @@
-//! The source of a move. It only reads, so the job may be dropped at any point.
+//! The source of a move. It only reads, so the job may be dropped at any point, and it needs no
+//! room on the disk: a move is the remedy for a full one.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use types::OperationId;
 use types::operation::{Move, OperationOutcome, Phase};
 use wire::swarm::v1::TransferFrame;
 use wire::swarm::v1::transfer_frame::Step;
@@ -17,7 +19,6 @@ use super::rsync::{self, Scope};
 use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
-use crate::journal::Journal;
 use crate::node::RETRY_DELAY;
 
 /// The maximum number of passes while tasks run. They end early after a short pass, because the
@@ -55,18 +56,29 @@ struct Sender<'a> {
     is_final: bool,
 }
 
+/// The directory of a job's temporary files, which is in memory.
+fn work_directory(id: OperationId) -> PathBuf {
+    format!("/run/swarmd-move-{id}").into()
+}
+
+/// Removes the temporary files of an operation that has ended, if it has any.
+pub(crate) async fn clean_up(id: OperationId) -> Result<()> {
+    disk::remove(&work_directory(id)).await
+}
+
 /// Sends the volumes. Returns only on failure, because the destination reports a successful move.
-pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Infallible> {
+pub(crate) async fn run(job: &Job, moved: &Move) -> Result<Infallible> {
     if job.operation.phase > Phase::Running {
         return Err("swarmd was restarted during the move".to_owned());
     }
     rsync::check().await?;
-    let work = job.node.dir.join(job.operation.id.to_string());
+    let work = work_directory(job.operation.id);
+    disk::create_private(&work)?;
     let progress = Progress::default();
     let mut sender = Sender {
         job,
         connector: Connector::new(job),
-        work: journal.stage(work).await?,
+        work,
         progress: &progress,
         is_final: false,
     };
@@ -201,7 +213,7 @@ impl Sender<'_> {
             }
             if volume.copied.is_none() && failure.is_empty() {
                 let total = &self.progress.total;
-                total.fetch_add(scan.file_bytes, Ordering::Relaxed);
+                total.fetch_add(scan.file_bytes.min(scan.disk_bytes), Ordering::Relaxed);
             }
             match self.copy(volume, &scan).await? {
                 Some(why) => failure = why,
@@ -234,7 +246,8 @@ impl Sender<'_> {
                 ..step(Step::Copy)
             };
             let (link, list) = (self.request_step(request).await?, self.work.join("list"));
-            let (child, socket) = rsync::sender((&self.work, &list), &volume.dir, *scope)?;
+            let files = (self.work.as_path(), list.as_path());
+            let (child, socket) = rsync::sender(files, &volume.dir, *scope, scan.is_sparse())?;
             let relayed = link.relay(socket, &self.progress.sent);
             let (ended, ()) = tokio::join!(child.wait_with_output(), Box::pin(relayed));
             let ended = ended.cannot("wait for rsync")?;

@@ -51,6 +51,7 @@ fn add_target(draft: &mut Draft) -> crate::script::edits::Edited {
         credentials: <_>::default(),
         password: <_>::default(),
         cron: "@yearly".to_owned(),
+        check_cron: String::new(),
         time_zone: String::new(),
         retention: <_>::default(),
         has_cluster_state: false,

@@ -7,7 +7,7 @@ use cluster_state::{Action, Draft, Key, Kind, State};
 use ring::hmac;
 use types::backup::{self, Retention};
 use types::claim::is_volume_name;
-use types::level::BACKUPS;
+use types::level::{BACKUP_CHECKS, BACKUPS};
 use types::{Annotations, Entropy, Meta, SecretBytes, Target, TargetId};
 use wire::swarm::v1 as pb;
 
@@ -75,13 +75,14 @@ pub fn add_target(
         credentials: <_>::default(),
         password,
         cron: CRON_DEFAULT.to_owned(),
+        check_cron: String::new(),
         time_zone: String::new(),
         retention: Retention::default(),
         has_cluster_state: true,
         is_confirmed: false,
         is_read_only: false,
     };
-    let target = apply_changes(target, request.settings.clone().unwrap_or_default())?;
+    let target = apply_changes(&state, target, request.settings.clone().unwrap_or_default())?;
     if let Some(known) = known {
         crud::run(draft, Action::Remove(Key::Target(known.id)))?;
     }
@@ -126,7 +127,11 @@ fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     }
 }
 
-fn apply_changes(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
+fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
+    if let Some(cron) = changes.check_cron {
+        crud::require_level(state, BACKUP_CHECKS, "a schedule of checks")?;
+        target.check_cron = cron;
+    }
     if !changes.credentials.is_empty() {
         target.credentials = wire::operation::read_credentials(&changes.credentials);
     }
@@ -139,6 +144,10 @@ fn apply_changes(mut target: Target, changes: pb::TargetChanges) -> Result<Targe
     target.has_cluster_state = (changes.has_cluster_state).unwrap_or(target.has_cluster_state);
     target.is_read_only = changes.read_only.unwrap_or(target.is_read_only);
     volume_operations::calendar(&target.cron, &target.time_zone).map_err(ControlError::Argument)?;
+    if let Some(cron) = target.check_schedule() {
+        let checked = volume_operations::calendar(cron, &target.time_zone);
+        checked.or_else(|why| invalid(format!("invalid schedule of checks: {why}")))?;
+    }
     for (name, value) in &target.credentials {
         if !CREDENTIALS.contains(&name.as_str()) {
             let known = CREDENTIALS.join(", ");
@@ -160,7 +169,11 @@ fn apply_changes(mut target: Target, changes: pb::TargetChanges) -> Result<Targe
 /// Changes the settings of a target. Its location and its password never change.
 pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
     let known = Target::clone(find(draft.state(), &request.name)?);
-    let mut target = apply_changes(known, request.settings.clone().unwrap_or_default())?;
+    let mut target = apply_changes(
+        draft.state(),
+        known,
+        request.settings.clone().unwrap_or_default(),
+    )?;
     target.is_confirmed |= request.confirm;
     crud::run(draft, Action::Update(target.into()))
 }

@@ -32,9 +32,9 @@ pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> 
             "to" | "cron" | "how" | "command" => value.text()?,
             "keep" => value.pairs()?.join(","),
             "service" => context.project.service_name(&value.text()?),
-            "max-pause" | "max_pause" => {
-                let pause = scalar::duration(&value.text()?).or_else(|why| value.fail(why))?;
-                format!("{}s", pause.as_secs())
+            "max-pause" | "max_pause" | "timeout" => {
+                let limit = scalar::duration(&value.text()?).or_else(|why| value.fail(why))?;
+                format!("{}s", limit.as_secs())
             }
             _ => return value.fail("unknown key"),
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Move, OperationKind, OperationOutcome, Phase, Restore};
+use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
 use crate::record::field::{
@@ -13,7 +13,7 @@ use crate::record::field::{
 };
 use crate::swarm::v1::backup_work::Method as MethodRecord;
 use crate::swarm::v1::operation_work::Kind;
-use crate::swarm::v1::{self, OperationPhase};
+use crate::swarm::v1::{self, OperationPhase, RepositoryIntegrity};
 
 /// Writes the credentials of a target.
 pub fn credentials(target: &Target) -> Vec<v1::TargetCredential> {
@@ -38,6 +38,7 @@ pub fn public_settings(target: &Target) -> v1::TargetSettings {
         credentials: Vec::new(),
         password: Bytes::new(),
         cron: target.cron.clone(),
+        check_cron: target.check_cron.clone(),
         time_zone: target.time_zone.clone(),
         retention: target.retention.to_string(),
         has_cluster_state: target.has_cluster_state,
@@ -68,6 +69,7 @@ pub(crate) fn read_target(record: v1::TargetRecord) -> Result<Target> {
         credentials: read_credentials(&settings.credentials),
         password: SecretBytes::new(&settings.password[..]),
         cron: settings.cron,
+        check_cron: settings.check_cron,
         time_zone: settings.time_zone,
         retention: read_retention(&settings.retention)?,
         has_cluster_state: settings.has_cluster_state,
@@ -118,24 +120,30 @@ impl TryFrom<v1::OperationRecord> for Operation {
     }
 }
 
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 fn work(work: &OperationKind) -> Kind {
     match work {
         OperationKind::Check => Kind::Check(true),
         OperationKind::List => Kind::List(true),
+        OperationKind::Verify(Verify::Repository { part }) => Kind::CheckPart(*part),
+        OperationKind::Verify(Verify::Snapshot { prefix }) => Kind::VerifySnapshot(prefix.clone()),
         OperationKind::Backup { method, retention } => {
-            let (method, service) = match method {
-                Method::Snapshot(pause) => {
-                    let millis = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-                    (MethodRecord::SnapshotMs(millis), String::new())
-                }
-                Method::Live => (MethodRecord::Live(true), String::new()),
-                Method::Command { service, line } => {
-                    (MethodRecord::Command(line.clone()), service.clone())
-                }
+            let (method, service, timeout) = match method {
+                Method::Snapshot(pause) => (MethodRecord::SnapshotMs(millis(*pause)), "", None),
+                Method::Live => (MethodRecord::Live(true), "", None),
+                Method::Command {
+                    service,
+                    line,
+                    timeout,
+                } => (MethodRecord::Command(line.clone()), &**service, *timeout),
             };
             Kind::Backup(v1::BackupWork {
                 method: Some(method),
-                service,
+                service: service.to_owned(),
+                timeout_ms: timeout.map(millis),
                 retention: retention.map(|kept| kept.to_string()).unwrap_or_default(),
             })
         }
@@ -160,6 +168,8 @@ fn read_work(kind: Kind) -> Result<OperationKind> {
     Ok(match kind {
         Kind::Check(_) => OperationKind::Check,
         Kind::List(_) => OperationKind::List,
+        Kind::CheckPart(part) => OperationKind::Verify(Verify::Repository { part }),
+        Kind::VerifySnapshot(prefix) => OperationKind::Verify(Verify::Snapshot { prefix }),
         Kind::Backup(backup) => OperationKind::Backup {
             method: match backup.method.ok_or(RecordError::Unknown("method"))? {
                 MethodRecord::SnapshotMs(ms) => Method::Snapshot(Duration::from_millis(ms)),
@@ -167,6 +177,7 @@ fn read_work(kind: Kind) -> Result<OperationKind> {
                 MethodRecord::Command(line) => Method::Command {
                     service: backup.service,
                     line,
+                    timeout: backup.timeout_ms.map(Duration::from_millis),
                 },
             },
             retention: match backup.retention.as_str() {
@@ -216,6 +227,28 @@ impl From<OperationPhase> for Phase {
     }
 }
 
+impl From<Integrity> for RepositoryIntegrity {
+    fn from(integrity: Integrity) -> Self {
+        match integrity {
+            Integrity::Unknown => Self::Unknown,
+            Integrity::Intact => Self::Intact,
+            Integrity::Repaired => Self::Repaired,
+            Integrity::Damaged => Self::Damaged,
+        }
+    }
+}
+
+impl From<RepositoryIntegrity> for Integrity {
+    fn from(integrity: RepositoryIntegrity) -> Self {
+        match integrity {
+            RepositoryIntegrity::Unknown => Self::Unknown,
+            RepositoryIntegrity::Intact => Self::Intact,
+            RepositoryIntegrity::Repaired => Self::Repaired,
+            RepositoryIntegrity::Damaged => Self::Damaged,
+        }
+    }
+}
+
 impl From<&OperationOutcome> for v1::OperationOutcome {
     fn from(outcome: &OperationOutcome) -> Self {
         let snapshot = |snapshot: &Snapshot| v1::BackupSnapshot {
@@ -228,6 +261,7 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
             origin: snapshot.origin.clone(),
         };
         Self {
+            integrity: RepositoryIntegrity::from(outcome.integrity).into(),
             message: outcome.message.clone(),
             snapshots: outcome.snapshots.iter().map(snapshot).collect(),
             previous_volume: outcome.previous.clone(),
@@ -250,6 +284,7 @@ impl From<v1::OperationOutcome> for OperationOutcome {
             origin: snapshot.origin,
         };
         Self {
+            integrity: outcome.integrity().into(),
             message: outcome.message,
             snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
             previous: outcome.previous_volume,

@@ -1,0 +1,65 @@
+//! `backup verify`: restores a snapshot into temporary files, and deletes them again.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use wire::swarm::v1::StartOperationRequest;
+use wire::swarm::v1::start_operation_request::Kind;
+
+use super::RepositoryArgs;
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::volume::operation::perform;
+use crate::{listing, out, resolve};
+
+/// Flags of `backup verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// ID of the snapshot, or a prefix of it (default: the one that a restore would take)
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    snapshot: Option<String>,
+    /// Node that holds the temporary copy (default: the node of the volume)
+    #[arg(long, value_name = "NODE", requires = "volume")]
+    node: Option<String>,
+    /// Print the ID of the operation instead of waiting for it
+    #[arg(short, long)]
+    detach: bool,
+    /// Volume name, or an absolute host path (default: the cluster state)
+    #[arg(value_name = "VOLUME", value_parser = crate::volume::host_paths::volume_argument)]
+    volume: Option<String>,
+}
+
+/// Makes a trial restore, and prints the ID of the snapshot.
+pub(super) async fn run(client: &Client, args: VerifyArgs) -> Result<()> {
+    let node_id = match &args.node {
+        Some(name) => resolve::node(client, name).await?.id,
+        None => String::new(),
+    };
+    let volume = args.volume.as_deref().unwrap_or_default();
+    let request = StartOperationRequest {
+        snapshot: args.snapshot.unwrap_or_default(),
+        node_id,
+        ..args.repository.request(Kind::Verify, volume)
+    };
+    let what = match volume {
+        "" => "the cluster state".to_owned(),
+        name => format!("volume {name}"),
+    };
+    let attempt = format!("verify the backup of {what}");
+    if args.detach {
+        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+    }
+    let done = perform(client, &attempt, request).await?;
+    let mut snapshots = done.outcome.unwrap_or_default().snapshots;
+    let snapshot = snapshots.pop().unwrap_or_default();
+    let (time, size) = (
+        listing::time(snapshot.time_ns),
+        out::human::bytes(snapshot.bytes),
+    );
+    out::note(&format!(
+        "the snapshot of {what} from {time} can be restored; {size} were verified on node {}",
+        done.hostname
+    ));
+    out::print(&format!("{:.8}", snapshot.id))
+}
