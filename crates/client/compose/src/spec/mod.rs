@@ -16,6 +16,7 @@ mod ports;
 mod routes;
 mod run;
 mod service;
+mod unselected;
 mod volumes;
 
 use std::collections::BTreeSet;
@@ -174,7 +175,7 @@ impl Stack {
             seeds: notes.seeds.into_values().collect(),
             files,
             services,
-            unselected: unselected(project, host)?,
+            unselected: unselected::convert(project, host)?,
             defaults,
             declared,
             ignored: notes.ignored,
@@ -183,17 +184,4 @@ impl Stack {
         stack.place(&[], types::level::NEWEST)?;
         Ok(stack)
     }
-}
-
-/// Converts the services with data that are not selected. Their errors and warnings are reported
-/// when they are selected.
-fn unselected(project: &Project, host: &Host) -> Result<Vec<Service>> {
-    let context = Context::new(project, host)?;
-    let mut services = project.part("services").map()?;
-    services.retain(|(name, field)| {
-        let has = |key| field.value.get(key).is_some();
-        !project.selection.selected.contains(*name) && (has("volumes") || has("volumes_from"))
-    });
-    let convert = |(name, field)| service::convert(&context, name, field).ok();
-    Ok(services.into_iter().filter_map(convert).collect())
 }

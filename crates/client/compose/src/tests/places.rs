@@ -16,7 +16,7 @@ fn load(file: &str, options: &Options) -> Result<Stack, ComposeError> {
         files: vec!["compose.yaml".into()],
         ..options.clone()
     };
-    Dir::with(&[("compose.yaml", &file)]).stack(&options)
+    Dir::with(&[("compose.yaml", &file), ("data/.keep", "")]).stack(&options)
 }
 
 fn stack(file: &str) -> Stack {

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use docker_cli::spec::build::container_mut;
+use types::host_path::volume_name;
 use wire::api::restart_policy::RestartCondition;
 use wire::api::{ContainerSpec, TaskSpec, config_reference};
 
@@ -224,8 +225,11 @@ fn bound_project_files_become_configs_and_secrets() {
         .map(|m| (m.target.as_str(), m.source.as_str()))
         .collect();
     let up = dir.root.path().join("up").display().to_string();
-    assert_eq!(mounts, [("/www", ""), ("/up", &up), ("/abs", "/abs")]);
-    assert!(container.mounts[2].bind_options.unwrap().createmountpoint);
+    let (up, absolute) = (volume_name(&up), volume_name("/abs"));
+    assert_eq!(mounts, [("/www", ""), ("/up", &up), ("/abs", &absolute)]);
+    let converted = types::container::Mount::try_from(container.mounts[2].clone()).unwrap();
+    let bind = converted.original_bind().unwrap().bind.unwrap();
+    assert!(bind.create_mountpoint);
     assert_eq!(stack.warnings, [""; 0]);
 }
 
