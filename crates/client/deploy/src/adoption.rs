@@ -7,9 +7,9 @@ use manager_client::error::{CliError, Result};
 use manager_client::node_engine::{self, EngineResponse};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
+use tonic::{Code, Status};
 use types::Labels;
-use wire::swarm::v1::{PinVolumeRequest, ReleaseVolumeRequest};
+use wire::swarm::v1::{Header, PinVolumeRequest, ReleaseVolumeRequest};
 
 /// Volume label: where an adopted volume has its data from.
 const ORIGIN_LABEL: &str = "swarmctl.adopted-from";
@@ -72,6 +72,11 @@ pub(crate) fn is_anonymous(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Whether a request was answered and refused, so that it is known to have had no effect.
+pub(crate) fn is_refusal(error: &CliError) -> bool {
+    matches!(error, CliError::Call { code, .. } if *code == Code::FailedPrecondition)
+}
+
 impl Node<'_> {
     /// Sends `METHOD PATH[?QUERY]`. `attempt` describes it in errors.
     pub(crate) async fn ask(
@@ -83,17 +88,20 @@ impl Node<'_> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut request = node_engine::request(&self.id, method, path);
         query.clone_into(&mut request.query);
+        // The engine refuses to start a container if the request may have a body.
+        request.headers.extend(body.is_none().then(|| Header {
+            name: "Content-Length".to_owned(),
+            value: "0".to_owned(),
+        }));
         let sent = Box::pin(node_engine::send(self.client, request, body));
-        let why = match timeout(REQUEST_TIMEOUT, sent).await {
-            Ok(Ok(response)) if response.get_ref().status < 400 => return Ok(response.into_inner()),
-            Ok(Ok(response)) => response.get_ref().message(),
-            Ok(Err(status)) => status.message().to_owned(),
-            Err(_) => "it does not answer".to_owned(),
+        let status = match timeout(REQUEST_TIMEOUT, sent).await {
+            Ok(Ok(answer)) if answer.get_ref().status < 400 => return Ok(answer.into_inner()),
+            Ok(Ok(answer)) => Status::failed_precondition(answer.get_ref().message()),
+            Ok(Err(status)) => Status::unavailable(status.message()),
+            Err(_) => Status::unavailable("it does not answer"),
         };
-        let node = &self.name;
-        Err(CliError::Failed(format!(
-            "cannot {attempt} on node {node}: {why}"
-        )))
+        let attempt = format!("{attempt} on node {}", self.name);
+        Err(CliError::call(&attempt, &status))
     }
 
     /// Whether the node's volume was created for this data by an earlier attempt.
@@ -134,10 +142,9 @@ impl Node<'_> {
         let (attempt, began) = (format!("pin volume {}", adoption.volume), Instant::now());
         loop {
             match call(&attempt, self.client.volumes().pin(request.clone())).await {
-                Err(CliError::Call {
-                    code: Code::FailedPrecondition,
-                    ..
-                }) if began.elapsed() < SETTLE_TIMEOUT => sleep(SETTLE_POLL_PERIOD).await,
+                Err(error) if is_refusal(&error) && began.elapsed() < SETTLE_TIMEOUT => {
+                    sleep(SETTLE_POLL_PERIOD).await
+                }
                 pinned => return pinned.map(drop),
             }
         }

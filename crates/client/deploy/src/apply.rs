@@ -69,9 +69,8 @@ impl Plan {
         }
         pruned?;
         let (targets, rest) = (open.into_values().collect(), remaining(wait.detach, waited));
-        let converged = wait::converge(client, targets, &rest).await;
+        wait::converge(client, targets, &rest).await?;
         Box::pin(self.finish(client)).await;
-        converged?;
         if !wait.detach && !wait.quiet {
             let worst = worst_case::of(client, &self.stack.name).await;
             if let Some(worst) = worst.filter(|worst| worst.is_notable) {

@@ -22,7 +22,7 @@ use types::NodeState;
 use wire::swarm::v1::volume_location::Status;
 
 use self::survey::Container;
-use crate::adoption::{Adoption, Node, parameter};
+use crate::adoption::{Adoption, Node, is_refusal, parameter};
 use crate::plan::Plan;
 use crate::remove;
 use crate::volumes::{Volumes, feature_level};
@@ -276,6 +276,7 @@ impl<'a> TakeOver<'a> {
             out::note(&format!("took over project {project} on node {node}"));
             return Ok(());
         };
+        out::note_with_hints(&format!("swarmctl: {cause}"));
         out::note(&format!("giving project {project} back to Docker Compose"));
         let outcome = match Box::pin(self.undo(&progress)).await {
             Ok(()) => format!("project {project} is back under Docker Compose on node {node}"),
@@ -284,9 +285,10 @@ impl<'a> TakeOver<'a> {
                  data is on node {node}; deploy with --take-over again to continue"
             ),
         };
+        let text = format!("the take-over failed, and {outcome}");
         Err(match cause {
-            CliError::NotConverged(why) => CliError::NotConverged(format!("{why}\n{outcome}")),
-            cause => CliError::Failed(format!("{cause}\n{outcome}")),
+            CliError::NotConverged(_) => CliError::NotConverged(text),
+            _ => CliError::Failed(text),
         })
     }
 
@@ -328,16 +330,16 @@ impl<'a> TakeOver<'a> {
         for (at, one) in self.adoptions.iter().enumerate().take(progress.filled) {
             let has_failed = at + 1 == progress.filled && !progress.is_deploying;
             match self.node.give_back(one).await {
-                // Both volumes have data, and the old one has kept its own.
-                Err(_) if has_failed && self.leftovers.contains(&one.volume) => {}
+                // The node refuses both directions, so the data has never left.
+                Err(error) if has_failed && is_refusal(&error) => {}
                 result => result?,
             }
         }
+        // A container that does not start must not keep the others down.
+        let mut started = Ok(());
         for old in &self.containers {
             if let Some(policy) = progress.policies.get(&old.id) {
-                let body = json!({"RestartPolicy": policy});
-                self.control(old, "update", Some(body)).await?;
-                self.start_again(old).await?;
+                started = started.and(Box::pin(self.start_again(old, policy)).await);
             }
         }
         let is_new = |one: &&Adoption| {
@@ -348,10 +350,12 @@ impl<'a> TakeOver<'a> {
                 out::note(&format!("warning: {why}"));
             }
         }
-        Ok(())
+        started
     }
 
-    async fn start_again(&self, old: &Container) -> Result<()> {
+    async fn start_again(&self, old: &Container, policy: &Value) -> Result<()> {
+        let body = json!({"RestartPolicy": policy});
+        self.control(old, "update", Some(body)).await?;
         if !old.is_running {
             return Ok(());
         }

@@ -10,8 +10,9 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use executor::{CommandOutput, EngineRequest, ExecError, RunningCommand};
+use executor::{CommandOutput, EngineRequest, ExecError, Output, RunningCommand};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde_json::json;
 use types::seed::FILE;
 
 use super::LOCAL_DRIVER;
@@ -24,12 +25,36 @@ pub(crate) fn volume_of(request: &EngineRequest) -> Option<&str> {
     name.filter(|_| request.method == "POST")
 }
 
-/// Serves a request for the volume `name`.
+/// Serves a request for the volume `name`. A refusal has the form of the engine's, so that the
+/// client can tell it from a lost connection.
 pub(crate) async fn run(
     engine: &Engine,
     name: &str,
     query: &str,
 ) -> Result<RunningCommand, ExecError> {
+    let (status, body) = match adopt(engine, name, query).await {
+        Ok(()) => (200, json!({})),
+        Err(ExecError::Rejected(why)) => (409, json!({"message": why})),
+        Err(error) => return Err(error),
+    };
+    engine.new_volumes.notify_one();
+    let (running, channels) = RunningCommand::channel();
+    tokio::spawn(async move {
+        for output in [
+            CommandOutput::Response(status, Vec::new()),
+            CommandOutput::Data(Output::Stdout, body.to_string().into()),
+            CommandOutput::Exit(0),
+        ] {
+            let _receiver_dropped = channels.output.send(Ok(output)).await;
+        }
+        // Closing the input would cancel the request before its answer is read.
+        channels.output.closed().await;
+        drop(channels);
+    });
+    Ok(running)
+}
+
+async fn adopt(engine: &Engine, name: &str, query: &str) -> Result<(), ExecError> {
     let data = directory(engine, name).await?;
     let source = form_urlencoded::parse(query.as_bytes()).into_owned().next();
     let work = match source {
@@ -43,21 +68,7 @@ pub(crate) async fn run(
         _ => return Err(ExecError::rejected("name a volume or a file to adopt")),
     };
     let done = work.await.map_err(io::Error::other).flatten();
-    done.map_err(|why| ExecError::rejected(format!("cannot fill volume {name:?}: {why}")))?;
-    engine.new_volumes.notify_one();
-    let (running, channels) = RunningCommand::channel();
-    tokio::spawn(async move {
-        for output in [
-            CommandOutput::Response(204, Vec::new()),
-            CommandOutput::Exit(0),
-        ] {
-            let _receiver_dropped = channels.output.send(Ok(output)).await;
-        }
-        // Closing the input would cancel the request before its answer is read.
-        channels.output.closed().await;
-        drop(channels);
-    });
-    Ok(running)
+    done.map_err(|why| ExecError::rejected(format!("cannot fill volume {name:?}: {why}")))
 }
 
 /// The directory of a volume that is on this machine's disk.
