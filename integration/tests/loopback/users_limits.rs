@@ -73,7 +73,6 @@ fn withdrawing_a_host_or_a_port_takes_it_from_the_services() -> Result<()> {
         site.ok("as boss stack grant shop --host-rm a.internal --port-rm 8080 2>&1")?,
         "removed from service shop_web: route a.internal/login, port 8080",
     );
-    site.eventually("root service inspect shop_web | grep 'update completed'")?;
     site.ok("as ci service rollback shop_web; as ci service scale shop_web=3")?;
     let left = site.ok("root route ls; root service ls; root service inspect shop_web")?;
     assert!(

@@ -34,17 +34,10 @@ impl NameEscaper {
     }
 
     pub(crate) fn observe(&mut self, change: &Change) {
-        let Some(level) = self.level else { return };
-        let (service, spec) = match change {
-            Change::Service(diff) => (Some(diff.latest().id), &diff.latest().spec),
-            // During an update, a task restarts from an older revision, which is not escaped.
-            Change::Task(diff) if diff.old.is_none() => {
-                (diff.latest().service_id, &diff.latest().service_spec)
-            }
-            _ => return,
-        };
-        if escaped_spec(spec, level).is_some() {
-            self.marked.extend(service);
+        if let (Some(level), Change::Service(diff)) = (self.level, change)
+            && escaped_spec(&diff.latest().spec, level).is_some()
+        {
+            self.marked.insert(diff.latest().id);
         }
     }
 

@@ -164,7 +164,16 @@ pub(crate) fn ended_by_itself(task: &Task) -> bool {
 pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
     let keeps_spec = service_view.restarts_with_own_spec(task)
         && !(task.status.has_failed() && retries_with_current_spec(service_view));
-    let own = task.spec_version.filter(|_| keeps_spec);
+    // If the task's spec was amended, its revision would bring back what has been taken out.
+    let is_original = |version: &u64| {
+        let revision = service_view
+            .view
+            .revision(service_view.service.id, *version);
+        revision.is_none_or(|revision| {
+            Arc::ptr_eq(&revision.spec, &task.service_spec) || revision.spec == task.service_spec
+        })
+    };
+    let own = task.spec_version.filter(|_| keeps_spec).filter(is_original);
     match own {
         Some(_) if dependencies::removed(service_view.view, &task.service_spec).is_some() => None,
         Some(own) => Some(own),

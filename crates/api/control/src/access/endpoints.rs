@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Record, State};
 use types::access::Stack;
-use types::{Service, ServiceSpec};
+use types::service::{PortConfig, Protocol, PublishMode};
+use types::{Service, ServiceId, ServiceSpec, Task};
 
 use super::spec::{Verdict, covers};
 use super::{Result, label_of, owner, services_of};
@@ -151,10 +152,34 @@ fn remove_routes(spec: &mut ServiceSpec, is_lost: impl Fn(&str) -> bool) {
     }
 }
 
-fn remove_ports(spec: &mut ServiceSpec, is_lost: impl Fn(u32) -> bool) {
+fn remove_ports(spec: &mut ServiceSpec, is_lost: impl Fn(&PortConfig) -> bool) {
     if let Some(endpoint) = &mut spec.endpoint {
-        endpoint.ports.retain(|port| !is_lost(port.published_port));
+        endpoint.ports.retain(|port| !is_lost(port));
     }
+}
+
+/// Takes ports of the routing mesh from the tasks of a service. The mesh serves the ports of tasks,
+/// so an update would close them only as fast as its policy allows.
+fn close_mesh_ports(draft: &mut Draft, id: ServiceId, is_lost: impl Fn(u32) -> bool) -> Result<()> {
+    let is_lost = |port: &PortConfig| {
+        port.publish_mode == PublishMode::Ingress && is_lost(port.published_port)
+    };
+    let state = draft.state().clone();
+    let tasks = state.tasks().of_service(id);
+    for old in tasks.filter(|task| !task.status.state.is_terminal()) {
+        let mut declared = old.service_spec.endpoint.iter().flat_map(|e| &e.ports);
+        if !declared.any(is_lost) {
+            continue;
+        }
+        let mut task = Task::clone(old);
+        remove_ports(Arc::make_mut(&mut task.service_spec), is_lost);
+        if let Some(endpoint) = task.endpoint.as_mut().map(Arc::make_mut) {
+            endpoint.spec.ports.retain(|port| !is_lost(port));
+            endpoint.ports.retain(|port| !is_lost(port));
+        }
+        crud::run(draft, Action::Update(task.into()))?;
+    }
+    Ok(())
 }
 
 /// Checks the hosts and ports that a stack gains against the services outside it. Returns warnings.
@@ -191,8 +216,7 @@ pub(super) fn grant(draft: &mut Draft, old: &Stack, new: &Stack) -> Result<Vec<S
 }
 
 fn check_port(state: &State, stack: &Stack, port: u32) -> Result<Option<String>> {
-    use types::service::Protocol::{Sctp, Tcp, Udp};
-    let protocols = [Tcp, Udp, Sctp].into_iter();
+    let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
     let mut users = protocols.flat_map(|protocol| state.services_publishing(protocol, port..=port));
     if let Some((_, service)) = users.find(|(_, service)| !is_member(state, stack, service)) {
         return refuse(format!(
@@ -230,14 +254,16 @@ pub(super) fn withdraw(
     };
     let edit = |spec: &mut ServiceSpec| {
         remove_routes(spec, is_lost_host);
-        remove_ports(spec, is_lost_port);
+        remove_ports(spec, |port| is_lost_port(port.published_port));
     };
     let mut removed = Vec::new();
     for before in services_of(&state, new) {
-        let (mut service, mut spec) = (Service::clone(before), ServiceSpec::clone(&before.spec));
-        edit(&mut spec);
-        // Only an update closes the ports of tasks.
-        if spec.endpoint != before.spec.endpoint {
+        let mut service = Service::clone(before);
+        // Only a new container closes a port in mode `host`.
+        let mut declared = before.spec.endpoint.iter().flat_map(|e| &e.ports);
+        if declared.any(|p| p.publish_mode == PublishMode::Host && is_lost_port(p.published_port)) {
+            let mut spec = ServiceSpec::clone(&before.spec);
+            edit(&mut spec);
             orchestrator::revise(&mut service, spec, state.time());
         }
         orchestrator::amend(&state, &mut service, edit);
@@ -245,6 +271,7 @@ pub(super) fn withdraw(
             removed.extend(describe_removal(&before.spec, &service.spec));
             crud::run(draft, Action::Update(service.into()))?;
         }
+        close_mesh_ports(draft, before.id, is_lost_port)?;
     }
     Ok(removed)
 }
