@@ -211,7 +211,7 @@ def read_response(stream: ssl.SSLSocket, method: str) -> Observation:
 
 def observe(proxy: Address, case: Exchange) -> Observation:
     Backend.case, Backend.seen = case, None
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     raw = socket.create_connection(proxy, TIMEOUT)
     with context.wrap_socket(raw, server_hostname=HOST) as stream:

@@ -7,7 +7,16 @@ use super::{SCRIPTS, ctl};
 
 /// The features of `differential.py` in which the ingress behaves like neither of the others, each
 /// with the words by which the manual lists it.
-const LISTED: [(&str, &str); 0] = [];
+const LISTED: [(&str, &str); 8] = [
+    ("Latin-1 in the target", "not UTF-8"),
+    ("backtick in the path", "backtick"),
+    ("conflicting lengths", "different `Content-Length`"),
+    ("dot segment", "`..` segment"),
+    ("early hints", "103 Early Hints"),
+    ("more than 100 request headers", "more than 100 headers"),
+    ("quotation mark in the query", "quotation mark"),
+    ("space before a response's colon", "before the colon"),
+];
 
 const GUIDE: &str = include_str!("../../../../docs/guides/ingress.md");
 
