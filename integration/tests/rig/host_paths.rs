@@ -18,7 +18,7 @@ services:
     volumes: ["/run/srv/db:/data", "/run/srv/db.log:/log", "sock:/sock"]
   reader:
     <<: *app
-    volumes: ["/run/srv/db/export:/export:ro"]
+    volumes: ["/run/srv/db/export:/export:ro", "/run/srv/db/a/b:/deep:ro"]
 volumes:
   sock: {driver_opts: {type: tmpfs, device: tmpfs}}
 "#;
@@ -59,7 +59,11 @@ fn wait_rows(cluster: &Cluster, host: usize, rows: usize) -> Result<()> {
     let script = format!("[ $(cat /data/rows /log | wc -l) = {} ]", 2 * rows);
     exec(cluster, host, "shop_db", &["sh", "-c", &script])?;
     exec(cluster, host, "shop_reader", &["cat", "/export/file"])?;
-    let owners = sh(cluster, host, "stat -c %u:%g /run/srv/db /run/srv/db.log")?;
+    let owners = sh(
+        cluster,
+        host,
+        "stat -L -c %u:%g /run/srv/db /run/srv/db.log",
+    )?;
     ensure!(owners.trim() == "7:8\n7:8", "{owners}");
     Ok(())
 }
@@ -147,11 +151,7 @@ fn paths_move_together_and_never_overwrite_what_the_destination_has() -> Result<
     let linked = "umount /run/srv; cd /run/srv; rmdir db; mkdir real; ln -s real db";
     sh(&cluster, 1, linked)?;
     ctl(&cluster, 0, "volume move /run/srv/db n1")?.ok()?;
-    sh(
-        &cluster,
-        1,
-        "chown -h 7:8 /run/srv/db; test -f /run/srv/real/large",
-    )?;
+    sh(&cluster, 1, "test -f /run/srv/real/large")?;
     wait_rows(&cluster, 1, 3)?;
 
     let bind = "type=bind,src=/run/srv/real,dst=/data";
@@ -164,46 +164,46 @@ fn paths_move_together_and_never_overwrite_what_the_destination_has() -> Result<
         "bind mount \"/run/srv/real\" behind on node n1",
     );
     let back = ctl(&cluster, 0, "volume move /run/srv/db.log n2")?;
-    assert_has(&back.err, "/run/srv/.swarmd/");
+    assert_has(&back.err, "/run/.swarmd/");
     back.ok()?;
     wait_rows(&cluster, 2, 4)?;
-    let earlier = sh(&cluster, 2, "cat /run/srv/.swarmd/*/_data/rows")?;
+    let earlier = sh(&cluster, 2, "cat /run/.swarmd/*/_data/rows")?;
     assert_eq!(earlier.lines().count(), 2);
     Ok(())
 }
 
 #[test]
 #[ignore = "soak: takes and restores several backups"]
-fn a_directory_and_a_file_are_restored_in_place_and_on_another_node() -> Result<()> {
-    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, deployed()?) else {
+fn a_directory_and_a_file_are_restored_in_place_and_after_the_loss_of_their_node() -> Result<()> {
+    let (Some(_), Some(mut cluster)) = (program_or_skip("restic")?, deployed()?) else {
         return Ok(());
     };
     let target = cluster.dir().join("backups");
     std::fs::create_dir(&target)?;
     let add = format!("backup target add disk {}", target.display());
     ctl(&cluster, 0, &add)?.ok()?;
-    for path in ["/run/srv/db", "/run/srv/db.log"] {
-        ctl(&cluster, 0, &format!("volume backup {path}"))?.ok()?;
+    for what in [
+        "--live /run/srv/db",
+        "--live /run/srv/db.log",
+        "/run/srv/db/export",
+    ] {
+        ctl(&cluster, 0, &format!("volume backup {what}"))?.ok()?;
     }
     sh(&cluster, 2, "echo later > /run/srv/db.log")?;
     let restored = ctl(&cluster, 0, "volume restore /run/srv/db.log")?;
-    assert_has(&restored.err, "/run/srv/.swarmd/");
+    assert_has(&restored.err, "/run/.swarmd/");
     exec(
         &cluster,
         2,
         "shop_db",
         &["sh", "-c", "[ $(wc -l < /log) = 3 ]"],
     )?;
-    sh(&cluster, 2, "grep later /run/srv/.swarmd/*/_data")?;
+    sh(&cluster, 2, "grep later /run/.swarmd/*/_data")?;
 
-    let stop = "service scale --quiet shop_db=0 shop_reader=0";
-    ctl(&cluster, 0, stop)?.ok()?;
-    for path in ["/run/srv/db", "/run/srv/db.log"] {
-        ctl(&cluster, 0, &format!("volume restore --node n1 {path}"))?.ok()?;
-    }
-    let found = "cd /run/srv; cat db/rows db.log db/export/file; stat -c %u db db.log";
-    assert_eq!(sh(&cluster, 1, found)?.trim(), "row\n".repeat(5) + "7\n7");
-    Ok(())
+    cluster.cut_power(1)?;
+    wait_output(&cluster, "volume ls", "node unavailable")?;
+    ctl(&cluster, 0, "node recover --yes --allow-empty n2")?.ok()?;
+    wait_rows(&cluster, 1, 3)
 }
 
 #[test]
@@ -219,11 +219,12 @@ fn the_user_selects_among_copies_on_several_nodes() -> Result<()> {
         "mkdir -p /run/srv/db; echo stale > /run/srv/db/rows",
     )?;
     let alone = SHOP.replace(r#", "/run/srv/db.log:/log""#, "");
-    let alone = alone.replace("/run/srv/db/export", "/run/srv/db");
-    let warned = compose(&cluster, &alone, "up -d --pull never --no-wait")?.err;
-    assert_has(&warned, "/run/srv/db has data on nodes n1, n2");
-    wait_output(&cluster, "service ps --no-trunc shop_db", "none is pinned")?;
-    follow(&cluster, &warned, ("volume pin", "NODE"), "n2")?;
+    let alone = alone.replace("/db/export", "/db").replace("/db/a/b", "/db");
+    let refused = up(&cluster, &alone)?.refused(1)?;
+    assert_has(&refused, "/run/srv/db has data on nodes n1, n2");
+    assert!(cluster.list_services(0)?.is_empty());
+    follow(&cluster, &refused, ("volume pin", "NODE"), "n2")?;
+    up(&cluster, &alone)?.ok()?;
     exec(&cluster, 2, "shop_db", &["cat", "/data/export/file"])?;
     sh(&cluster, 1, "grep stale /run/srv/db/rows").map(drop)
 }

@@ -11,7 +11,7 @@ use executor::{CommandOutput, ExecCommand, Output, RunningCommand};
 use rpc::v1::cluster_client::ClusterClient;
 use tokio::io::AsyncWriteExt;
 use types::OperationId;
-use types::backup::{DUMP_TIMEOUT_MAX, Method, Retention, Snapshot};
+use types::backup::{DUMP_TIMEOUT_MAX, Method, PAUSE_DEFAULT, Retention, Snapshot};
 use types::operation::{Integrity, OperationOutcome};
 use wire::swarm::v1::BackupRequest;
 
@@ -132,28 +132,32 @@ async fn capture(
     method: &Method,
     seat: Seat,
 ) -> Result<(PathBuf, Moment)> {
-    let mut moment = Moment::now();
+    let (mut moment, volume) = (Moment::now(), &job.operation.volume);
+    if let (Some(source), Method::Live) = (source, method)
+        && let Some(dir) = job.host_paths().live_directory(volume, source).await?
+    {
+        return Ok((dir, moment));
+    }
     // The staging directory is next to the volume's files, so that they can be cloned. The engine
     // ignores it.
-    let elsewhere = job.host_paths().staging_home(&job.operation.volume).await?;
+    let elsewhere = job.host_paths().staging_home(volume).await?;
     let home = elsewhere.as_deref().or(source.and_then(Path::parent));
     let home = home.unwrap_or(&job.node.dir);
     let staging = home.join(format!("swarmd-backup-{}", job.operation.id));
     match (source, method) {
-        (Some(_), Method::Live) if elsewhere.is_some() => {
-            let why =
-                "a host path cannot be backed up live\nhint: use a snapshot or a dump command";
-            return Err(why.to_owned());
-        }
-        (Some(_), Method::Live) => return Ok((home.to_owned(), moment)),
-        (Some(source), Method::Snapshot(limit)) => {
+        (Some(source), Method::Live | Method::Snapshot(_)) => {
+            // A host path that is a file or empty cannot be read in place.
+            let limit = match method {
+                Method::Snapshot(limit) => *limit,
+                _ => PAUSE_DEFAULT,
+            };
             let copier = Copier {
                 source: source.to_owned(),
                 pool: journal.stage(staging.clone()).await?.join("pool"),
                 cancel: job.cancel.clone(),
                 deadline: None,
             };
-            moment = snapshot(job, journal, (seat, *limit), copier, &staging.join(DATA)).await?;
+            moment = snapshot(job, journal, (seat, limit), copier, &staging.join(DATA)).await?;
         }
         (
             Some(_),

@@ -5,6 +5,7 @@
 //! a directory.
 
 mod layout;
+mod live;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use wire::swarm::v1::OperationOrder;
 
 pub(crate) use self::layout::{FILE_ENTRY, existing, remove_spare};
 use self::layout::{MountTable, resolve};
+pub(crate) use self::live::backup_targets;
 use crate::disk;
 use crate::error::{Context, Result};
 use crate::job::Job;
@@ -28,6 +30,8 @@ use crate::volumes::LocalVolumes;
 pub(crate) struct HostPaths<'a> {
     volumes: LocalVolumes<'a>,
     order: &'a OperationOrder,
+    /// The file that lists the machine's mounts.
+    mount_table: &'a Path,
 }
 
 impl Job {
@@ -35,6 +39,7 @@ impl Job {
         HostPaths {
             volumes: self.node.volumes(),
             order: &self.order,
+            mount_table: Path::new("/proc/self/mounts"),
         }
     }
 }
@@ -93,11 +98,27 @@ impl<'a> HostPaths<'a> {
         else {
             return Ok(None);
         };
-        let (path, mounts) = (resolve(&path)?, MountTable::read()?);
+        let (path, mounts) = (resolve(&path)?, MountTable::read(self.mount_table)?);
         if layout::is_same_device(&path, &home) || mounts.is_mount_point(&path) {
             return Ok(Some(home));
         }
-        layout::work_directory(&path, &mounts, &self.recorded().await?).map(Some)
+        layout::work_directory(&path, &mounts).map(Some)
+    }
+
+    /// The directory in which a live backup finds `_data`, if there can be one. `source` is the
+    /// volume's directory or file.
+    pub(crate) async fn live_directory(
+        self,
+        volume: &str,
+        source: &Path,
+    ) -> Result<Option<PathBuf>> {
+        match self.volumes.storage(volume).await? {
+            Some(VolumeStorage::HostPath { .. }) if !source.is_dir() || disk::is_empty(source) => {
+                Ok(None)
+            }
+            Some(VolumeStorage::HostPath { home, .. }) => live::link(&home, source).await.map(Some),
+            _ => Ok(source.parent().map(Path::to_owned)),
+        }
     }
 
     /// Checks that a restore can replace a volume. It may replace a part of a known host path, so
@@ -112,14 +133,16 @@ impl<'a> HostPaths<'a> {
         };
         let overlaps = |other: &PathBuf| other.starts_with(&path) || path.starts_with(other);
         let is_known = self.recorded().await?.iter().any(overlaps);
-        layout::check_replaceable(&path, &MountTable::read()?, is_known)
+        layout::check_replaceable(&path, &MountTable::read(self.mount_table)?, is_known)
     }
 
     /// Checks that a move can put a volume on this node.
     pub(crate) async fn check_destination(self, volume: &str) -> Result<()> {
         let is_known = self.check_record(volume).await?;
         match self.path(volume).await? {
-            Some(path) => layout::check_replaceable(&path, &MountTable::read()?, is_known),
+            Some(path) => {
+                layout::check_replaceable(&path, &MountTable::read(self.mount_table)?, is_known)
+            }
             None => Ok(()),
         }
     }
@@ -131,7 +154,7 @@ impl<'a> HostPaths<'a> {
         let Some(path) = self.path(volume).await? else {
             return Ok(());
         };
-        MountTable::read()?.check_none_below(&path)?;
+        MountTable::read(self.mount_table)?.check_none_below(&path)?;
         let Some(declared) = self.declared_path(volume) else {
             return Ok(());
         };
@@ -206,8 +229,7 @@ impl<'a> HostPaths<'a> {
         let Some(path) = self.path(volume).await? else {
             return self.volumes.create(spare).await;
         };
-        layout::create_parents(&path)?;
-        let work = layout::work_directory(&path, &MountTable::read()?, &self.recorded().await?)?;
+        let work = layout::work_directory(&path, &MountTable::read(self.mount_table)?)?;
         let dir = work.join(spare).join(disk::DATA);
         let device = dir.to_str().ok_or("the host path is not valid UTF-8")?;
         let options = host_path::driver_options(device);
@@ -223,10 +245,7 @@ impl<'a> HostPaths<'a> {
         if let Some(options) = self.definition(volume) {
             self.volumes.create_with_options(volume, options).await?;
         }
-        if !path.exists() {
-            std::fs::create_dir(&path).cannot_at("create", &path)?;
-        }
-        Ok(path)
+        layout::create_missing(&path).map(|()| path)
     }
 
     /// Turns the spare of a host path into a file if it has received one.

@@ -155,8 +155,12 @@ impl Restic<'_> {
         let tags = format!("--tag={}", names.join(","));
         let host = format!("--host={}", self.order.hostname);
         let time = format!("--time={time}").replace('T', " ").replace('Z', "");
+        let targets = crate::host_path::backup_targets(dir)?;
         let command = || {
-            let mut command = self.command(&["backup", "--json", &tags, &host, &time, DATA]);
+            let mut command = self.command(&["backup", "--json", &tags, &host, &time]);
+            // The targets of a host path change, and must not select the previous snapshot.
+            command.args(dir.join(DATA).is_symlink().then_some("--group-by=host"));
+            command.args(&targets);
             command
                 .args(reads_all.then_some("--force"))
                 .current_dir(dir);

@@ -105,7 +105,7 @@ async fn stage(job: &Job, journal: &mut Journal) -> Result<PathBuf> {
     journal
         .update(|record| record.spare = Some(spare.clone()))
         .await?;
-    let data = job.node.volumes().create(&spare).await?;
+    let data = job.host_paths().create_spare(volume, &spare).await?;
     journal.stage(data.with_file_name("swarmd-restore")).await
 }
 

@@ -17,11 +17,11 @@ pub(crate) const FILE_ENTRY: &str = ".swarmd-file";
 const WORK_DIRECTORY: &str = ".swarmd";
 
 /// The mount points of this machine, escaped as the kernel prints them.
-pub(super) struct MountTable(pub(super) Vec<String>);
+pub(super) struct MountTable(Vec<String>);
 
 impl MountTable {
-    pub(super) fn read() -> Result<Self> {
-        let table = fs::read("/proc/self/mounts").cannot("read the mount table")?;
+    pub(super) fn read(file: &Path) -> Result<Self> {
+        let table = fs::read(file).cannot("read the mount table")?;
         let table = String::from_utf8_lossy(&table);
         let points = table.lines().filter_map(|line| line.split(' ').nth(1));
         Ok(Self(points.map(str::to_owned).collect()))
@@ -121,10 +121,9 @@ pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool
     ))
 }
 
-/// Creates the missing directories above a path, with the mode that the engine would give them.
-pub(super) fn create_parents(path: &Path) -> Result<()> {
-    let parents = path.ancestors().skip(1);
-    let missing: Vec<_> = parents.take_while(|dir| !dir.exists()).collect();
+/// Creates a missing path and its parents, with the mode that the engine would give them.
+pub(super) fn create_missing(path: &Path) -> Result<()> {
+    let missing: Vec<_> = path.ancestors().take_while(|dir| !dir.exists()).collect();
     for dir in missing.into_iter().rev() {
         let created = fs::create_dir_all(dir);
         let opened = created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755)));
@@ -135,40 +134,22 @@ pub(super) fn create_parents(path: &Path) -> Result<()> {
 
 /// Creates a private directory from which an entry can be renamed to `path`.
 ///
-/// It is in the nearest directory above the path in which no user and no container can replace it
-/// with a symbolic link, or else at the top of the file system. `recorded` are the node's host
-/// paths.
-pub(super) fn work_directory(
-    path: &Path,
-    mounts: &MountTable,
-    recorded: &[PathBuf],
-) -> Result<PathBuf> {
-    let is_safe = |dir: &Path| {
-        dir.ancestors().all(is_protected) && !recorded.iter().any(|other| dir.starts_with(other))
-    };
+/// It is at the top of the file system. Further down, it could be inside another host path, or in a
+/// directory whose owner can replace it with a symbolic link while root writes to it.
+pub(super) fn work_directory(path: &Path, mounts: &MountTable) -> Result<PathBuf> {
     let mut parents = path.ancestors().skip(1);
-    let parent = parents.find(|dir| is_safe(dir) || mounts.is_mount_point(dir));
-    let work = parent.unwrap_or(path).join(WORK_DIRECTORY);
+    let top = parents.find(|dir| mounts.is_mount_point(dir));
+    let work = top.unwrap_or(path).join(WORK_DIRECTORY);
     disk::create_private(&work)?;
     let found = work.symlink_metadata().cannot_at("use", &work)?;
-    match found.is_dir() && is_ours(found.uid()) && found.mode() & 0o077 == 0 {
+    let is_ours = found.uid() == nix::unistd::geteuid().as_raw();
+    match found.is_dir() && is_ours && found.mode() & 0o077 == 0 {
         true => Ok(work),
         false => Err(format!(
             "{} is not a private directory of swarmd\nhint: move it out of the way",
             work.display()
         )),
     }
-}
-
-fn is_ours(owner: u32) -> bool {
-    owner == 0 || owner == nix::unistd::geteuid().as_raw()
-}
-
-/// Whether other users cannot rename our entries of a directory.
-fn is_protected(dir: &Path) -> bool {
-    const STICKY: u32 = 0o1000;
-    let is_closed = |mode: u32| mode & 0o022 == 0 || mode & STICKY != 0;
-    (dir.metadata()).is_ok_and(|found| is_ours(found.uid()) && is_closed(found.mode()))
 }
 
 fn is_spare(path: &Path) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::sync::Mutex;
 
 use executor::{BoxFuture, ExecError, Volume, VolumeUser, Volumes};
@@ -17,6 +17,7 @@ struct Node {
     root: TempDir,
     records: Mutex<BTreeMap<String, PathBuf>>,
     order: OperationOrder,
+    mount_table: PathBuf,
 }
 
 impl Node {
@@ -31,12 +32,22 @@ impl Node {
             definitions: declared.iter().map(definition).collect(),
             ..<_>::default()
         };
-        let records = Mutex::default();
-        Self {
+        let node = Self {
+            mount_table: root.path().join("mounts"),
+            records: Mutex::default(),
             root,
-            records,
             order,
-        }
+        };
+        node.mount(&[]);
+        node
+    }
+
+    /// Pretends that the root, and these paths below it, are mount points.
+    fn mount(&self, escaped: &[&str]) {
+        let root = self.root.path().display();
+        let line = |below: &&str| format!("disk {root}{below} ext4 rw 0 0\n");
+        let lines: String = [""].iter().chain(escaped).map(line).collect();
+        fs::write(&self.mount_table, lines).unwrap();
     }
 
     fn at(&self, path: &str) -> PathBuf {
@@ -64,6 +75,7 @@ impl Node {
         HostPaths {
             volumes: LocalVolumes::Supported(self),
             order: &self.order,
+            mount_table: &self.mount_table,
         }
     }
 }
@@ -149,8 +161,8 @@ async fn a_symbolic_link_is_followed_unless_it_is_broken_or_leads_into_the_syste
 fn a_mount_point_at_or_below_a_path_is_refused() {
     let node = Node::new(&[]);
     node.write("my db/wal/file");
-    let escaped = format!("{}/my\\040db/wal", node.root.path().display());
-    let mounts = MountTable(vec!["/".to_owned(), escaped]);
+    node.mount(&["/my\\040db/wal"]);
+    let mounts = MountTable::read(&node.mount_table).unwrap();
     let check = |path| layout::check_replaceable(&node.at(path), &mounts, true);
     assert_fails(check("my db/wal"), "is a mount point");
     assert_fails(check("my db"), "contains the mount point");
@@ -158,14 +170,14 @@ fn a_mount_point_at_or_below_a_path_is_refused() {
 }
 
 #[tokio::test]
-async fn a_spare_is_out_of_reach_of_users_and_containers_and_only_a_spare_is_ever_deleted() {
-    let node = Node::new(&[("db", "srv/db"), ("tv", "media/tv"), ("own", "open/db")]);
+async fn a_spare_is_at_the_top_of_the_file_system_and_only_a_spare_is_ever_deleted() {
+    let node = Node::new(&[("db", "disk/srv/db"), ("tv", "media/tv")]);
+    node.write("disk/file");
+    node.mount(&["/disk"]);
     node.write("media/film");
     node.record("media", "media");
-    node.write("open/file");
-    fs::set_permissions(node.at("open"), fs::Permissions::from_mode(0o777)).unwrap();
     let volumes = LocalVolumes::Supported(&node);
-    for (volume, work) in [("db", "srv/.swarmd"), ("tv", ".swarmd"), ("own", ".swarmd")] {
+    for (volume, work) in [("db", "disk/.swarmd"), ("tv", ".swarmd")] {
         let spare = node.paths().create_spare(volume, "spare").await.unwrap();
         assert_eq!(spare, node.at(work).join("spare/_data"));
         assert_eq!(volumes.directory("spare").await, Ok(Some(spare)));
