@@ -10,6 +10,8 @@ const UNDONE: &str = "\
 Every change made after that time is undone:
   - Tasks created since then are stopped. No volume is deleted: a container with anonymous volumes
     is kept, and its node logs its name.
+  - Volumes moved since then are found again. Until every node has reconnected or is removed, tasks
+    with pinned volumes may wait to start.
   - Nodes removed since then are members again. Remove each with `swarmctl node rm --force NODE`.
   - Join tokens rotated since then are valid again. Rotate them with
     `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.

@@ -65,6 +65,14 @@ fn add_target(cluster: &Cluster, via: usize, flags: &str) -> Result<integration:
     ctl(cluster, via, &add)
 }
 
+/// Rebuilds the manager from a backup.
+fn restore_manager(cluster: &mut Cluster, backup: &str) -> Result<()> {
+    cluster.kill(0)?;
+    std::fs::remove_dir_all(&cluster.node(0).state_dir)?;
+    cluster.start(0, &["restore", backup])?;
+    cluster.ready(0).map(drop)
+}
+
 #[test]
 #[ignore = "soak: moves a volume, and restores the cluster state"]
 fn a_restored_cluster_state_waits_for_the_node_of_the_newer_copy() -> Result<()> {
@@ -78,10 +86,7 @@ fn a_restored_cluster_state_waits_for_the_node_of_the_newer_copy() -> Result<()>
     wait_starts(&cluster, 3, 2)?;
 
     cluster.cut_power(2)?;
-    cluster.kill(0)?;
-    std::fs::remove_dir_all(&cluster.node(0).state_dir)?;
-    cluster.start(0, &["restore", &backup])?;
-    cluster.ready(0)?;
+    restore_manager(&mut cluster, &backup)?;
     // The task waits for n3, whether or not n2 has heard of the move.
     wait_listed(&cluster, 0, "service ps --no-trunc db", "node n3")?;
     cluster.power_on(2)?;
@@ -91,7 +96,33 @@ fn a_restored_cluster_state_waits_for_the_node_of_the_newer_copy() -> Result<()>
 }
 
 #[test]
-#[ignore = "soak: moves a volume twice, and forces a new cluster"]
+#[ignore = "soak: cuts the power of two nodes, and restores the cluster state"]
+fn a_copy_that_was_superseded_while_its_node_was_off_is_not_started_on() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 2)? else {
+        return Ok(());
+    };
+    database(&cluster, MOUNT, &COUNTS_STARTS)?;
+    let backup = cluster.dir().join("backup").display().to_string();
+    cluster.ctl_ok(0, &["cluster", "backup", &backup])?;
+    cluster.cut_power(1)?;
+    wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
+    ctl(&cluster, 0, "volume pin --allow-empty data n3")?.ok()?;
+    wait_starts(&cluster, 3, 1)?;
+
+    cluster.cut_power(2)?;
+    restore_manager(&mut cluster, &backup)?;
+    cluster.power_on(1)?;
+    let waits = "node n3 has not reported its volumes";
+    wait_listed(&cluster, 0, "service ps --no-trunc db", waits)?;
+    assert_has(ctl(&cluster, 0, "volume move data n1")?.refused(1)?, waits);
+    cluster.power_on(2)?;
+    wait_starts(&cluster, 3, 2)?;
+    assert_eq!(on_copy(&cluster, 2, "cat /data/rows")?, "row");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: moves a volume, and forces a new cluster"]
 fn a_forced_cluster_follows_a_lost_move_and_old_copies_can_be_pinned_and_removed() -> Result<()> {
     let Some(mut cluster) = cluster(1, 1)? else {
         return Ok(());

@@ -11,7 +11,7 @@ mod tests;
 use cluster_state::State;
 use types::generation::{CopyRecord, CopyRecords, Generation};
 use types::level::COPY_GENERATIONS;
-use types::{Claim, Inventory, NodeId};
+use types::{Claim, Inventory, Node, NodeId};
 
 pub use self::keeper::GenerationKeeper;
 
@@ -200,6 +200,15 @@ fn is_stale(view: &State, inventory: &Inventory) -> bool {
     inventory.generations.epoch != view.epoch()
 }
 
+/// Whether a node's machine has reported under a new ID, as a manager does that was rebuilt.
+fn is_replaced(view: &State, node: &Node) -> bool {
+    let fresh = view.inventories().iter().filter(|i| !is_stale(view, i));
+    let mut reported = fresh.filter_map(|inventory| view.nodes().get(inventory.id));
+    !node.status.addr.is_empty()
+        && reported
+            .any(|new| new.hostname() == node.hostname() && new.status.addr == node.status.addr)
+}
+
 /// Returns a node that must report before a claim is confirmed, preferring one that is not down.
 fn awaited_node(view: &State, claim: &Claim) -> Option<NodeId> {
     if claim.generation.epoch == view.epoch() {
@@ -212,7 +221,10 @@ fn awaited_node(view: &State, claim: &Claim) -> Option<NodeId> {
     let was_in_use = own.is_some_and(|i| i.generations.in_use.contains(&claim.volume));
     let awaits_all = claim.generation.number > 0 && is_protected(view, claim) && !was_in_use;
     let stale = view.inventories().iter().filter(|i| is_stale(view, i));
-    let nodes = stale.map(|i| i.id).filter(|id| view.nodes().contains(*id));
+    let nodes = stale.filter_map(|inventory| view.nodes().get(inventory.id));
+    let nodes = nodes
+        .filter(|node| !is_replaced(view, node))
+        .map(|node| node.id);
     let awaited = nodes.filter(|id| awaits_all || !view.is_node_lost(*id));
     awaited.min_by_key(|id| view.is_node_lost(*id))
 }

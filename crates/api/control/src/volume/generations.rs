@@ -12,7 +12,7 @@ use wire::swarm::v1::volume_location::Status;
 use super::Result;
 use crate::crud;
 use crate::error::ControlError;
-use crate::hint::node_argument;
+use crate::hint;
 
 /// Records that the cluster state was restored or forced. From then on, a claim counts only once
 /// the nodes have confirmed it.
@@ -119,7 +119,7 @@ pub fn check_start(
     for claim in claims.clone() {
         let record = stored.get(&(claim.volume.clone(), claim.slot));
         if let Some(found) = volume_claims::start_obstacle(state, claim, record) {
-            let (cause, hint) = (found.describe(state, claim), hint(state, claim, found));
+            let (cause, hint) = (found.describe(state, claim), remedy(state, claim, found));
             return Ok(wait(format!("{cause}; hint: {hint}")));
         }
     }
@@ -129,19 +129,9 @@ pub fn check_start(
     })
 }
 
-/// Returns a node's name for a suggested command, or its ID if several nodes have that name.
-fn argument(state: &State, node: NodeId) -> String {
-    let name = state.node_name(node);
-    let mut others = state.nodes().iter().filter(|other| other.id != node);
-    match others.any(|other| other.hostname() == name) {
-        true => node.to_string(),
-        false => node_argument(&name, node),
-    }
-}
-
 /// Returns the command that pins a claim to a node.
 fn pin(state: &State, claim: &Claim, node: NodeId) -> String {
-    let (volume, node) = (&claim.volume, argument(state, node));
+    let (volume, node) = (&claim.volume, hint::node(state, node));
     let node = match state.claims_of(volume).nth(1) {
         Some(_) => format!("{node} --slot {}", claim.slot),
         None => node,
@@ -149,7 +139,7 @@ fn pin(state: &State, claim: &Claim, node: NodeId) -> String {
     format!("`swarmctl volume pin {volume} {node}`")
 }
 
-fn hint(state: &State, claim: &Claim, found: Obstacle) -> String {
+fn remedy(state: &State, claim: &Claim, found: Obstacle) -> String {
     let keep = pin(state, claim, claim.node);
     let has_copy = |node| (state.inventories().get(node)).is_none_or(|i| i.contains(&claim.volume));
     match found {
@@ -168,9 +158,10 @@ fn hint(state: &State, claim: &Claim, found: Obstacle) -> String {
             "that copy no longer exists, so restore the volume; to continue with the older data, \
              run {keep}"
         ),
-        Obstacle::Unconfirmed(node) if state.is_node_lost(node) => {
-            format!("bring that node back, or remove it; if the volume has not moved, run {keep}")
-        }
+        Obstacle::Unconfirmed(node) if state.is_node_lost(node) => format!(
+            "bring that node back, or remove it with {}; if the volume has not moved, run {keep}",
+            hint::remove_node(state, node)
+        ),
         Obstacle::Unconfirmed(_) => {
             format!("wait for that node; if the volume has not moved, run {keep}")
         }
@@ -191,7 +182,7 @@ pub(super) fn problem(state: &State, claim: &Claim) -> Option<pb::VolumeProblem>
     Some(pb::VolumeProblem {
         kind: kind.to_owned(),
         message: found.describe(state, claim),
-        hint: hint(state, claim, found),
+        hint: remedy(state, claim, found),
     })
 }
 

@@ -266,6 +266,22 @@ fn a_current_copy_that_was_in_use_does_not_wait_for_a_lost_manager() {
 }
 
 #[test]
+fn a_machine_that_has_reported_under_a_new_id_is_not_awaited() {
+    let mut world = World::after_lost_move(&[1, 2]);
+    world.report(&[1, 2]);
+    assert_eq!(world.obstacle(), Some(Obstacle::Unconfirmed(node(3))));
+    let mut old = Node::clone(world.state.nodes().get(node(3)).unwrap());
+    old.status.addr = "10.0.0.3".to_owned();
+    let new = Node {
+        id: node(4),
+        ..old.clone()
+    };
+    world.write([Action::Update(old.into()), Action::Create(new.into())]);
+    world.report(&[4]);
+    assert_eq!((world.claim().node, world.obstacle()), (node(2), None));
+}
+
+#[test]
 fn a_recovery_without_a_lost_move_stops_no_task() {
     let mut world = World::new();
     world.lose(|world| {
