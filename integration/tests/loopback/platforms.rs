@@ -115,7 +115,7 @@ fn compose_builds_for_the_nodes_unless_the_file_names_a_platform() -> Result<()>
         (", platform: linux/arm64", "arm64", "which no node has"),
     ] {
         archive(&cluster, &[architecture], true)?;
-        let service = format!("{{image: web, build: ., network_mode: host{key}}}");
+        let service = format!("{{image: web, build: ., scale: 0{key}}}");
         fs::write(&file, format!("services: {{web: {service}}}"))?;
         let file = file.display().to_string();
         let line = ["compose", "-p=shop", "-f", &file, "up", "-d", "--build"];
