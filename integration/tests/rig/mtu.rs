@@ -15,8 +15,7 @@ const TRANSFER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/mtu/trans
 /// The services, of which the first runs on host 1 and the second on host 2, with their ports.
 const SERVICES: [(&str, &str); 2] = [("one", "8001"), ("two", "8002")];
 
-/// Networks with the default MTU, and with the one that networks of earlier releases have. The
-/// subnets of the latter begin with [`TOO_LARGE`].
+/// Networks with the default MTU, and with the one that networks of earlier releases have.
 const NETWORKS: [(&str, &str); 5] = [
     ("plain", "--subnet=10.1.1.0/24"),
     ("dual", "--subnet=10.1.2.0/24 --ipv6 --subnet=fd00:1:2::/64"),
@@ -31,8 +30,6 @@ const NETWORKS: [(&str, &str); 5] = [
          -o encrypted",
     ),
 ];
-
-const TOO_LARGE: [&str; 2] = ["10.2.", "fd00:2:"];
 
 /// Two hosts, and the MTUs of their links.
 struct Site {
@@ -191,13 +188,20 @@ impl Site {
         Ok(failures)
     }
 
+    /// Whether an address is on a network whose MTU does not fit the links. A dual-stack network
+    /// cannot have less than 1280.
+    fn is_too_large(&self, address: &str) -> bool {
+        let is_at_minimum = address.starts_with("10.1.2.") && self.links.contains(&1280);
+        is_at_minimum || address.starts_with("10.2.") || address.starts_with("fd00:2:")
+    }
+
     /// Sends datagrams between the tasks, and returns those that were lost. On a network that is
     /// too large, a sender first has to learn the path's MTU.
     fn udp_failures(&self, is_too_large: bool) -> Result<String> {
         let (mut failures, attempts) = (String::new(), if is_too_large { 4 } else { 1 });
         for host in [1, 2] {
             let mut targets = self.targets(host)?;
-            targets.retain(|it| TOO_LARGE.iter().any(|of| it.starts_with(of)) == is_too_large);
+            targets.retain(|it| self.is_too_large(it) == is_too_large);
             let line = format!("{TRANSFER} udp 8000 {attempts} {}", targets.join(" "));
             failures += &self.in_task(host, &line)?;
         }
