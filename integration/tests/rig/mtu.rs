@@ -273,7 +273,7 @@ fn everything_arrives_on_links_of_1280_bytes() -> Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn transfers_arrive_on_mixed_links_and_after_a_link_has_shrunk() -> Result<()> {
+fn transfers_arrive_on_mixed_links_and_after_the_links_have_shrunk() -> Result<()> {
     let Some(mut site) = Site::up([1500, 1420], true)? else {
         return Ok(());
     };
@@ -288,12 +288,14 @@ fn transfers_arrive_on_mixed_links_and_after_a_link_has_shrunk() -> Result<()> {
     let narrow = "n1: small packets reach n2, but those of 1500 bytes are lost";
     assert_has(site.doctor()?, narrow);
 
-    site.set_links([1300, 1420])?;
-    site.cluster
-        .wait("the node to follow its link", 2 * SOON, |_| {
-            let routes = site.sh(1, "ip -all netns exec ip route")?;
+    // Both links shrink. If only one did, the machines' own open connections would stall.
+    site.set_links([1300; 2])?;
+    for host in [1, 2] {
+        site.cluster.wait("the node to follow", 2 * SOON, |_| {
+            let routes = site.sh(host, "ip -all netns exec ip route")?;
             Ok((routes.matches("mtu 1170").count() == NETWORKS.len()).then_some(()))
         })?;
+    }
     site.wait_for_small_requests()?;
     assert_none(&[site.tcp_failures()?]);
     Ok(())
