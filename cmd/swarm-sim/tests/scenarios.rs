@@ -6,6 +6,7 @@ use sim::{Bug, Marks, Options, Scenario, run_scenario};
 /// The scenarios in which an operator request is expected to be rejected.
 const REFUSED: &[&str] = &[
     "a_port_goes_from_one_service_to_another",
+    "a_single_copy_keeps_all_its_tasks_under_faults",
     "volumes_are_moved_and_restored_under_faults",
 ];
 
@@ -282,6 +283,7 @@ scenarios! {
     a_manager_restored_from_an_old_copy_joins_as_another_member,
     a_manager_that_lost_its_log_joins_as_another_member,
     a_port_goes_from_one_service_to_another,
+    a_single_copy_keeps_all_its_tasks_under_faults,
     a_stalled_leader_stops_no_task,
     all_managers_are_lost_and_a_backup_is_restored,
     all_managers_restart_at_once,

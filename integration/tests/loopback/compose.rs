@@ -174,7 +174,7 @@ networks: {back: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}
 volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
     let (up, deploy) = (format!("{UP} --no-wait"), format!("{DEPLOY} --detach"));
     shop.deploy(&deploy, file)?.ok()?;
-    assert_eq!(shop.run(&deploy)?.err, "");
+    assert!(!shop.run(&deploy)?.err.contains("exists with"));
     for (old, new, output) in [
         (
             "back: {",

@@ -41,6 +41,7 @@ mod rollout;
 mod run_anywhere;
 mod run_options;
 mod scheduling;
+mod single_copy;
 mod stack;
 mod stock_engine;
 mod support;

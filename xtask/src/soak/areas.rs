@@ -289,6 +289,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if ["backups", "moves", "volumes"].contains(&module) => "rig-data",
         ("integration", "rig") if module == "host_paths" => "rig-data",
         ("integration", "rig") if module == "node_loss" => "rig-data",
+        ("integration", "rig") if module == "single_copy" => "rig-data",
         ("integration", "rig") if module == "generations" => "rig-data",
         ("integration", "rig") if ["provision", "tutorial"].contains(&module) => "rig-machines",
         ("integration", "rig") => "rig",
