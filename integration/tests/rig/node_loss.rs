@@ -29,6 +29,8 @@ volumes:
   dumped: {x-backup: {to: disk, command: "echo rows"}}
 "#;
 
+const COPIES: &str = "volume ls --format {{.Name}}/{{.Node}}/{{.Status}}";
+
 const READ: &str = "echo $(cat /db/x /files/x /cache/x 2>/dev/null)";
 
 /// Returns the arguments of the command that a message suggests. The quote must be verbatim from
@@ -116,12 +118,7 @@ fn start_recovery(cluster: &Cluster) -> Result<std::process::Child> {
     let child = command.stderr(Stdio::piped()).spawn()?;
     let running = "backup ps --format {{.Kind}}/{{.State}}";
     wait_listed(cluster, 0, running, "restore/running")?;
-    wait_listed(
-        cluster,
-        0,
-        "volume ls --format {{.Name}}/{{.Node}}",
-        "dumped/n1",
-    )?;
+    wait_listed(cluster, 0, COPIES, "dumped/n1")?;
     Ok(child)
 }
 
@@ -156,7 +153,6 @@ fn a_recovery_yields_to_a_returning_node_and_continues_after_an_interruption() -
          NAME`",
         &messages,
     )?;
-    ctl(&cluster, 0, "backup ps")?.ok()?;
 
     lose_n2(&mut cluster)?;
     let mut second = start_recovery(&cluster)?;
@@ -164,16 +160,9 @@ fn a_recovery_yields_to_a_returning_node_and_continues_after_an_interruption() -
     second.wait()?;
     std::fs::remove_file(&hold)?;
     ctl(&cluster, 0, &fetch.replace("NAME", "rows"))?.ok()?;
-    cluster.wait("the restores to end", SLOW, |cluster| {
-        let listed = ctl(
-            cluster,
-            0,
-            "volume ls --format {{.Name}}/{{.Node}}/{{.Status}}",
-        )?
-        .ok()?;
-        let has = |name: &str| listed.contains(&format!("shop_{name}/n1/pinned"));
-        Ok((has("db") && has("files")).then_some(()))
-    })?;
+    for volume in ["db", "files"] {
+        wait_listed(&cluster, 0, COPIES, &format!("shop_{volume}/n1/pinned"))?;
+    }
     ensure!(cluster.rig()?.containers(1, "shop_app")?.is_empty());
     for _twice in 0..2 {
         ctl(&cluster, 0, &format!("{recover} --yes --allow-empty"))?.ok()?;

@@ -24,7 +24,12 @@ pub(super) async fn unrecorded_backups(client: &Client, plan: &RecoveryPlan) -> 
             match newest(client, target, volume, *slot).await {
                 Ok(backup) => found.extend(backup),
                 Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
-                Err(error) => out::note_with_hints(&format!("warning: {error}")),
+                Err(error) => {
+                    // A target that is unreachable would delay the recovery for each volume.
+                    out::note_with_hints(&format!("warning: {error}"));
+                    out::note(&format!("warning: target {target} may hold more backups"));
+                    break;
+                }
             }
         }
     }
