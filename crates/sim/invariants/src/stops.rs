@@ -30,6 +30,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     };
     must!(
         crate::volumes::is_held(before, task)
+            || crate::volumes::is_superseded((before, after), task)
             || is_preempted(before, task)
             || reason(before)
             || reason(after)

@@ -88,6 +88,15 @@ fn was_reported(state: &State, claim: &Claim) -> bool {
         .any(|record| (record.generation, record.holder) == (claim.generation.number, claim.node))
 }
 
+/// Whether a claim of the task leaves the task's node for a newer copy that a node has reported.
+pub(crate) fn is_superseded((before, after): (&State, &State), task: &Task) -> bool {
+    required_claims(before, task).iter().any(|one| {
+        let new = after.claim(&one.volume, one.slot);
+        claim_node(before, one) == task.node_id
+            && new.is_some_and(|new| Some(new.node) != task.node_id && was_reported(before, new))
+    })
+}
+
 /// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = required_claims(state, task)
