@@ -197,6 +197,8 @@ fn encryption_is_not_reported_as_on_while_a_node_may_send_cleartext() -> Result<
         let output = cluster.ctl(0, &["cluster", "update", "--encrypt-traffic"])?;
         output.refused(3)
     };
+    // A stopped node stays disconnected, instead of going down, only while it has a task.
+    serve(&cluster, "web", "n2", "--replicas=1")?;
     cluster.stop(1)?;
     let waiting = turn_on(&cluster)?;
     let hint = "not connected to a manager: n2\nhint: start swarmd there";
