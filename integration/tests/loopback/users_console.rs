@@ -142,7 +142,8 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
 
     console.log_in("ci")?;
     assert_has(console.post("ci", "/node/drain", "")?, " 403");
-    let audit = site.ok("grep refusal audit")?;
+    // Either manager may have served a request. The first logs refusals to standard error.
+    let audit = site.ok("cat audit")? + &site.cluster.node(0).logged();
     for reason in [
         "link has been used",
         "wrong host or origin",

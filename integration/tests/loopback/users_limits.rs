@@ -39,7 +39,7 @@ fn a_stack_stays_within_its_quota() -> Result<()> {
         "would need 9 tasks",
     )?;
     site.ok("root stack grant shop --port 8080")?;
-    site.refuses("as ci compose -p shop up -d", "would need 4 tasks")?;
+    site.refuses("as ci compose -p shop up -d", "needs a CPU limit")?;
     assert_eq!(site.ok("root secret ls -q")?, "");
 
     assert_has(

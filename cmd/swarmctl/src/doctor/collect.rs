@@ -62,6 +62,13 @@ pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Eviden
     })
 }
 
+/// Returns whether the client acts as a user, and not through a control socket.
+async fn is_user(client: &Client) -> bool {
+    let (mut users, request) = (client.users(), wire::swarm::v1::WhoAmIRequest {});
+    let user = call("look up the user", users.who_am_i(request)).await;
+    user.is_ok_and(|user| !user.name.is_empty())
+}
+
 fn reason(error: &CliError) -> String {
     let text = error.to_string();
     match error.is_unimplemented() || text.contains(UNKNOWN_REQUEST) {
@@ -72,7 +79,14 @@ fn reason(error: &CliError) -> String {
 
 async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
     let request = SurveyRequest { with_tasks };
-    let survey = call("ask the daemon", client.doctor().survey(request)).await?;
+    let survey = match call("ask the daemon", client.doctor().survey(request)).await {
+        // The port for users does not serve this call, which looks like an old daemon.
+        Err(error) if error.is_unimplemented() && is_user(client).await => {
+            let refusal = tonic::Status::permission_denied("a user may not examine nodes");
+            Err(CliError::call("ask the daemon", &refusal))
+        }
+        other => other,
+    }?;
     let mut evidence = Evidence {
         survey,
         ..Evidence::default()
