@@ -66,7 +66,6 @@ fn networks(
     };
     let networks = evidence.survey.networks.iter();
     let too_large: Vec<_> = networks.filter(|it| it.mtu > fitting(it)).collect();
-    let mut found = report.check(Check::Mtu, name);
     if too_large.is_empty() {
         return;
     }
@@ -75,7 +74,7 @@ fn networks(
         "the MTU of these networks is too large for the node's link of {link_mtu} bytes: {}",
         listed(&names)
     );
-    let recreate = "create the networks again without com.docker.network.driver.mtu";
+    let mut found = report.check(Check::Mtu, name);
     match node.version.starts_with("0.3.") {
         true => found.fail(
             format!("{problem}; large requests to a service on another node hang"),
@@ -83,7 +82,8 @@ fn networks(
         ),
         false => found.warn(
             format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
-            &format!("if your services send such datagrams, {recreate}"),
+            "if your services send such datagrams, create the networks again; by default they \
+             get an MTU that fits",
         ),
     }
 }
