@@ -81,15 +81,27 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 7] = [
+const COMPOSE_MODULES: [&str; 6] = [
     "applications",
     "compose",
     "images",
-    "project_data",
     "rollout",
     "run_options",
     "users",
 ];
+
+/// Modules of the rig's tests that are in `rig-data`.
+const DATA_MODULES: [&str; 6] = [
+    "data_differential",
+    "host_paths",
+    "moves",
+    "project_data",
+    "single_copy",
+    "volumes",
+];
+
+/// Modules of the rig's tests that are in `rig-backups`.
+const BACKUP_MODULES: [&str; 3] = ["backups", "generations", "node_loss"];
 
 /// Modules of the rig's tests that depend most on the version of a node's engine.
 const OLD_ENGINE_MODULES: [&str; 11] = [
@@ -175,9 +187,17 @@ pub(super) const AREAS: &[Area] = &[
     },
     Area {
         name: "rig-data",
-        about: "volumes, backups and moves, on hosts",
+        about: "volumes, host paths, project data and moves, on hosts",
+        covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
+                 crates/shell/executor-docker/src/volumes",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-backups",
+        about: "backups, restores and the recovery of nodes, on hosts",
         covers: "volume-claims volume-operations volume-runner sandbox \
-                 crates/api/control/src/volume",
+                 crates/api/control/src/volume crates/api/control/src/node_loss",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },
@@ -286,11 +306,8 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",
-        ("integration", "rig") if ["backups", "moves", "volumes"].contains(&module) => "rig-data",
-        ("integration", "rig") if module == "host_paths" => "rig-data",
-        ("integration", "rig") if module == "node_loss" => "rig-data",
-        ("integration", "rig") if module == "single_copy" => "rig-data",
-        ("integration", "rig") if module == "generations" => "rig-data",
+        ("integration", "rig") if DATA_MODULES.contains(&module) => "rig-data",
+        ("integration", "rig") if BACKUP_MODULES.contains(&module) => "rig-backups",
         ("integration", "rig") if ["provision", "tutorial"].contains(&module) => "rig-machines",
         ("integration", "rig") => "rig",
         _ if test.tier == Tier::Gate => return None,
@@ -360,7 +377,8 @@ mod tests {
             ("integration", "rig", "overlay::a", "rig-networks"),
             ("integration", "rig", "exec::a", "rig-docker"),
             ("integration", "rig", "images::a", "rig-compose"),
-            ("integration", "rig", "backups::a", "rig-data"),
+            ("integration", "rig", "backups::a", "rig-backups"),
+            ("integration", "rig", "moves::a", "rig-data"),
             ("integration", "rig", "provision::a", "rig-machines"),
             ("integration", "rig", REQUESTS_TEST, "requests"),
             ("shell-sim", "seeds", "a", "shell-sim"),
