@@ -168,7 +168,7 @@ const FILES: &str = "services:
     <<: *base
     user: '1000'
     command: sh -c 'echo row >> /app.db; touch /empty/written; exec sleep 900'
-    volumes: [./app.db:/app.db, ./empty:/empty, ./large:/large, './site:/site:ro']
+    volumes: [./app.db:/app.db:rw, ./empty:/empty, ./large:/large, './site:/site:ro']
 ";
 
 const NESTED: &str = "  admin:
@@ -247,7 +247,7 @@ fn under_docker_compose() -> Result<Option<Shop>> {
     <<: *base
     network_mode: none
     command: sh -c 'echo row | tee -a {places}; exec ${{RUN:-sleep 900}}'
-    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file, /run/srv/db:/host]
+    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file:rw, /run/srv/db:/host]
 volumes: {{data: }}"
     );
     let shop = Shop::new(cluster, &services)?;

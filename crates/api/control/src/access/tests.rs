@@ -7,6 +7,7 @@ mod escalation;
 mod histories;
 mod host_paths;
 mod nodes;
+mod project_data;
 mod quota;
 mod refusals;
 mod registry_logins;

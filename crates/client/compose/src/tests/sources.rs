@@ -73,7 +73,7 @@ fn a_written_directory_is_one_volume_for_everything_in_it() {
 #[test]
 fn a_written_file_is_a_volume_also_for_those_who_read_its_directory() {
     let dir = Dir::with(&[("conf/app.db", "rows"), ("conf/other", "a")]);
-    let converted = convert(&dir, &["./conf/app.db:/app.db", "./conf:/conf:ro"]);
+    let converted = convert(&dir, &["./conf/app.db:/app.db:rw", "./conf:/conf:ro"]);
     let of = |target, mode| [format!("{target}=./conf/app.db[project-file]:{mode}")];
     assert_eq!(mounts(&converted, 0), of("/app.db", "rw"));
     assert_eq!(mounts(&converted, 1), of("/conf/app.db", "ro"));
@@ -83,15 +83,27 @@ fn a_written_file_is_a_volume_also_for_those_who_read_its_directory() {
 }
 
 #[test]
-fn a_file_that_is_deployed_as_a_copy_stays_one_until_it_is_marked_rw() {
+fn a_file_is_writable_only_if_its_mount_says_so() {
     let dir = Dir::with(&[("app.conf", "a")]);
-    let before = convert(&dir, &["./app.conf:/app.conf:ro"]);
-    let kept = convert_again(&dir, &before, &["./app.conf:/app.conf"]);
+    let bare = convert(&dir, &["./app.conf:/app.conf"]);
+    let read_only = convert(&dir, &["./app.conf:/app.conf:ro"]);
+    assert_eq!(parts(&bare, 0).1, parts(&read_only, 0).1);
+    assert!(bare.warnings[0].ends_with("add :ro to confirm, or :rw to keep it in a volume"));
+    for key in ["read_only: false", "x-pin: true"] {
+        let mount = format!("{{type: bind, source: ./app.conf, target: /app.conf, {key}}}");
+        let expected = ["/app.conf=./app.conf[project-file]:rw"];
+        assert_eq!(mounts(&convert(&dir, &[&mount]), 0), expected, "{key}");
+    }
+}
+
+#[test]
+fn a_deployed_copy_of_a_file_stays_one_when_a_service_writes_to_its_directory() {
+    let dir = Dir::with(&[("conf/app.conf", "a")]);
+    let reader = "./conf/app.conf:/app.conf:ro";
+    let before = convert(&dir, &[reader]);
+    let kept = convert_again(&dir, &before, &[reader, "./conf:/conf"]);
     assert_eq!(parts(&kept, 0).1, parts(&before, 0).1);
-    assert!(kept.warnings[0].ends_with("or :rw to keep it in a volume"));
-    let written = convert_again(&dir, &before, &["./app.conf:/app.conf:rw"]);
-    let expected = ["/app.conf=./app.conf[project-file]:rw"];
-    assert_eq!(mounts(&written, 0), expected);
+    assert!(kept.warnings[0].contains("./conf/app.conf stays a separate copy"));
 }
 
 #[test]

@@ -256,7 +256,7 @@ mod tests {
     fn every_kind_of_data_gets_the_volume_that_its_service_mounts() {
         let [a, b, c] = ["a", "b", "c"].map(|digit| digit.repeat(64));
         let volumes =
-            "data:/named, /cache, ./dir:/dir, ./dir/sub:/sub, ./app.db:/file, /srv/x:/host";
+            "data:/named, /cache, ./dir:/dir, ./dir/sub:/sub, ./app.db:/file:rw, /srv/x:/host";
         let mounts = [
             ("shop_data", "/named"),
             (&a, "/cache"),

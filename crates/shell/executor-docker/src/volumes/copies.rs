@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
 use tokio::sync::{RwLock, RwLockReadGuard};
 use types::container::Mount;
-use types::seed::COPY_LABEL;
+use types::seed::{COPY_LABEL, PARTS_LABEL};
 
 use crate::engine::Engine;
 
@@ -47,7 +47,11 @@ impl Copies {
             return;
         };
         let mut copies = listed.volumes.unwrap_or_default();
-        copies.retain(|volume| volume.labels.contains_key(COPY_LABEL));
+        // Earlier releases let anyone set the label, but never started a task with zero parts.
+        copies.retain(|volume| {
+            let parts = volume.labels.get(PARTS_LABEL);
+            volume.labels.contains_key(COPY_LABEL) && parts.is_some_and(|parts| parts == "0")
+        });
         self.are_absent.store(copies.is_empty(), Ordering::Relaxed);
         for copy in copies {
             let removed = docker.remove_volume(&copy.name, None::<RemoveVolumeOptions>);

@@ -46,8 +46,9 @@ impl Sources {
             let Some(bind) = inside_project(project, &item)? else {
                 continue;
             };
-            let asks_to_write = !item.boolean_of("read_only", true)?;
-            if asks_to_write || !(bind.is_read_only || stays_copy(project, &bind.source)) {
+            // Most files without `:ro` are configuration, whose edits must be deployed.
+            let is_file = project.dir.join(&bind.source).is_file();
+            if !bind.is_read_only && (!is_file || asks_to_write(&item)?) {
                 self.written.insert(bind.source.clone());
             }
             self.all.insert(bind.source);
@@ -81,6 +82,13 @@ impl Sources {
     }
 }
 
+/// Whether an entry of `volumes` says that it holds data, as opposed to merely lacking `:ro`.
+fn asks_to_write(item: &Field<'_>) -> Result<bool> {
+    let keys = ["x-backup", "x-copies", "x-exclusive", "x-pin"];
+    let has_key = keys.iter().any(|key| item.value.get(key).is_some());
+    Ok(has_key || !item.boolean_of("read_only", true)?)
+}
+
 /// The name in the cluster of the volume, config or secret for a source.
 pub(super) fn name_of(project: &Project, source: &Path) -> String {
     names::derived(&format!("{}_{}", project.name, source.display()))
@@ -88,11 +96,6 @@ pub(super) fn name_of(project: &Project, source: &Path) -> String {
 
 pub(super) fn shown(source: &Path) -> String {
     format!("./{}", source.display())
-}
-
-/// Whether a source is a file that is deployed as a read-only copy.
-fn stays_copy(project: &Project, source: &Path) -> bool {
-    project.deployed.copies(&name_of(project, source)) && project.dir.join(source).is_file()
 }
 
 /// An entry of `volumes`, if it binds a path inside the project.
@@ -194,9 +197,13 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
     Ok(true)
 }
 
-/// Whether a file stays a copy although a service writes to its directory.
+/// Whether a file that is deployed as a copy stays one, although a service writes to its
+/// directory.
 fn is_outdated_copy(context: &Context<'_>, bind: &Bind<'_>) -> bool {
-    !context.sources.written.contains(&bind.source) && stays_copy(context.project, &bind.source)
+    let (project, source) = (context.project, &bind.source);
+    !context.sources.written.contains(source)
+        && project.deployed.copies(&name_of(project, source))
+        && project.dir.join(source).is_file()
 }
 
 fn why_read_only(bind: &Bind<'_>, shown: &str) -> String {

@@ -1,7 +1,8 @@
 //! What a cluster already runs of a project, where that decides the form of a bind mount.
 //!
-//! A deploy must not give a running service other data than it has. Earlier releases mounted every
-//! file read-only, and took every absolute path for a path of the node.
+//! A deploy must not give a running service other data than it has. Earlier releases copied a
+//! file even from a directory that a service writes to, and took every absolute path for a path
+//! of the node.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ pub(crate) struct Deployed {
     written: BTreeSet<PathBuf>,
     /// The names of the secrets and configs that services use, without their versions.
     files: BTreeSet<String>,
-    /// Whether the feature level predates writable files.
+    /// Whether the feature level predates mounts of a file in a written directory.
     copies_all_files: bool,
 }
 
