@@ -23,6 +23,7 @@ mod moves;
 mod recovery;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Midnight of some day.
@@ -264,6 +265,8 @@ impl World {
         task.service_spec = service.spec.clone();
         actions.extend([service.into(), task.into()].map(Action::Update));
         self.write(actions);
+        // Each transaction is later than the one before, so the claims are ahead of the clock.
+        self.wait(Duration::from_millis(1));
     }
 
     fn problems(&self) -> Vec<&'static str> {

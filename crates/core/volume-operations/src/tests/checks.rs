@@ -33,7 +33,7 @@ impl World {
             panic!("{:?}", self.active());
         };
         self.reports(operation.id, &[Phase::Running]);
-        self.wait(Duration::from_secs(1));
+        self.wait(SECOND);
         let outcome = OperationOutcome {
             integrity,
             ..<_>::default()

@@ -40,7 +40,7 @@ fn the_first_dump_gives_its_task_time_to_start_and_is_retried_soon() {
     assert!(matches!(method, Method::Command { timeout, .. } if *timeout == limit));
     world.reports(first.id, &[Phase::Failed]);
     assert_eq!(world.active(), []);
-    world.wait(MINUTE);
+    world.wait(MINUTE + SECOND);
     assert_eq!(world.finish(), ["data"]);
 }
 

@@ -70,7 +70,7 @@ fn a_new_volume_takes_the_others_along_but_a_retry_does_not() {
     assert_eq!(world.captured_with("b"), ["a", "b"]);
     world.reports(world.backup_of("b").id, &[Phase::Failed]);
     assert_eq!(world.finish(), ["a"]);
-    world.wait(MINUTE);
+    world.wait(MINUTE + SECOND);
     assert_eq!(world.finish(), ["b"]);
 }
 
