@@ -114,7 +114,7 @@ fn a_copy_that_was_superseded_while_its_node_was_off_is_not_started_on() -> Resu
     cluster.power_on(1)?;
     let waits = "node n3 has not reported its volumes";
     wait_listed(&cluster, 0, "service ps --no-trunc db", waits)?;
-    assert_has(ctl(&cluster, 0, "volume move data n1")?.refused(1)?, waits);
+    assert_has(ctl(&cluster, 0, "volume move data")?.refused(1)?, waits);
     cluster.power_on(2)?;
     wait_starts(&cluster, 3, 2)?;
     assert_eq!(on_copy(&cluster, 2, "cat /data/rows")?, "row");

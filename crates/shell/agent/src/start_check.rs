@@ -27,8 +27,8 @@ pub(crate) async fn check(
         return Ok(());
     };
     let homes = homes(volumes, run).await?;
-    // Only the leader knows the names of image volumes, and their records are in its inventories.
-    if homes.is_empty() && !types::image_volume::are_kept(&run.task.service_spec) {
+    // If the listing of image volumes has failed, the leader still has their reported records.
+    if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
     let copies = homes.read().await;
