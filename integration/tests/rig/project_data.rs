@@ -300,6 +300,9 @@ fn the_first_task_waits_for_docker_compose_and_a_take_over_keeps_all_data() -> R
     shop.up("")?;
     shop.sees("shop_db", &count_rows(), "3\n")?;
 
+    let declared = shop.ctl("service inspect shop_db")?.ok()?;
+    has(&declared, &shop.dir.join("dir").display().to_string());
+
     // A container that comes after the service holds no task back.
     shop.docker(2, "run -d --network=none -v shop_data:/d busybox sleep 900")?;
     shop.up("--force-recreate")?;

@@ -128,6 +128,10 @@ fn volumes(spec: &ServiceSpec) -> Vec<(&str, Driver)> {
     {
         let options = mount.volume_options.clone().unwrap_or_default();
         let is_external = options.labels.contains_key(EXTERNAL_LABEL);
+        // The files cannot give the volume of a project directory any options.
+        if options.labels.contains_key(compose::DIRECTORY_LABEL) {
+            continue;
+        }
         let mut driver = options.driver_config.unwrap_or_default();
         if driver.name == "local" {
             driver.name.clear();

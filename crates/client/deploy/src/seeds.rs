@@ -3,6 +3,7 @@
 //! A source is copied only once. After that, a service keeps the references that it has, so that an
 //! edit of the source restarts nothing.
 
+mod in_place;
 mod stored;
 
 use compose::{FILES_BYTES_MAX, Seed, SeedSize};
@@ -121,6 +122,17 @@ impl Plan {
             }
             let (name, shown) = (&seed.volume, &seed.shown);
             let copy = volumes.copies(name).first().copied();
+            if let Some((client, at)) = client.zip(copy)
+                && let Some(path) = Box::pin(self.path_in_place(client, &seed, at)).await
+            {
+                let node = &at.hostname;
+                warn(
+                    &seed,
+                    &format!("the data of {shown} is kept in {path}, on node {node}"),
+                );
+                self.bind_in_place(name, &path)?;
+                continue;
+            }
             let deployed = self.deployed_content(name);
             // A volume that is not pinned may be created again on another node.
             let is_final =

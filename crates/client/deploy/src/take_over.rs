@@ -22,7 +22,7 @@ use types::NodeState;
 use wire::swarm::v1::volume_location::Status;
 
 use self::survey::Container;
-use crate::adoption::{Adoption, Node, is_refusal, parameter};
+use crate::adoption::{Adoption, Node, Origin, is_refusal, parameter};
 use crate::plan::Plan;
 use crate::remove;
 use crate::volumes::{Volumes, feature_level};
@@ -292,7 +292,17 @@ impl<'a> TakeOver<'a> {
         })
     }
 
-    async fn replace(&self, plan: Plan, wait: &WaitArgs, progress: &mut Progress) -> Result<()> {
+    async fn replace(
+        &self,
+        mut plan: Plan,
+        wait: &WaitArgs,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        for one in &self.adoptions {
+            if let Origin::Directory(path) = &one.origin {
+                plan.bind_in_place(&one.volume, path)?;
+            }
+        }
         // A task that waits for an old container would start as soon as that stops.
         self.remove_services().await?;
         for one in &self.adoptions {
