@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Role, program_or_skip};
 
 use crate::backups::{SLOW, assert_has, ctl, exec, file, wait_listed};
+use crate::node_loss::advice;
 use crate::support::{IMAGE, cluster, empty_cluster, service};
 
 const MOUNT: &str = "--mount=source=data,target=/data";
@@ -185,7 +186,8 @@ fn the_data_of_a_node_that_joined_again_is_current_and_the_hint_pins_it() -> Res
     let refused = ctl(&cluster, 0, "volume rm --force data")?.refused(1)?;
     assert_has(&refused, "has the current data");
     ensure!(!refused.contains("--all-nodes"), "{refused}");
-    follow(&cluster, 0, &warnings)?;
+    let pin = advice("by running `swarmctl volume pin {volume} {new}`", &warnings)?;
+    ctl(&cluster, 0, &pin)?.ok()?;
     wait_starts(&cluster, 2, 2)
 }
 

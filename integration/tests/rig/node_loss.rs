@@ -35,7 +35,7 @@ const READ: &str = "echo $(cat /db/x /files/x /cache/x 2>/dev/null)";
 
 /// Returns the arguments of the command that a message suggests. The quote must be verbatim from
 /// the sources, and `output` fills in its placeholders.
-fn advice(quote: &'static str, output: &str) -> Result<String> {
+pub(crate) fn advice(quote: &'static str, output: &str) -> Result<String> {
     let (_, command) = quote.split_once("`swarmctl ").context("no command")?;
     let start = command.split(['{', '`']).next().unwrap_or_default();
     let (_, rest) = (output.split_once(&format!("`swarmctl {start}")))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use types::backup::Method;
 use types::operation::OperationKind;
-use types::{Claim, NodeId, Operation, Timestamp, image_volume};
+use types::{Claim, NodeId, Operation, Timestamp, host_path, image_volume};
 
 use crate::history::History;
 use crate::schedule::{Subject, tasks_of};
@@ -36,6 +36,12 @@ pub struct HeldCopy {
     pub services: BTreeSet<String>,
     /// The newest backup of its files, or else the newest dump.
     pub backup: Option<LastBackup>,
+    /// Whether that backup is of a host path that contains this one.
+    pub is_backup_of_parent: bool,
+    /// The volumes whose host paths contain this one.
+    pub parents: Vec<String>,
+    /// Whether it is a tmpfs, which has no data to lose.
+    pub is_in_memory: bool,
     /// The nodes that are up and have an unclaimed volume of this name.
     pub other_copies: Vec<NodeId>,
 }
@@ -46,6 +52,9 @@ pub struct Copies<'a> {
     view: &'a State,
     backups: BTreeMap<Subject, Vec<LastBackup>>,
     services: BTreeMap<Subject, BTreeSet<&'a str>>,
+    /// The volumes that are host paths, with their paths.
+    paths: BTreeMap<String, &'a str>,
+    in_memory: BTreeSet<String>,
 }
 
 impl<'a> Copies<'a> {
@@ -57,8 +66,15 @@ impl<'a> Copies<'a> {
             backups.entry(subject).or_default().extend(success);
         }
         let mut services = BTreeMap::<_, BTreeSet<_>>::new();
+        let (mut paths, mut in_memory) = (BTreeMap::new(), BTreeSet::new());
         let all = view.services().iter();
         for service in all.filter(|service| volume_claims::may_have_claims(&service.spec)) {
+            for mount in volume_claims::named_volumes(&service.spec) {
+                paths.extend(mount.host_path().map(|path| (mount.source.clone(), path)));
+                if mount.local_options().is_some_and(host_path::is_in_memory) {
+                    in_memory.insert(mount.source.clone());
+                }
+            }
             for task in tasks_of(service) {
                 let used = volume_claims::uses(view, &task).into_iter();
                 for subject in used.filter_map(|one| Some((one.volume, one.slot?))) {
@@ -71,6 +87,8 @@ impl<'a> Copies<'a> {
             view,
             backups,
             services,
+            paths,
+            in_memory,
         }
     }
 
@@ -102,15 +120,34 @@ impl<'a> Copies<'a> {
     fn copy(&self, volume: &str, claims: &[&Claim]) -> HeldCopy {
         let subjects = || claims.iter().map(|claim| (volume.to_owned(), claim.slot));
         let backups = subjects().filter_map(|subject| self.backups.get(&subject));
-        let newest = backups.flatten().max_by_key(|b| (!b.is_dump, b.time));
+        let own = backups.flatten().map(|backup| (backup, false));
+        let parents = self.parents(volume);
+        let inherited = (parents.iter()).filter_map(|name| self.backups.get(&(name.clone(), 1)));
+        let inherited = inherited.flatten().filter(|b| !b.is_dump);
+        // Of two backups of one moment, the last one wins, which saves a restore.
+        let all = own.chain(inherited.map(|backup| (backup, true)));
+        let newest = all.max_by_key(|(backup, _)| (!backup.is_dump, backup.time));
         let services = subjects().filter_map(|subject| self.services.get(&subject));
         HeldCopy {
             volume: volume.to_owned(),
             slots: claims.iter().map(|claim| claim.slot).collect(),
             services: services.flatten().map(|name| (*name).to_owned()).collect(),
-            backup: newest.cloned(),
+            backup: newest.map(|(backup, _)| backup.clone()),
+            is_backup_of_parent: newest.is_some_and(|(_, is_inherited)| is_inherited),
+            parents,
+            is_in_memory: self.in_memory.contains(volume),
             other_copies: unclaimed_copies(self.view, volume).collect(),
         }
+    }
+
+    fn parents(&self, volume: &str) -> Vec<String> {
+        let Some(own) = self.paths.get(volume) else {
+            return Vec::new();
+        };
+        let is_above =
+            |path: &str| host_path::contains(path, own) && !host_path::contains(own, path);
+        let above = self.paths.iter().filter(|(_, path)| is_above(path));
+        above.map(|(name, _)| name.clone()).collect()
     }
 }
 

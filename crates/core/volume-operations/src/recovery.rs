@@ -38,6 +38,8 @@ pub enum Source {
     Backup,
     /// The same copy has been restored for the claim with this slot.
     Restored(u64),
+    /// The backup of a host path that contains it.
+    Parent,
     /// Nowhere.
     Empty,
 }
@@ -140,10 +142,14 @@ impl Recovery {
         groups
     }
 
-    /// The requests that restore the backups of a group. They must start in one transaction.
+    /// The requests that restore the backups of a group. They must start in one transaction. A host
+    /// path is left for a later step while one above it is due, whose swap would replace it again.
     pub fn restores(&self, group: &RecoveryGroup, to: NodeId) -> Vec<OperationRequest> {
         let restored = group.volumes.iter().filter(|(_, s)| *s == Source::Backup);
-        let requests = restored.filter_map(|(copy, _)| {
+        let due: Vec<_> = restored.map(|(copy, _)| copy).collect();
+        let is_outermost =
+            |copy: &&&HeldCopy| !due.iter().any(|other| copy.parents.contains(&other.volume));
+        let requests = due.iter().filter(is_outermost).filter_map(|copy| {
             let backup = copy.backup.as_ref()?;
             Some(OperationRequest {
                 volume: copy.volume.clone(),
@@ -162,6 +168,7 @@ impl Recovery {
     fn with_source(&self, view: &State, copy: HeldCopy) -> (HeldCopy, Source) {
         let source = match (self.restored_slot(view, &copy), &copy.backup) {
             (Some(slot), _) => Source::Restored(slot),
+            (None, _) if copy.is_backup_of_parent => Source::Parent,
             (None, Some(backup)) if !backup.is_dump => Source::Backup,
             (None, _) => Source::Empty,
         };
@@ -210,6 +217,7 @@ impl Recovery {
             return Err(obstacle);
         }
         let empty = volumes.iter().filter(|(_, from)| *from == Source::Empty);
+        let empty = empty.filter(|(copy, _)| !copy.is_in_memory);
         let empty: Vec<_> = empty.map(|(copy, _)| copy.volume.clone()).collect();
         match empty.is_empty() || self.allow_empty {
             true => Ok(()),

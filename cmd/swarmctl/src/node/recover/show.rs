@@ -62,7 +62,7 @@ fn action(group: &RecoveryGroup, volume: &HeldVolume, source: Source, allow_empt
         Source::Backup if group.is_active => format!("being restored on {to}"),
         Source::Backup => format!("restore on {to}"),
         Source::Restored => format!("use the restored copy on {to}"),
-        _ if !allow_empty => "keep waiting".to_owned(),
+        _ if group.is_active && !allow_empty => "keep waiting".to_owned(),
         _ if volume.other_copies.contains(to) => format!("use the older copy on {to}"),
         Source::Empty | Source::Unspecified => format!("start empty on {to}"),
     }

@@ -130,7 +130,7 @@ fn start(
         for slot in copy.slots.iter().copied() {
             match source {
                 Source::Restored(restored) => follow(draft, &copy.volume, slot, *restored)?,
-                Source::Empty => start_empty(draft, &copy.volume, slot, to, entropy)?,
+                Source::Parent | Source::Empty => pin(draft, &copy.volume, slot, to, entropy)?,
                 Source::Backup => {}
             }
         }
@@ -158,7 +158,8 @@ fn follow(draft: &mut Draft, name: &str, slot: u64, restored: u64) -> Result<()>
     volume::evict(draft, state.tasks().on_node(own.node).filter(uses_it)).map(drop)
 }
 
-fn start_empty(
+/// Binds a claim to a node that need not have the volume.
+fn pin(
     draft: &mut Draft,
     name: &str,
     slot: u64,
@@ -216,7 +217,7 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
         volume: Some(held_volume(state, copy)),
         source: match source {
             Source::Backup => WireSource::Backup,
-            Source::Restored(_) => WireSource::Restored,
+            Source::Restored(_) | Source::Parent => WireSource::Restored,
             Source::Empty => WireSource::Empty,
         }
         .into(),

@@ -9,11 +9,12 @@ use cluster_state::{Action, Draft, Object, State};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
-use types::node::NodeDescription;
+use types::node::{NodeDescription, PluginDescription};
 use types::{
     Annotations, Cluster, ClusterId, ContainerSpec, Node, NodeId, NodeState, Resources, Runtime,
     Service, ServiceId, ServiceMode, ServiceSpec, Target, TargetId, TaskState, Timestamp,
 };
+use types::{host_path, ingress};
 use volume_operations::BackupController;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::OperationPhase;
@@ -135,6 +136,15 @@ impl World {
             ..<_>::default()
         };
         description.resources.memory_bytes = 4 * GIB;
+        let plugins = [
+            (ingress::PLUGIN_KIND, ingress::PLUGIN_NAME),
+            (host_path::PLUGIN_KIND, host_path::PLUGIN_NAME),
+        ];
+        let plugins = plugins.map(|(kind, name)| PluginDescription {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        });
+        description.engine.plugins = plugins.into();
         (node.status.state, node.description) = (NodeState::Ready, Some(Arc::new(description)));
         self.create(node);
         let report = pb::ReportVolumesRequest {

@@ -151,6 +151,7 @@ impl Forecast<'_> {
         let mut services = comparison.impacts();
         let mut routes = failed_routes(before, &services, entries == [node.id]);
         let mut volumes = self.copies.on(node.id);
+        volumes.retain(|copy| !copy.is_in_memory);
         if !self.stack.is_empty() {
             services.retain(|service| self.is_in_stack(&service.name));
             routes.retain(|route| self.is_in_stack(&route.service));

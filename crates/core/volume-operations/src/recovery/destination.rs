@@ -118,7 +118,7 @@ impl<'a> Destinations<'a> {
     ) -> Option<(String, NodeId)> {
         let restored = volumes.iter().filter_map(|(copy, source)| match source {
             Source::Restored(slot) => self.view.claim(&copy.volume, *slot),
-            Source::Backup | Source::Empty => None,
+            Source::Backup | Source::Parent | Source::Empty => None,
         });
         let mut all = (restored.map(|claim| &**claim)).chain(companions(self.view, claims));
         all.next().map(|claim| (claim.volume.clone(), claim.node))

@@ -219,3 +219,49 @@ fn a_backup_does_not_replace_the_copy_of_a_machine_that_has_joined_again() {
     assert!(world.groups(&request(true))[1].problem.contains(&pin));
     assert!(world.hint("sessions").contains(&pin));
 }
+
+/// A service whose volumes have these options of the local driver.
+fn with_options(volumes: &[(&str, &[(&str, &str)])]) -> ServiceSpec {
+    let names: Vec<_> = volumes.iter().map(|(name, _)| *name).collect();
+    let mut spec = service("app", &names);
+    let mounts = spec.task.container_mut().unwrap().mounts.iter_mut();
+    for (mount, (_, options)) in mounts.zip(volumes) {
+        let volume = mount.volume.get_or_insert_default();
+        let labels = &mut volume.labels;
+        labels.insert(PIN_LABEL.to_owned(), "true".to_owned());
+        let options = options.iter();
+        volume.driver = Some(types::Driver {
+            name: "local".to_owned(),
+            options: (options.map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))).collect(),
+        });
+    }
+    spec
+}
+
+#[test]
+fn a_tmpfs_needs_no_backup_and_a_nested_path_gets_the_newest_one_that_contains_it() {
+    for (order, steps) in [(["db", "srv"], 1), (["srv", "db"], 2)] {
+        let mut world = World::new();
+        let spec = with_options(&[
+            ("srv", &[("o", "bind"), ("device", "/srv")]),
+            ("db", &[("o", "bind"), ("device", "/srv/db")]),
+            ("logs", &[("o", "bind"), ("device", "/srv/logs")]),
+            ("scratch", &[("type", "tmpfs"), ("device", "tmpfs")]),
+        ]);
+        world.deploy_on(2, spec);
+        order.iter().for_each(|volume| world.back_up(volume, 1));
+        world.set(2, NodeState::Down);
+        let group = world.groups(&request(false)).remove(0);
+        assert_eq!(group.problem, "");
+        for volume in &["srv", "db"][..steps] {
+            let restores = world.step(&request(false), &group).unwrap();
+            let operation = |id: &String| crud::find(world.state.operations(), id).unwrap();
+            let restored: Vec<_> = restores.iter().map(|id| &operation(id).volume).collect();
+            assert_eq!(restored, [volume]);
+            world.finish(&restores);
+            assert!(world.places("app").is_empty());
+        }
+        assert!(world.step(&request(false), &group).unwrap().is_empty());
+        assert_eq!(world.places("app"), [group.destination]);
+    }
+}
