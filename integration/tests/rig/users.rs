@@ -78,7 +78,7 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
     assert!(ci("compose logs")?.contains("started"));
     ci("exec shop_web cp /seed/rows /data/rows")?;
     ci("volume backup shop_data")?;
-    ci("exec shop_web rm /data/rows")?;
+    ci("exec shop_web mv /data/rows /data/renamed")?;
     ci("volume restore shop_data")?;
     cluster.wait("the restored data", crate::support::SOON, |_| {
         Ok(ci("exec shop_web cat /data/rows")
