@@ -22,7 +22,12 @@ async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
     let images = types::image::plugin();
     assert_eq!(
         names,
-        ["run-options", types::standalone::KIND, &images.name]
+        [
+            "run-options",
+            types::standalone::KIND,
+            &images.name,
+            types::host_path::PLUGIN_NAME
+        ]
     );
     assert!(described.labels[PROBLEM_LABEL].contains("rootless"));
 

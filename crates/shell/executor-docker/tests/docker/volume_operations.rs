@@ -87,7 +87,7 @@ async fn creates_lists_and_removes_volumes_idempotently() {
     }
     docker(&["volume", "create", "-otype=tmpfs", "-odevice=tmpfs", name]).unwrap();
     let existing = volumes.create(name).await.unwrap();
-    assert_eq!(existing.storage, VolumeStorage::External);
+    assert_eq!(existing.storage, VolumeStorage::Memory);
 }
 
 #[tokio::test]

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
 
-/// The maximum number of entries. A snapshot lists each of them, and all snapshots are read at once.
+/// The maximum number of entries. Each snapshot lists them, and all snapshots are read at once.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Creates the link in a volume's own directory, and returns the directory that holds it. That never
-/// changes, so that restic finds the previous snapshot and skips unchanged files.
+/// Creates the link in a volume's own directory, and returns the directory that holds it. That
+/// never changes, so that restic finds the previous snapshot and skips unchanged files.
 pub(super) async fn link(home: &Path, source: &Path) -> Result<PathBuf> {
     let dir = home.join("swarmd-live");
     disk::remove(&dir).await?;
