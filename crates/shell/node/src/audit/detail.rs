@@ -109,6 +109,7 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
         "Volumes/Pin" => {
             let request = pb::PinVolumeRequest::decode(bytes).ok()?;
             words.slot(request.slot).value("node", &request.node_id);
+            words.flag("all-slots", request.all_slots);
             words.flag("allow-empty", request.allow_empty)
         }
         "Volumes/Release" => {
@@ -117,6 +118,12 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
                 .value("node", &request.node_id)
                 .flag("force", request.force);
             words.flag("dry-run", request.dry_run)
+        }
+        "NodeLoss/Recover" => {
+            let request = pb::RecoveryRequest::decode(bytes).ok()?;
+            words.value("to", &request.destination_id);
+            words.flag("allow-empty", request.allow_empty);
+            words.each("volume", &request.volumes)
         }
         "Control/CreateService" => {
             words.service(api::CreateServiceRequest::decode(bytes).ok()?.spec.as_ref())

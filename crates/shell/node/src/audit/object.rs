@@ -100,6 +100,8 @@ impl FirstMessage {
             | "ImageStore/Prepare"
             | "ImageStore/Commit"
             | "ImageStore/Remove"
+            | "NodeLoss/Abandon"
+            | "NodeLoss/Recover"
             | "Scaling/Promote"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
