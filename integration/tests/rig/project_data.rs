@@ -16,9 +16,8 @@ const SLOW: Duration = Duration::from_secs(180);
 const BASE: &str = "x-base: &base
   image: withvolume
   init: true
-  restart: always
   stop_signal: SIGKILL
-  deploy: {update_config: {monitor: 3s}, restart_policy: {delay: 100ms}}
+  deploy: {update_config: {monitor: 3s}, restart_policy: {condition: any, delay: 100ms}}
 ";
 
 /// A project named `shop`.
