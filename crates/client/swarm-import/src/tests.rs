@@ -62,6 +62,16 @@ fn a_refusal_propagates_only_to_dependents() {
 }
 
 #[test]
+fn a_secret_with_a_driver_is_refused() {
+    let swarm = Swarm {
+        secrets: vec![json!({"Spec": {"Name": "pw", "Driver": {"Name": "vault"}}})],
+        ..Swarm::default()
+    };
+    let output = convert::all(&swarm)[0].report(true);
+    assert!(output.contains("cannot import secret pw: its value comes from a secret driver"));
+}
+
+#[test]
 fn keeps_allocated_ports() {
     let port = |published: u32| json!({"TargetPort": 80, "PublishedPort": published});
     let service = json!({
