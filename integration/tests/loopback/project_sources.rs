@@ -15,7 +15,7 @@ fn project(cluster: &Cluster, volumes: &str) -> Result<PathBuf> {
     let dir = cluster.dir().join("shop");
     fs::create_dir_all(dir.join("files"))?;
     let quick = "deploy: {update_config: {monitor: 1ms}}";
-    let file = format!("services: {{web: {{image: a, {quick}, volumes: [{volumes}]}}}}");
+    let file = format!("services: {{web: {{image: busybox, {quick}, volumes: [{volumes}]}}}}");
     fs::write(dir.join("compose.yaml"), file)?;
     Ok(dir)
 }
