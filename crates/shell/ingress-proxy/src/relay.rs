@@ -117,7 +117,7 @@ fn is_event_stream(headers: &HeaderMap) -> bool {
         && !headers.contains_key(CONTENT_LENGTH)
 }
 
-/// Server-sent events. Ending them is no error: clients discard an incomplete event and reconnect.
+/// Server-sent events. They can end at any time: clients discard a partial event and reconnect.
 struct EventStream {
     events: Incoming,
     progress: Progress,

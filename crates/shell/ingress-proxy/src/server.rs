@@ -36,7 +36,7 @@ use crate::{headers, hop_server, tls};
 /// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The window of a client's HTTP/2 stream. It limits an upload to 10 MB/s at a round trip of 100 ms.
+/// The window of a client's HTTP/2 stream. It allows 10 MB/s at a round trip of 100 ms.
 const UPLOAD_WINDOW: u32 = 1 << 20;
 
 /// The window of a client's HTTP/2 connection. One stalled upload does not use it up.

@@ -1,4 +1,4 @@
-//! Requests and responses that other proxies pass on arrive unchanged.
+//! Requests and responses that other proxies forward arrive unchanged.
 
 use std::net::IpAddr;
 
