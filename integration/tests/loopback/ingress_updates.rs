@@ -95,7 +95,8 @@ fn a_stop_first_update_holds_requests_and_does_not_wait_for_an_event_stream() ->
     let Some(cluster) = site(port, "--update-order stop-first")? else {
         return Ok(());
     };
-    let events = "#!/bin/sh\nprintf 'Content-Type: text/event-stream\\r\\n\\r\\ndata: 1\\n\\n'\nexec sleep 100\n";
+    let events = "#!/bin/sh\nprintf 'Content-Type: text/event-stream\\r\\n\\r\\n'\n\
+                  printf 'data: 1\\n\\n'\nexec sleep 100\n";
     std::fs::write(cluster.dir().join("www/cgi-bin/events"), events)?;
     let follow = curl(
         &cluster,

@@ -1,4 +1,4 @@
-//! Runs generated projects and histories under Docker Compose on one host and under swarmd on three.
+//! Runs generated projects under Docker Compose on one host and under swarmd on three.
 //!
 //! After each step, every replica writes to each of its writable mounts. Whatever a container of
 //! Docker Compose can then read, the corresponding task must be able to read too.
