@@ -1,7 +1,7 @@
 //! Limits the tasks, CPU and memory of a stack.
 //!
 //! Only writes are checked. A service therefore counts with the most that it can reach without
-//! another write: through autoscaling, an automatic rollback, or outdated tasks that keep running.
+//! another write: through autoscaling, a canary, an automatic rollback, or outdated tasks.
 
 use std::cmp::Reverse;
 
@@ -98,29 +98,33 @@ fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
     }
 }
 
-/// Returns the previous spec if the leader may still roll back to it by itself.
-fn rollback_target(service: &Service) -> Option<&ServiceSpec> {
+/// Returns the number and the size of the tasks that the leader may still create from the previous
+/// spec: in an automatic rollback, or for the new replicas of a canary update.
+fn previous_tasks(state: &State, service: &Service, resource: Resource) -> Option<(u64, u64)> {
     let (spec, previous) = (&service.spec, service.previous_spec.as_deref()?);
-    let is_automatic = spec.options.error_margin > 0
-        || spec
-            .update
-            .is_some_and(|u| u.failure_action == FailureAction::Rollback);
-    let may_fail = match &service.update_status {
-        Some(status) => status.state == UpdateState::Updating,
+    let has_canary = spec.options.canary > 0;
+    let is_unfinished = match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Updating) => true,
+        Some(UpdateState::Paused) => has_canary,
+        Some(_) => false,
         None => {
             (&previous.task, &previous.endpoint, &previous.networks)
                 != (&spec.task, &spec.endpoint, &spec.networks)
         }
     };
-    (is_automatic && may_fail && !spec.mode.is_job()).then_some(previous)
+    let action = spec.update.map(|policy| policy.failure_action);
+    let rolls_back = spec.options.error_margin > 0 || action == Some(FailureAction::Rollback);
+    let in_rollback = rolls_back.then(|| task_count(state, previous));
+    let count = in_rollback.max(has_canary.then(|| task_count(state, spec)))?;
+    (is_unfinished && !spec.mode.is_job()).then(|| (count, resource.per_task(previous)))
 }
 
 /// Returns what a service counts against a quota: each slot counts with its largest possible task.
 fn demand(state: &State, service: &Service, resource: Resource) -> u64 {
-    let size = |spec: &ServiceSpec| (task_count(state, spec), resource.per_task(spec));
+    let spec = &service.spec;
     let mut specs = [
-        size(&service.spec),
-        rollback_target(service).map_or((0, 0), size),
+        (task_count(state, spec), resource.per_task(spec)),
+        previous_tasks(state, service, resource).unwrap_or_default(),
     ];
     specs.sort_unstable();
     let [(fewer, of_fewer), (slots, of_all)] = specs;

@@ -111,6 +111,19 @@ fn a_manual_rollback_needs_room_and_an_automatic_one_keeps_its_room() {
 }
 
 #[test]
+fn the_new_replicas_of_a_canary_update_count_with_the_previous_spec() {
+    let (mut world, shop) = (world(0, 512), deployer("shop"));
+    let mut spec = sized("shop_a", 2, 256);
+    spec.options.canary = 1;
+    world.create(&shop, spec).unwrap();
+    world.update(&shop, "shop_a", |s| resize(s, 2, 64)).unwrap();
+    world.set_update_state("shop_a", UpdateState::Updating);
+    refused(world.update(&shop, "shop_a", |s| scale(s, 3)), "768 MiB");
+    world.set_update_state("shop_a", UpdateState::Completed);
+    world.update(&shop, "shop_a", |s| scale(s, 8)).unwrap();
+}
+
+#[test]
 fn an_outdated_task_counts_until_it_is_stopped() {
     let (mut world, shop) = (world(0, 512), deployer("shop"));
     let old = world.create(&shop, sized("shop_a", 1, 512)).unwrap();
