@@ -77,7 +77,21 @@ pub(crate) fn is_refusal(error: &CliError) -> bool {
     matches!(error, CliError::Call { code, .. } if *code == Code::FailedPrecondition)
 }
 
-impl Node<'_> {
+/// Whether a node can give a volume data that is already on its disk.
+pub(crate) fn can_adopt(node: &types::Node) -> bool {
+    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
+    plugins.any(|plugin| *plugin == types::seed::stored_plugin())
+}
+
+impl<'a> Node<'a> {
+    pub(crate) fn of(client: &'a Client, node: &types::Node) -> Self {
+        Self {
+            client,
+            id: node.id.to_string(),
+            name: node.hostname().to_owned(),
+        }
+    }
+
     /// Sends `METHOD PATH[?QUERY]`. `attempt` describes it in errors.
     pub(crate) async fn ask(
         &self,

@@ -6,7 +6,7 @@ use compose::Dialect;
 use docker_cli::spec::build::container_mut;
 use docker_cli::spec::options;
 use manager_client::client::{Client, call};
-use manager_client::error::Result;
+use manager_client::error::{CliError, Result};
 use manager_client::{list, node_engine, out};
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
@@ -14,7 +14,7 @@ use wire::api::list_tasks_request::Filters;
 use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState};
 use wire::swarm::v1::EngineRequest;
 
-use crate::adoption::{Adoption, Node, Origin, is_anonymous};
+use crate::adoption::{Adoption, Node, Origin, can_adopt, is_anonymous};
 use crate::plan::{Plan, container};
 use crate::preserve::normalized;
 use crate::volumes::Volumes;
@@ -126,14 +126,7 @@ impl Plan {
             ));
         }
         for (id, adoption) in unnamed {
-            let (id, name) = (id.clone(), id.clone());
-            let node = Node { client, id, name };
-            let adopted = async {
-                node.create(&self.stack.name, adoption).await?;
-                node.fill(adoption).await?;
-                node.pin(adoption).await
-            };
-            if let Err(why) = Box::pin(adopted).await {
+            if let Err(why) = Box::pin(adopt(client, &self.stack.name, id, adoption)).await {
                 out::note(&format!(
                     "warning: service {service} may start without the data in its image's volume: \
                      {why}"
@@ -154,6 +147,20 @@ impl Plan {
             }
         }
     }
+}
+
+/// Moves an anonymous volume's data to its name, on a node that will mount it by that name.
+async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption) -> Result<()> {
+    let listed = list::nodes(client, vec![node_id.to_owned()]).await?;
+    let known = listed.into_iter().flat_map(types::Node::try_from).next();
+    let Some(known) = known.filter(can_adopt) else {
+        let why = "its node needs swarmd 0.4.0 and a local Docker Engine that is not rootless";
+        return Err(CliError::Failed(why.to_owned()));
+    };
+    let node = Node::of(client, &known);
+    node.create(stack, adoption).await?;
+    node.fill(adoption).await?;
+    node.pin(adoption).await
 }
 
 /// One warning for each path of a service that is in an image volume.

@@ -22,7 +22,7 @@ use types::NodeState;
 use wire::swarm::v1::volume_location::Status;
 
 use self::survey::Container;
-use crate::adoption::{Adoption, Node, Origin, is_refusal, parameter};
+use crate::adoption::{Adoption, Node, Origin, can_adopt, is_refusal, parameter};
 use crate::plan::Plan;
 use crate::remove;
 use crate::volumes::{Volumes, feature_level};
@@ -68,11 +68,7 @@ async fn ask<'a>(
     known: types::Node,
     project: &str,
 ) -> Result<Found<'a>, String> {
-    let node = Node {
-        client,
-        id: known.id.to_string(),
-        name: known.hostname().to_owned(),
-    };
+    let node = Node::of(client, &known);
     let silent = || format!("node {} does not answer", known.hostname());
     if known.status.state == NodeState::Down {
         return Err(silent());
@@ -83,9 +79,8 @@ async fn ask<'a>(
     let asked = Box::pin(node.ask("list the containers", ("GET", &target), None));
     let answer = timeout(CALL_TIMEOUT, asked).await.map_err(|_| silent())?;
     let list = answer.map_err(|error| error.to_string())?.json();
-    let mut plugins = known.description.iter().flat_map(|d| &d.engine.plugins);
     Ok(Found {
-        can_adopt: plugins.any(|plugin| *plugin == types::seed::stored_plugin()),
+        can_adopt: can_adopt(&known),
         containers: survey::containers(&list),
         node,
     })

@@ -64,8 +64,8 @@ impl Deployed {
         all.any(|written| written.starts_with(path) || is_above(written))
     }
 
-    /// Whether the file with this name in the cluster stays a read-only copy, unless a mount asks
-    /// for `:rw`.
+    /// Whether the file with this name in the cluster stays a read-only copy, even in a directory
+    /// that a service writes to.
     pub(super) fn copies(&self, name: &str) -> bool {
         self.copies_all_files || self.files.contains(name)
     }
