@@ -91,7 +91,7 @@ pub(crate) struct Lifecycle {
     pub(crate) offer: Offer,
     files: FileStore,
     seeder: Seeder,
-    copies: Copies,
+    copies: Arc<Copies>,
     limiter: CallLimiter,
     networks: Arc<Networks>,
     /// Whether the engine uses SELinux. Assumed until the first `/info` response.
@@ -126,7 +126,7 @@ impl Lifecycle {
             offer,
             files: FileStore::new(files_dir),
             seeder: Seeder::default(),
-            copies: Copies::default(),
+            copies: Arc::default(),
             limiter: CallLimiter::default(),
             networks,
             has_selinux: AtomicBool::new(true),

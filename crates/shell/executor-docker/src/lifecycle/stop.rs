@@ -160,7 +160,7 @@ impl Lifecycle {
                 }
             }
         }
-        self.copies.collect(&self.engine).await;
+        self.copies.collect(&self.engine);
         self.tasks.forget(task);
         self.networks.set_process(task, None);
         self.files.forget(task).map_err(|error| {

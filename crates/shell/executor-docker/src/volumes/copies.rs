@@ -1,10 +1,11 @@
 //! Deletes the read-only copies of project files that no container uses any more.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
-use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use types::container::Mount;
 use types::seed::{COPY_LABEL, PARTS_LABEL};
 
@@ -16,6 +17,7 @@ pub(crate) struct Copies {
     /// Read-locked from the filling of a copy until its container exists. The engine would replace
     /// a copy that is deleted in between with an empty volume.
     preparing: RwLock<()>,
+    deleting: Mutex<()>,
     /// Saves a request for each removed task on the many nodes that have no copy.
     are_absent: AtomicBool,
 }
@@ -32,14 +34,16 @@ impl Copies {
         Some(held)
     }
 
-    /// Deletes the unused copies. What it misses is deleted with the next task.
-    pub(crate) async fn collect(&self, engine: &Engine) {
-        if self.are_absent.load(Ordering::Relaxed) {
-            return;
+    /// Deletes the unused copies in the background, because a volume plugin can hang the listing.
+    /// What it misses is deleted with the next task.
+    pub(crate) fn collect(self: &Arc<Self>, engine: &Engine) {
+        if !self.are_absent.load(Ordering::Relaxed) {
+            let (this, engine) = (Arc::clone(self), engine.clone());
+            tokio::spawn(async move { Box::pin(this.delete_unused(&engine)).await });
         }
-        let Ok(_none_is_prepared) = self.preparing.try_write() else {
-            return;
-        };
+    }
+
+    async fn delete_unused(&self, engine: &Engine) {
         let filters = HashMap::from([("label", vec![format!("{COPY_LABEL}=true")])]);
         let options = ListVolumesOptionsBuilder::default().filters(&filters);
         let docker = engine.docker();
@@ -52,6 +56,10 @@ impl Copies {
             let parts = volume.labels.get(PARTS_LABEL);
             volume.labels.contains_key(COPY_LABEL) && parts.is_some_and(|parts| parts == "0")
         });
+        let _one_at_a_time = self.deleting.lock().await;
+        let Ok(_none_is_prepared) = self.preparing.try_write() else {
+            return;
+        };
         self.are_absent.store(copies.is_empty(), Ordering::Relaxed);
         for copy in copies {
             let removed = docker.remove_volume(&copy.name, None::<RemoveVolumeOptions>);

@@ -652,7 +652,10 @@ async fn renegotiates_after_an_engine_upgrade() {
     let node = TestNode::new();
     let engine = StubEngine::open(|call| match call {
         "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
-        "GET /images/json" | "GET /plugins" => Some((200, "[]".to_owned())),
+        "GET /images/json" | "GET /plugins" | "GET /containers/json" => {
+            Some((200, "[]".to_owned()))
+        }
+        "GET /volumes/data" => Some((404, r#"{"message":"no such volume"}"#.to_owned())),
         // Ends at once, as when the engine restarts.
         "GET /events" => Some((200, String::new())),
         "POST /containers/create" => created("c1"),
