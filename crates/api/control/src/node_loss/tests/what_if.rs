@@ -247,3 +247,19 @@ fn a_small_budget_examines_the_nodes_with_data_first_and_counts_the_rest() {
     assert_eq!((&*least.nodes[0].hostname, least.nodes_omitted), ("n3", 2));
     assert_eq!(within(100_000).unwrap().nodes.len(), 3);
 }
+
+#[test]
+fn a_volume_that_awaits_its_first_backup_is_not_told_to_get_a_schedule() {
+    let mut world = World::new();
+    let mut db = service("db", &["data"]);
+    let mount = &mut db.task.container_mut().unwrap().mounts[0];
+    let labels = &mut mount.volume.get_or_insert_default().labels;
+    labels.insert(
+        types::backup::label::TARGET.to_owned(),
+        "offsite".to_owned(),
+    );
+    world.deploy_on(2, db);
+    let impact = world.loss_of(2, &managers(&[true]));
+    assert!(impact.summary.ends_with("volume data has no backup"));
+    assert!(impact.remedy.ends_with("of data has not succeeded yet"));
+}

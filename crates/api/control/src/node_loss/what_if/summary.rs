@@ -107,6 +107,10 @@ pub(super) fn remedy(
 }
 
 fn protect(state: &State, volume: &str) -> String {
+    let mut schedules = volume_operations::health(state, state.time()).into_iter();
+    if schedules.any(|one| one.volume == volume && !one.cron.is_empty()) {
+        return format!("the first scheduled backup of {volume} has not succeeded yet");
+    }
     let mut targets = state.targets().iter();
     match targets.any(|target| target.is_confirmed && !target.is_read_only) {
         true => format!(
