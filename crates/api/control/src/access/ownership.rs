@@ -376,7 +376,7 @@ impl Authorizer<'_> {
                 return self.claim(stack.name(), volume);
             }
             if diff.old.is_none() {
-                self.principal.require_volume(before, volume)?;
+                self.require_plain_volume(volume)?;
                 return self.record_spare(operation);
             }
         }

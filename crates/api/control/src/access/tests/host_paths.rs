@@ -65,9 +65,15 @@ fn a_converted_bind_mount_is_for_admins_and_never_belongs_to_a_stack() {
 #[test]
 fn a_volume_of_the_stack_is_out_of_reach_once_an_admin_declares_it_as_a_host_path() {
     let mut world = World::new();
+    let mut other = in_shop("shop_other", "busybox:latest");
+    container_mut(&mut other).mounts = vec![volume("shop_files", &[])];
+    world.create(&deployer("shop"), other).unwrap();
     try_to(&world, None, "shop_data").unwrap();
+    try_to(&world, Some("shop_files"), "shop_data").unwrap();
     let bind = |spec: &mut ServiceSpec| container_mut(spec).mounts = vec![bound("shop_data", &[])];
     world.update(&ADMIN, "shop_db", bind).unwrap();
+    let into_it = try_to(&world, Some("shop_files"), "shop_data");
+    forbidden(into_it, "driver options");
     assert_out_of_reach(&world, "shop_data", "driver options");
 }
 
