@@ -103,19 +103,19 @@ fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
 fn previous_tasks(state: &State, service: &Service, resource: Resource) -> Option<(u64, u64)> {
     let (spec, previous) = (&service.spec, service.previous_spec.as_deref()?);
     let has_canary = spec.options.canary > 0;
-    let is_unfinished = match service.update_status.as_ref().map(|status| status.state) {
-        Some(UpdateState::Updating) => true,
-        Some(UpdateState::Paused) => has_canary,
-        Some(_) => false,
-        None => {
-            (&previous.task, &previous.endpoint, &previous.networks)
-                != (&spec.task, &spec.endpoint, &spec.networks)
-        }
-    };
     let action = spec.update.map(|policy| policy.failure_action);
     let rolls_back = spec.options.error_margin > 0 || action == Some(FailureAction::Rollback);
     let in_rollback = rolls_back.then(|| task_count(state, previous));
     let count = in_rollback.max(has_canary.then(|| task_count(state, spec)))?;
+    let is_unfinished = match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Updating) => true,
+        Some(UpdateState::Paused) => has_canary,
+        Some(_) => false,
+        // Scaling clears the status too. An update starts only if a task is outdated.
+        None => state.tasks().of_service(service.id).any(|task| {
+            task.is_runnable() && orchestrator::replaces_tasks(&task.service_spec, spec)
+        }),
+    };
     (is_unfinished && !spec.mode.is_job()).then(|| (count, resource.per_task(previous)))
 }
 

@@ -100,7 +100,6 @@ fn a_manual_rollback_needs_room_and_an_automatic_one_keeps_its_room() {
             .update(&shop, "shop_a", |s| resize(s, 2, 128))
             .unwrap();
         if action == FailureAction::Rollback {
-            refused(world.create(&shop, sized("shop_b", 1, 256)), "768 MiB");
             world.set_update_state("shop_a", UpdateState::Updating);
             refused(world.create(&shop, sized("shop_b", 1, 256)), "768 MiB");
             world.set_update_state("shop_a", UpdateState::Completed);
@@ -115,8 +114,18 @@ fn the_new_replicas_of_a_canary_update_count_with_the_previous_spec() {
     let (mut world, shop) = (world(0, 512), deployer("shop"));
     let mut spec = sized("shop_a", 2, 256);
     spec.options.canary = 1;
-    world.create(&shop, spec).unwrap();
+    let old = world.create(&shop, spec).unwrap();
+    let task = Task {
+        service_id: Some(old.id),
+        ..Task::new(TaskId::MIN, old.spec.clone())
+    };
+    world.store(Action::Create(task.into()));
+    refused(
+        world.update(&shop, "shop_a", |s| resize(s, 3, 64)),
+        "768 MiB",
+    );
     world.update(&shop, "shop_a", |s| resize(s, 2, 64)).unwrap();
+    world.store(Action::Remove(cluster_state::Key::Task(TaskId::MIN)));
     world.set_update_state("shop_a", UpdateState::Updating);
     refused(world.update(&shop, "shop_a", |s| scale(s, 3)), "768 MiB");
     world.set_update_state("shop_a", UpdateState::Completed);
