@@ -1,7 +1,7 @@
 //! `swarm-bench console`: measures console page loads on one manager with simulated nodes.
 //!
-//! Pages are loaded through the control socket, and with the token of a viewer. The viewer's come
-//! from a masked copy of the state, so a write before each load makes the manager mask it again.
+//! Pages are loaded through the control socket, and with the token of a viewer. A viewer's pages
+//! use a masked copy of the state. The benchmark writes before each load, so that it is rebuilt.
 
 mod browser;
 
@@ -21,7 +21,7 @@ const REPLICAS: u64 = 100;
 
 const RUNNING_TIME_MAX: Duration = Duration::from_secs(1_200);
 
-/// How long a page stays open while the log is watched: several rounds of usage reports.
+/// How long a page stays open while log growth is measured. It covers several usage reports.
 const OPEN_TIME: Duration = Duration::from_secs(15);
 
 /// Arguments.

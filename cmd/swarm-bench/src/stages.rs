@@ -1,7 +1,7 @@
 //! `swarm-bench orchestrator` and `leader-start`: measure the cost of one task failure in a large
 //! service, and the time that a new leader needs for the first pass of its pipeline.
 //!
-//! The stages run on the cluster state alone. Nothing is logged or sent.
+//! The stages run on a cluster state in memory, without a raft log or a network.
 
 use std::time::{Duration, Instant};
 

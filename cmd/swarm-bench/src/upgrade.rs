@@ -22,12 +22,12 @@ pub(crate) struct Args {
     /// Tasks in the cluster.
     #[arg(long, default_value_t = 10_000)]
     tasks: u64,
-    /// When the leader's turn is. The programs to begin with are in $SWARM_RELEASED_DIR
+    /// When to upgrade the leader. The old release's programs are in $SWARM_RELEASED_DIR
     #[arg(long, value_enum, default_value_t = Turn::Last)]
     leader: Turn,
 }
 
-/// When the first leader is replaced.
+/// The initial leader's position in the order of upgrades.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Turn {
     First,

@@ -52,7 +52,7 @@ impl Client {
         Ok(body.collect().await?.to_bytes())
     }
 
-    /// Discards the response body, to save the CPU time that the managers share with this client.
+    /// Discards the response body to save CPU, because this client shares a machine with managers.
     async fn get_and_discard(&mut self, path: &str) -> anyhow::Result<()> {
         let mut body = self.send(Method::GET, path, String::new()).await?;
         while body.frame().await.transpose()?.is_some() {}

@@ -1,4 +1,4 @@
-//! The worst effect of losing one node, in one line, beside the output of other commands.
+//! A one-line summary of the worst single-node failure, which other commands add to their output.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 pub struct WorstCase {
     /// The line for users, with the remedy.
     pub line: String,
-    /// Whether the loss would do harm that is not obvious. That the only node takes its services
-    /// with it is obvious, but that their data has no backup is not.
+    /// Whether the impact is unexpected. Downtime after the loss of the only node is expected, but
+    /// the loss of data without a backup is not.
     pub is_notable: bool,
 }
 

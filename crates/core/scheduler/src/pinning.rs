@@ -9,7 +9,7 @@ use crate::filter::Filter;
 /// Returns the nodes that a task's volumes require or prefer.
 ///
 /// # Errors
-/// If no node can have all of its data.
+/// If no node satisfies all of the task's volumes.
 pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
     let placement = task.spec().placement.as_ref();
     let is_allowed = |id: NodeId| {
@@ -28,7 +28,7 @@ pub(crate) fn blocked(view: &State, conflict: &VolumeConflict) -> String {
     format!("no suitable node ({})", conflict.describe(view))
 }
 
-/// Why a task waits for the node of its volume. `failed` is `None` if that node was removed.
+/// Explains why a task waits for its volume's node. `failed` is `None` if that node was removed.
 pub(crate) fn unavailable(
     view: &State,
     required: &RequiredNodes,

@@ -36,7 +36,7 @@ struct Candidate<'a> {
     is_busy: bool,
 }
 
-/// Starts the backups that are due. Returns whether a first backup depends on the state of tasks.
+/// Starts the backups that are due. Returns whether a first backup is waiting for its tasks.
 pub(crate) fn start_backups<'a>(
     view: &'a State,
     history: &History<'a>,
@@ -69,7 +69,7 @@ pub(crate) fn start_backups<'a>(
         let mut started = BTreeSet::new();
         for group in groups(view, &all) {
             let mut members = starting(group, now, plan);
-            // The cluster state has a job for each target, and one backup at a time.
+            // The cluster state is scheduled for each target, but only one backup runs at a time.
             members.retain(|one| started.insert(&one.subject));
             start(view, &members, entropy, plan);
         }
@@ -115,8 +115,8 @@ fn starting<'c, 'a>(
     let Some(since) = ready().filter_map(|one| one.due).min() else {
         return Vec::new();
     };
-    // A first backup takes the others along, so that the group has a common moment from then on. A
-    // retry does not: its repetitions would push the others' older backups out of their retention.
+    // A volume's first backup includes the rest of its group, so that all share a restore point. A
+    // retry does not, because the extra snapshots would make retention delete older ones.
     let takes_all = ready().any(|one| one.is_untried());
     let has_busy_member = group.iter().any(|one| one.is_busy);
     if has_busy_member && !has_passed(since.plus(COMPANION_WAIT_MAX), now, plan) {
@@ -175,8 +175,8 @@ fn next_run(view: &State, schedule: &Scheduled<'_>, latest: Latest<'_>) -> Optio
     earliest(after(failed), Some(failed.plus(pause))).max(Some(due))
 }
 
-/// When a check found damage that no backup has followed yet. Until one does, even the newest
-/// snapshot may lack data.
+/// Returns when a check found damage, if no backup has run since. Until the next backup, even the
+/// newest snapshot may lack data.
 fn damage_found(latest: Latest<'_>) -> Option<Timestamp> {
     let (verdict, success) = (latest.verdict?, latest.success?);
     let is_new = verdict.meta.created_at > success.meta.created_at;

@@ -29,7 +29,7 @@ use crate::config::{ManagerConfig, Origin, StartError};
 use crate::feature_level;
 use crate::force_new_cluster;
 use crate::leader::Leader;
-use crate::retention::sync_retention;
+use crate::log_retention::sync_retention;
 use crate::seed::Seed;
 use crate::services::alerts::Alerts;
 use crate::services::ca::{CaApi, StoreHost};

@@ -105,7 +105,7 @@ impl StartError {
         matches!(self, Self::RaftNode(error) if error.lacks_key())
     }
 
-    /// Returns the file that an operator can delete to accept a truncated log.
+    /// Returns the log's end mark file. Deleting it lets the manager start with a truncated log.
     pub fn end_mark(&self) -> Option<&Path> {
         match self {
             Self::RaftNode(raft_node::StartError::Log(OpenLogError::CutShort { mark, .. })) => {

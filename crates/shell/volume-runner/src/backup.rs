@@ -15,7 +15,6 @@ use types::backup::{DUMP_TIMEOUT_MAX, Method, PAUSE_DEFAULT, Retention, Snapshot
 use types::operation::{Integrity, OperationOutcome};
 use wire::swarm::v1::BackupRequest;
 
-use crate::choice::apply_retention;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
 use crate::job::Job;
@@ -23,6 +22,7 @@ use crate::journal::Journal;
 use crate::moment::{self, Moment, Seat};
 use crate::queue::Resource;
 use crate::restic::{Damage, Reading, Restic, Tags};
+use crate::retention::apply_retention;
 use crate::snapshot::Copier;
 use crate::verify::{self, DAMAGE_HINT};
 

@@ -7,7 +7,6 @@
 //! may have to be undone is recorded in a journal first.
 
 mod backup;
-mod choice;
 mod disk;
 mod download;
 mod error;
@@ -22,8 +21,10 @@ mod pause_guard;
 mod queue;
 mod restic;
 mod restore;
+mod retention;
 mod runner;
 mod snapshot;
+mod snapshot_choice;
 mod verify;
 mod volumes;
 

@@ -9,11 +9,11 @@ use tokio::time::{Instant, sleep};
 use types::Operation;
 use types::operation::{OperationOutcome, Phase, Restore};
 
-use crate::choice::choose;
 use crate::disk::{self, DATA};
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::snapshot_choice::choose;
 
 /// How long a container may keep the volume after the managers have seen its tasks end.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use types::operation::{Integrity, OperationKind, OperationOutcome, Verify};
 
 use crate::backup::CLUSTER_FILE;
-use crate::choice::choose;
 use crate::disk::DATA;
 use crate::download;
 use crate::error::{Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::restic::{Damage, Reading};
+use crate::snapshot_choice::choose;
 
 /// What to do about damage that swarmd has not caused.
 pub(crate) const DAMAGE_HINT: &str =

@@ -10,7 +10,7 @@ use super::service::Builder;
 use crate::error::Result;
 use crate::field::Field;
 
-/// Reads a list of routes, each a text or a mapping.
+/// Reads a list of routes, each a string or a mapping.
 pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for item in field.items() {
         let mut route: Route = text(&item)?.parse().or_else(|why: String| item.fail(why))?;
@@ -56,7 +56,7 @@ fn text(item: &Field<'_>) -> Result<String> {
     Ok(pairs.join(","))
 }
 
-/// Returns the cluster name of the secret that holds a route's certificate. The secret must not
+/// Returns the name in the cluster of a route's certificate secret. The secret must not
 /// belong to the stack, because deployments replace and remove the stack's own secrets.
 fn secret(b: &Builder<'_>, name: &str, item: &Field<'_>) -> Result<String> {
     match b.context.declared("secrets", name)? {

@@ -42,7 +42,7 @@ pub struct TaskFormatter {
     pub services: BTreeMap<String, ListedService>,
     /// Host names of nodes by id.
     pub nodes: BTreeMap<String, String>,
-    /// Ids and texts are not shortened.
+    /// Whether to disable truncation, as `--no-trunc` does.
     pub no_trunc: bool,
     /// The current time.
     pub now: Timestamp,

@@ -40,8 +40,8 @@ pub(crate) enum DamageOutcome {
     Harmless,
 }
 
-/// Crashes during a write, and returns what the log then contains. Unless the write `reached` the
-/// disk, only some of its sectors did.
+/// Crashes during a write, and returns what the log then contains. If `reached` is false, only some
+/// sectors of the write are persisted.
 ///
 /// # Errors
 /// Fails if the real log cannot be written or read.
@@ -241,7 +241,7 @@ impl Files {
         self.without(step, &gone)
     }
 
-    /// The newest bytes as if a step had not written these sectors.
+    /// Returns the final content of the file without one step's writes to these sectors.
     fn without(&self, step: usize, sectors: &[usize]) -> Vec<u8> {
         let mut bytes = self.bytes(self.newest()).to_vec();
         for at in sectors {

@@ -1,14 +1,12 @@
-//! Chooses the snapshot to restore, and keeps empty snapshots from displacing those with data.
+//! Chooses the snapshot to restore.
 //!
 //! One repository can hold snapshots of several origins: of the volume's present data, of copies
 //! that it had before, and of other clusters.
 
-use types::backup::{Retention, Snapshot};
+use types::backup::Snapshot;
 use types::generation::{is_restored, is_same_claim};
 
 use crate::error::Result;
-use crate::job::Job;
-use crate::restic::Restic;
 
 /// Returns the snapshot whose ID begins with a prefix. For an empty prefix, returns the newest one
 /// that has the data of the origin `own`. `all` is ordered by time.
@@ -60,40 +58,14 @@ fn rival<'a>(all: &'a [Snapshot], best: &Snapshot, own: &str) -> Option<&'a Snap
     })
 }
 
-/// Applies the retention after a backup of this size, unless the volume has become empty.
-pub(crate) async fn apply_retention(
-    job: &Job,
-    restic: &Restic<'_>,
-    retention: Retention,
-    bytes: u64,
-) -> Result<()> {
-    if bytes == 0 {
-        let all = restic.snapshots(&job.operation.volume).await?;
-        check_not_emptied(&all, &job.order.origin)?;
-    }
-    restic.apply(retention).await
-}
-
-/// Fails if the retention could delete a snapshot with data in favor of empty ones.
-fn check_not_emptied(all: &[Snapshot], own: &str) -> Result<()> {
-    let has_data = |one: &&Snapshot| one.origin == own && one.is_scheduled && one.bytes > 0;
-    match all.iter().rfind(has_data) {
-        Some(last) => Err(format!(
-            "the volume is empty, but snapshot {:.8} has {} bytes",
-            last.id, last.bytes
-        )),
-        None => Ok(()),
-    }
-}
-
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use types::Timestamp;
 
     use super::*;
 
     /// Snapshots from their origins and sizes. Their IDs are their positions.
-    fn snapshots(all: &[(&str, u64)]) -> Vec<Snapshot> {
+    pub(crate) fn snapshots(all: &[(&str, u64)]) -> Vec<Snapshot> {
         let one = |(&(origin, bytes), at): (&(&str, u64), u64)| Snapshot {
             id: at.to_string(),
             time: Timestamp::from_secs(at),
@@ -161,16 +133,5 @@ mod tests {
                 .unwrap_err()
                 .contains("no snapshot f")
         );
-    }
-
-    #[test]
-    fn retention_is_skipped_only_if_it_could_delete_data() {
-        let check = |all: &[(&str, u64)]| check_not_emptied(&snapshots(all), "a");
-        assert!(
-            check(&[("a", 9), ("a", 0)])
-                .unwrap_err()
-                .contains("9 bytes")
-        );
-        assert_eq!(check(&[("old", 9), ("a", 0), ("a", 0)]), Ok(()));
     }
 }

@@ -1,0 +1,50 @@
+//! Deletes old snapshots, and keeps empty ones from displacing those with data.
+
+use types::backup::{Retention, Snapshot};
+
+use crate::error::Result;
+use crate::job::Job;
+use crate::restic::Restic;
+
+/// Applies the retention after a backup of this size, unless the volume has become empty.
+pub(crate) async fn apply_retention(
+    job: &Job,
+    restic: &Restic<'_>,
+    retention: Retention,
+    bytes: u64,
+) -> Result<()> {
+    if bytes == 0 {
+        let all = restic.snapshots(&job.operation.volume).await?;
+        check_not_emptied(&all, &job.order.origin)?;
+    }
+    restic.apply(retention).await
+}
+
+/// Fails if the retention could delete a snapshot with data in favor of empty ones.
+fn check_not_emptied(all: &[Snapshot], own: &str) -> Result<()> {
+    let has_data = |one: &&Snapshot| one.origin == own && one.is_scheduled && one.bytes > 0;
+    match all.iter().rfind(has_data) {
+        Some(last) => Err(format!(
+            "the volume is empty, but snapshot {:.8} has {} bytes",
+            last.id, last.bytes
+        )),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot_choice::tests::snapshots;
+
+    #[test]
+    fn retention_is_skipped_only_if_it_could_delete_data() {
+        let check = |all: &[(&str, u64)]| check_not_emptied(&snapshots(all), "a");
+        assert!(
+            check(&[("a", 9), ("a", 0)])
+                .unwrap_err()
+                .contains("9 bytes")
+        );
+        assert_eq!(check(&[("old", 9), ("a", 0), ("a", 0)]), Ok(()));
+    }
+}
