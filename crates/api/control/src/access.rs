@@ -12,6 +12,7 @@ mod endpoints;
 mod errors;
 mod escalation;
 mod files;
+mod image_volumes;
 mod images;
 pub mod logins;
 mod mask;
@@ -122,7 +123,7 @@ impl Principal {
 
     fn require_volume(&self, state: &State, name: &str) -> Result<()> {
         let mut stacks = state.stacks().iter();
-        if stacks.any(|stack| self.has(stack) && ownership::has_image_volume(state, stack, name)) {
+        if stacks.any(|stack| self.has(stack) && image_volumes::is_owned(state, stack, name)) {
             return Ok(());
         }
         self.require(state, ("volume", name), |owned| {

@@ -18,8 +18,8 @@ use super::files::{self, File};
 use super::images::{self, image_of, repository_of};
 use super::spec::{self, Verdict};
 use super::{
-    Principal, Result, endpoints, escalation, forbid, is_within, label_of, not_yours, objects,
-    owner, push, quota, runs_host_processes,
+    Principal, Result, endpoints, escalation, forbid, image_volumes, is_within, label_of,
+    not_yours, objects, owner, push, quota, runs_host_processes,
 };
 use crate::crud;
 use crate::error::ControlError;
@@ -68,16 +68,6 @@ pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String>
     let plain = mounts.filter(|mount| !mount.volume.as_ref().is_some_and(spec::has_driver));
     let names = plain.map(|mount| &mount.source);
     names.filter(|name| types::claim::is_volume_name(name))
-}
-
-/// Whether a name is that of an image volume of one of a stack's services. Such a volume is in no
-/// record, because no spec names it. It stays the stack's after its service is removed.
-pub(super) fn has_image_volume(state: &State, stack: &Stack, name: &str) -> bool {
-    types::image_volume::parse(name).is_some_and(|volume| {
-        let mut services = state.services().by_name(volume.service);
-        is_within(stack.name(), volume.service)
-            && services.all(|service| stack.owned.services.contains(&service.id))
-    })
 }
 
 /// Whether nothing in the cluster knows a volume of this name.
@@ -233,6 +223,12 @@ impl Authorizer<'_> {
         let before = self.before;
         let stack = self.assign_stack(diff, |o| &o.services, |o| &mut o.services)?;
         self.keep_repository(diff)?;
+        if let Some((stack, old)) = stack.as_ref().zip(diff.old.as_ref())
+            && types::image_volume::are_kept(&old.spec)
+        {
+            let entry = image_volumes::record_entry(&old.spec.annotations.name);
+            record(self.draft, stack, |owned| _ = owned.volumes.insert(entry))?;
+        }
         let Some(new) = &diff.new else { return Ok(()) };
         if let Some(stack) = &stack {
             let is_claimed = |name: &&String| is_within(stack, name) && is_new_volume(before, name);
@@ -275,6 +271,10 @@ impl Authorizer<'_> {
             .zip(stack.as_ref().and_then(|s| state.stack(s)))
         {
             confined(before, stack, &old.spec)?;
+        }
+        let known = stack.as_ref().and_then(|name| before.stack(name));
+        if let Some((stack, new)) = known.zip(diff.new.as_ref()) {
+            image_volumes::check_deployer(before, stack, new)?;
         }
         self.check(stack, diff, |stack, new| {
             // In the new state, the service itself would make its image count as shared.
