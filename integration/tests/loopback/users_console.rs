@@ -143,14 +143,22 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     console.log_in("ci")?;
     assert_has(console.post("ci", "/node/drain", "")?, " 403");
     // Either manager may have served a request. The first logs refusals to standard error.
-    let audit = site.ok("cat audit")? + &site.cluster.node(0).logged();
-    for reason in [
+    let reasons = [
         "link has been used",
         "wrong host or origin",
         "role deployer may not",
-    ] {
-        assert_has(&audit, reason);
-    }
+    ];
+    site.cluster.wait(
+        "the refusals to be logged",
+        crate::support::SOON,
+        |cluster| {
+            let audit = site.ok("cat audit")? + &cluster.node(0).logged();
+            Ok(reasons
+                .iter()
+                .all(|reason| audit.contains(reason))
+                .then_some(()))
+        },
+    )?;
     site.ok("root console unpublish; ! root user ls | grep session")?;
     site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
 }

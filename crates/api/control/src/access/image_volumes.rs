@@ -1,7 +1,7 @@
 //! Decides which stack owns the volumes that only a service's image declares.
 //!
-//! No spec names them, so they belong to the stack of the service that keeps them. When that service
-//! changes or is removed, the stack's record gets one entry for all of them.
+//! No spec names them, so they belong to the stack of the service that keeps them. When that
+//! service changes or is removed, the stack's record gets one entry for all of them.
 
 use cluster_state::State;
 use types::access::Stack;
