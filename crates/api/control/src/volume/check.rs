@@ -97,7 +97,9 @@ fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let is_at_risk = |one: &&VolumeUse<'_>| {
         one.slot.is_some() && !one.waits && !one.mount.readonly && one.mount.copies().is_none()
     };
-    match at_most.iter().find(is_at_risk) {
+    // An image volume belongs to one replica, also while its node is lost and no task waits for it.
+    let mut declared = at_most.iter().filter(|one| !one.is_image());
+    match declared.find(is_at_risk) {
         Some(one) => refuse(
             &format!(
                 "autoscaled replicas on different nodes would see different data in volume {:?}",
