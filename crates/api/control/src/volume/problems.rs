@@ -141,7 +141,12 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
 pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let inventory = state.inventories().get(claim.node);
     let is_newer = |version| version > claim.meta.version;
+    // A node of an earlier release mounts a host path as a plain bind, and never reports it.
+    let node = state.nodes().get(claim.node);
+    let is_reportable = !types::host_path::is_derived_name(&claim.volume)
+        || node.is_some_and(|node| types::host_path::is_supported(node));
     claim.created
+        && is_reportable
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
 }
 
@@ -198,4 +203,46 @@ pub(super) fn first_divergence(state: &State) -> Option<pb::VolumeProblem> {
         .iter()
         .flat_map(|(name, users)| users.tasks.iter().map(move |u| (name, u)));
     tasks.find_map(|(volume, user)| divergence(state, volume, user))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::node::NodeDescription;
+    use types::{ClaimId, Inventory, Node, NodeId, NodeSpec, Timestamp, host_path};
+
+    use super::{Claim, is_missing};
+
+    #[test]
+    fn a_host_path_is_missing_only_on_a_node_that_reports_host_paths() {
+        let path = host_path::volume_name("/srv/db");
+        for (volume, plugins, expected) in [
+            ("data", vec![], true),
+            (path.as_str(), vec![], false),
+            (path.as_str(), vec![host_path::plugin()], true),
+        ] {
+            let mut description = NodeDescription::default();
+            description.engine.plugins = plugins;
+            let mut node = Node::new(NodeId::MIN, NodeSpec::default());
+            node.description = Some(Arc::new(description));
+            let cluster = types::Cluster {
+                feature_level: types::level::NEWEST,
+                ..types::Cluster::new(types::ClusterId::MIN, <_>::default())
+            };
+            let inventory = Inventory {
+                id: node.id,
+                meta: <_>::default(),
+                local: <_>::default(),
+                shared: <_>::default(),
+                is_disk_full: false,
+                generations: <_>::default(),
+            };
+            let mut claim = Claim::new(ClaimId::MIN, volume, 1, node.id);
+            claim.created = true;
+            let objects = [cluster.into(), node.into(), inventory.into()];
+            let state = crate::testing::state_with(Timestamp::ZERO, objects);
+            assert_eq!(is_missing(&state, &claim), expected, "{volume}");
+        }
+    }
 }
