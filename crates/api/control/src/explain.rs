@@ -154,6 +154,8 @@ fn requirements(task: &Task) -> Vec<String> {
     }
     let options = &task.service_spec.options;
     all.extend(options.affinities.iter().map(|a| format!("affinity {a}")));
+    let owner = types::shared_network::joined(&task.service_spec);
+    all.extend(owner.map(|owner| format!("the network namespace of service {owner}")));
     all.extend(
         options
             .depends_on

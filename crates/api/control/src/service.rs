@@ -202,6 +202,10 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
         crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
     }
+    if types::shared_network::Role::of(spec).is_some() {
+        let what = "a shared network namespace";
+        crud::require_level(state, types::level::SHARED_NETWORKS, what)?;
+    }
     for (level, feature) in types::settings::required_levels(spec) {
         crud::require_level(state, level, feature)?;
     }

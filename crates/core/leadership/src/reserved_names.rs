@@ -10,11 +10,11 @@ use std::sync::Arc;
 use cluster_state::{Action, Change, Guard, Plan, State, Step};
 use run_options::RunOptions;
 use types::container::Mount;
-use types::level::NEWEST;
+use types::level::{NEWEST, SHARED_NETWORKS};
 use types::service::{PortConfig, PublishMode};
 use types::settings::escaped::{self, Name};
 use types::settings::{self, Carrier};
-use types::{Service, ServiceId, ServiceSpec, Task, Timestamp, seed};
+use types::{Service, ServiceId, ServiceSpec, Task, Timestamp, seed, shared_network};
 use volume_operations::BackupSettings;
 
 /// The stage that escapes reserved names.
@@ -102,7 +102,8 @@ fn escaped_spec(spec: &ServiceSpec, level: u32) -> Option<Arc<ServiceSpec>> {
 fn escape(spec: &mut ServiceSpec, level: u32) {
     if let Some(container) = spec.task.container_mut() {
         escaped::escape_labels(Carrier::ContainerLabel, &mut container.labels, |name| {
-            is_above(name, level) || is_invalid_run_option(name)
+            let is_early = name.key == shared_network::LABEL && level < SHARED_NETWORKS;
+            is_above(name, level) || is_early || is_invalid_run_option(name)
         });
         for mount in &mut container.mounts {
             escape_mount(mount, level);

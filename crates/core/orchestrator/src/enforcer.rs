@@ -9,6 +9,7 @@
 //!   node changed, so they are checked again.
 //! - A task that stays on a drained node until its replacement runs must still fit there. Nothing
 //!   is evicted from a paused node.
+//! - Tasks that [share a network namespace](crate::shared_networks) are kept on one node.
 //!
 //! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
 //! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
@@ -28,6 +29,7 @@ use types::{
 use crate::budget::{Budget, Guarded};
 use crate::node_fit;
 use crate::service_view::ServiceView;
+use crate::shared_networks::SharedNetworks;
 use crate::slot::age;
 use crate::spec_diff::Difference;
 
@@ -43,6 +45,7 @@ pub struct Enforcer {
     planned: Guarded,
     /// Whether the first plan is still to come.
     fresh: bool,
+    shared_networks: SharedNetworks,
 }
 
 impl Enforcer {
@@ -50,12 +53,14 @@ impl Enforcer {
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             fresh: !view.nodes().is_empty(),
+            shared_networks: SharedNetworks::new(view),
             ..Self::default()
         }
     }
 
     /// Marks the nodes and services that a change affects.
     pub fn observe(&mut self, change: &Change) {
+        self.shared_networks.observe(change);
         let planned = &self.planned;
         match change {
             Change::Node(Diff {
@@ -107,6 +112,10 @@ impl Enforcer {
                     budget.push(eviction.step(view, node, now));
                 }
             }
+        }
+        for (task, node) in self.shared_networks.misplaced(view) {
+            let crowded_by = Vec::new();
+            budget.push(Eviction { task, crowded_by }.step(view, node, now));
         }
         let mut plan = budget.into_plan();
         self.planned = Guarded::by(&plan);
@@ -163,7 +172,7 @@ fn violating_nodes<'a>(
     })
 }
 
-fn eligibility_changed(old: &Node, new: &Node) -> bool {
+pub(crate) fn eligibility_changed(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
         || old.role != new.role
         || old.status.addr != new.status.addr

@@ -40,6 +40,7 @@ mod reaper;
 mod rebalance;
 mod restart;
 mod service_view;
+mod shared_networks;
 mod slot;
 mod slot_index;
 mod slot_reconciler;

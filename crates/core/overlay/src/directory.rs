@@ -29,6 +29,8 @@ pub struct DirectoryEntry {
     pub virtual_ip: Option<Ipv4Addr>,
     /// Whether load balancing sends it new connections.
     pub serves: bool,
+    /// Whether it is starting, and its service's name leads to it while no task serves.
+    pub is_fallback: bool,
     /// Whether its spec sets upstream DNS servers.
     pub has_nameservers: bool,
     /// The host name that its spec gives it; empty if there is none.
@@ -154,14 +156,23 @@ impl DirectoryEntry {
             add(&self.reverse_name(network), NameKind::Task);
             return names;
         }
+        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
+        add(&self.compose_name(slot).unwrap_or_default(), NameKind::Task);
         for service in self.aliases.iter().chain([&self.service]) {
             add(service, NameKind::Service);
             add(&format!("tasks.{service}"), NameKind::AllTasks);
         }
-        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
         for own in [slot, &self.name, &self.reverse_name(network)] {
             add(own, NameKind::Task);
         }
         names
+    }
+
+    /// Returns `shop-web-1`, the name that Docker Compose gives to the container of `shop_web.1`.
+    fn compose_name(&self, slot: &str) -> Option<String> {
+        let (service, number) = slot.rsplit_once('.')?;
+        let service = service.strip_prefix(&self.stack)?.strip_prefix('_')?;
+        let number: u64 = number.parse().ok()?;
+        Some(format!("{}-{service}-{number}", self.stack))
     }
 }

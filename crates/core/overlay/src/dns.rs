@@ -5,11 +5,14 @@
 //! | `web`, or an alias | the service's virtual IP, or all tasks that serve |
 //! | `tasks.web`, also with an alias | all tasks that serve |
 //! | `web.1` | the task in that slot, whether it serves or not |
+//! | `shop-web-1` | the task in slot 1 of service `shop_web` of stack `shop` |
 //! | `web.1.9glogtc6m7sb…` | that task |
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
 //! | the name or alias of a standalone container | all containers that have it |
 //!
-//! A task *serves* while it is running, is not asked to stop, and its node is not down.
+//! A task *serves* while it is running, is not asked to stop, and its node is not down. While no
+//! task of a service serves, its name may lead to its starting tasks; see
+//! [`DirectoryEntry::is_fallback`].
 //!
 //! Names are case-insensitive, and may be qualified with the network: `web.front`. An ambiguous
 //! name prefers the client's own stack, then anything other than a host name, then the client's own
@@ -67,11 +70,8 @@ impl NodeNetworks {
                 let is_other_kind = found.entry.is_attachment() != is_attached;
                 let rank = (is_foreign, is_host, is_idle_host, is_other_kind, order);
                 let is_client = own.is_some_and(|own| own.task == found.entry.task);
-                let resolves_to_client = is_client && found.kind == NameKind::Service;
-                (
-                    rank,
-                    (found.answer(), resolves_to_client.then_some(found.address)),
-                )
+                let fallback = found.fallback(is_client);
+                (rank, (found.answer(), fallback))
             }));
         }
         let best = ranked.iter().map(|(rank, _)| *rank).min();
@@ -85,10 +85,14 @@ impl NodeNetworks {
         }
         let best = best?;
         let meant = ranked.into_iter().filter(|(rank, _)| *rank == best);
-        let (serving, own): (Vec<_>, Vec<_>) = meant.map(|(_, answers)| answers).unzip();
+        let (serving, fallbacks): (Vec<_>, Vec<_>) = meant.map(|(_, answers)| answers).unzip();
         let serving: BTreeSet<_> = serving.into_iter().flatten().collect();
+        let fallbacks: Vec<_> = fallbacks.into_iter().flatten().collect();
+        let has_client = fallbacks.iter().any(|(is_client, _)| *is_client);
+        let fallbacks = fallbacks.into_iter();
+        let fallbacks = fallbacks.filter(|(is_client, _)| *is_client == has_client);
         Some(match serving.is_empty() {
-            true => own.into_iter().flatten().collect(),
+            true => fallbacks.map(|(_, address)| address).collect(),
             false => serving.into_iter().collect(),
         })
     }
@@ -190,6 +194,13 @@ impl Directory {
 }
 
 impl Match<'_> {
+    /// Returns the address that this endpoint offers while no task serves, and whether it replaces
+    /// the others because it is the client's own.
+    fn fallback(&self, is_client: bool) -> Option<(bool, Ipv4Addr)> {
+        let is_own = is_client && self.kind == NameKind::Service;
+        (is_own || self.entry.is_fallback).then_some((is_own, self.address))
+    }
+
     /// Returns the address that this endpoint adds to the answer.
     fn answer(&self) -> Option<Ipv4Addr> {
         let serving = Some(self.address).filter(|_| self.entry.serves);

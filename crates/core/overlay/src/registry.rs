@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_state::{Change, State};
 use imbl::{OrdMap, OrdSet};
 use template::spec::{TemplateContext, expand_text};
-use types::naming::STACK_LABEL;
+use types::naming::{RESOLVE_STARTING_LABEL, STACK_LABEL};
 use types::network::ipv4_without_prefix;
 use types::{
     Attachment, Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
@@ -366,6 +366,7 @@ impl Member {
                 .filter_map(|ip| ipv4_without_prefix(&ip.addr))
                 .next(),
             serves: self.serves(),
+            is_fallback: self.is_fallback(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
             hostname: self.hostname.to_string(),
             container: self.container().to_owned(),
@@ -413,6 +414,17 @@ impl Member {
     fn serves(&self) -> bool {
         self.at.is_up && serves(&self.task)
     }
+
+    fn is_fallback(&self) -> bool {
+        let task = &self.task;
+        let labels = &task.service_annotations().labels;
+        self.at.is_up
+            && task.status.state == TaskState::Starting
+            && task.is_runnable()
+            && labels
+                .get(RESOLVE_STARTING_LABEL)
+                .is_some_and(|value| value == "true")
+    }
 }
 
 /// Compares only the parts of an entry that can change after a task's addresses are allocated.
@@ -423,6 +435,7 @@ impl PartialEq for Member {
             && self.hostname == other.hostname
             && self.container() == other.container()
             && self.serves() == other.serves()
+            && self.is_fallback() == other.is_fallback()
             && Attachment::of(&self.task) == Attachment::of(&other.task)
     }
 }

@@ -22,6 +22,9 @@ const DEVICE: &str = "Device";
 /// The feature that a node lists if it supports run options.
 const RUN_OPTIONS: &str = "run-options";
 
+/// The feature that a node lists if its tasks can share a network namespace.
+const SHARED_NETWORKS: &str = "shared-networks";
+
 /// A wildcard device for engines that support CDI but do not list their devices.
 const ANY_CDI_DEVICE: &str = "cdi";
 
@@ -93,7 +96,8 @@ pub struct Offer {
 impl Offer {
     /// Adds what the node has and allows to its description.
     pub fn describe(&self, engine: EngineFacts, node: &mut NodeDescription) {
-        let mut listed = BTreeSet::from([plugin(FEATURE, RUN_OPTIONS)]);
+        let features = [RUN_OPTIONS, SHARED_NETWORKS];
+        let mut listed = BTreeSet::from(features.map(|name| plugin(FEATURE, name)));
         listed.extend(self.allowed.iter().map(|it| plugin(ALLOW, it.name())));
         listed.extend(engine.runtimes.iter().map(|name| plugin(RUNTIME, name)));
         match &engine.cdi_devices {
@@ -157,6 +161,7 @@ pub struct RunRequirements {
     permissions: BTreeSet<Permission>,
     runtime: Option<String>,
     cdi_devices: Vec<String>,
+    shares_network: bool,
     /// The error, if the options cannot be parsed. That is possible because managers of earlier
     /// releases stored these labels without validating them.
     invalid: Option<String>,
@@ -169,6 +174,7 @@ impl From<&RunOptions> for RunRequirements {
             permissions: options.permissions(),
             runtime: options.runtime.clone(),
             cdi_devices: options.cdi_devices().map(str::to_owned).collect(),
+            shares_network: options.network_mode.is_some(),
             invalid: None,
         }
     }
@@ -191,6 +197,9 @@ impl RunRequirements {
         }
         if !lists(node, FEATURE, RUN_OPTIONS) {
             return Some("does not support run options".to_owned());
+        }
+        if self.shares_network && !lists(node, FEATURE, SHARED_NETWORKS) {
+            return Some("needs swarmd 0.4.0 to share a network namespace".to_owned());
         }
         // A name with a dot is a containerd shim. The engine runs any installed shim but does not
         // list shims, so they are assumed to exist.

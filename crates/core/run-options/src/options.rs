@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use types::shared_network::Role;
 use types::{Labels, TaskSpec};
 
 use crate::device::{self, Device, is_digits, is_name};
@@ -33,6 +34,8 @@ pub struct RunOptions {
     pub gpus: Option<Gpus>,
     /// Security options as `NAME=VALUE`.
     pub security: Vec<String>,
+    /// Mode of the network namespace; see [`types::shared_network`].
+    pub network_mode: Option<String>,
     /// Mode of the PID namespace.
     pub pid: Option<String>,
     /// Mode of the IPC namespace.
@@ -137,6 +140,10 @@ impl RunOptions {
             "gpus" => self.gpus = Some(text.parse()?),
             "security-opt" => {
                 self.security = lines().map(security_option).collect::<Result<_, _>>()?;
+            }
+            "network-mode" => {
+                let expected = "expected shareable or service:NAME";
+                self.network_mode = require(text, Role::parse(text).is_some(), expected)?;
             }
             "pid" => self.pid = one_of(&[HOST])?,
             "ipc" => self.ipc = one_of(&[HOST, "private", "shareable", "none"])?,

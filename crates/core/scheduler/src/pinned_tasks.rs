@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::Change;
+use types::shared_network::Role;
 use types::{NodeId, Task, TaskId, TaskState};
 
 /// What the latest review of a task depended on. A review decides to which node, if any, the task's
@@ -53,8 +54,9 @@ impl PinnedTasks {
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
             Change::Service(diff) => {
                 let mut specs = diff.old.iter().chain(&diff.new).map(|s| &s.spec);
-                self.is_all_stale |=
-                    specs.any(|s| volume_claims::named_volumes(s).next().is_some());
+                self.is_all_stale |= specs.any(|spec| {
+                    volume_claims::named_volumes(spec).next().is_some() || Role::of(spec).is_some()
+                });
             }
             _ => {}
         }

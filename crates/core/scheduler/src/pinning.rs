@@ -19,6 +19,14 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
     let mut binding = volume_claims::binding(view, task, &is_allowed)?;
     if let Some(group) = Group::undecided(view, task) {
         crate::groups::restrict(view, task, &group, &mut binding)?;
+    } else if let Some(group) = Group::of_owner(view, task) {
+        // A member that can run nowhere waits alone, and does not keep its owner from running.
+        let mut narrowed = binding.clone();
+        if crate::groups::restrict(view, task, &group, &mut narrowed).is_ok()
+            && narrowed.common.as_ref().is_none_or(|all| !all.is_empty())
+        {
+            binding = narrowed;
+        }
     }
     Ok(binding)
 }

@@ -218,6 +218,9 @@ fn skip(view: &State, service: &Service) -> Option<SkipReason> {
     {
         return Some(SkipReason::Volumes);
     }
+    if types::shared_network::Role::of(&service.spec).is_some() {
+        return Some(SkipReason::Affinity);
+    }
     let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
     let own = service.spec.options.strategy;
     let strategy = own.or_else(of_cluster).unwrap_or_default();

@@ -10,7 +10,7 @@ use types::options::{Concurrency, Strategy};
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
-use types::{dual_stack, port_scope};
+use types::{dual_stack, port_scope, shared_network};
 
 use crate::spread::spread_keys;
 
@@ -33,7 +33,7 @@ pub(crate) struct Requirements {
     pub(crate) is_in_mesh: bool,
     /// Constraint expressions as written.
     pub(crate) constraints: Vec<String>,
-    /// Affinity expressions as written.
+    /// Affinity expressions as written, and the one to the owner of its network namespace.
     pub(crate) affinities: Vec<String>,
     /// How nodes are ranked; `None` takes the cluster's default.
     pub(crate) strategy: Option<Strategy>,
@@ -75,6 +75,9 @@ impl Requirements {
             cluster_volumes: mounts_cluster_volume(task),
             ..Self::default()
         };
+        let owner = shared_network::joined(&task.service_spec);
+        all.affinities
+            .extend(owner.map(|owner| format!("service=={owner}")));
         if let Some(reserved) = task.spec().reservations() {
             all.nano_cpus = reserved.nano_cpus;
             all.memory_bytes = reserved.memory_bytes;
@@ -163,8 +166,9 @@ impl Load {
 }
 
 /// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
-/// node can be. That excludes tasks without a service, global tasks, tasks with local data or
-/// the restart condition `none`, and scheduled jobs that allow concurrent runs.
+/// node can be. That excludes tasks without a service, global tasks, tasks with local data,
+/// a shared network namespace or the restart condition `none`, and
+/// scheduled jobs that allow concurrent runs.
 pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();
@@ -173,6 +177,7 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
         && schedule.is_none_or(|s| s.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
         && !volume_claims::follows_data(spec)
+        && shared_network::Role::of(spec).is_none()
         && policy.is_none_or(|p| p.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
     moves.then_some(spec.options.priority)

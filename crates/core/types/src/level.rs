@@ -94,6 +94,9 @@ pub const COPY_GENERATIONS: u32 = 4;
 /// A host path may be claimed, backed up and moved like a volume.
 pub const HOST_PATHS: u32 = 4;
 
+/// A service may join the network namespace of another.
+pub const SHARED_NETWORKS: u32 = 4;
+
 /// A stack may have a quota.
 pub const QUOTAS: u32 = 4;
 

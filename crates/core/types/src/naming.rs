@@ -5,6 +5,10 @@ use crate::{Labels, NodeId, SlotKey, Task};
 /// Docker's label for the name of the stack that an object belongs to.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
+/// A service label. With the value `true`, the service's name resolves to its starting tasks while
+/// none of its tasks serves, as under Docker Compose.
+pub const RESOLVE_STARTING_LABEL: &str = "swarmctl.resolve-starting";
+
 /// An empty label that marks the container of a task.
 pub const LABEL_TASK: &str = "com.docker.swarm.task";
 /// Task id.

@@ -16,6 +16,7 @@ mod placement;
 mod problem;
 mod refs;
 mod service;
+mod shared_network;
 mod task;
 mod templates;
 mod timing;

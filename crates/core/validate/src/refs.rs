@@ -26,6 +26,7 @@ pub fn service_refs(
     check_networks(&mut check, view, "networks", &spec.networks);
     check_networks(&mut check, view, "task.networks", &spec.task.networks);
     check_ports(&mut check, view, id, spec);
+    crate::shared_network::check_owner(&mut check, view, spec);
     check.finish()
 }
 
@@ -141,7 +142,7 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
     let rivals = wanted.keys().flat_map(publishing);
     let rivals: BTreeMap<_, _> = rivals.map(|(_, service)| (service.id, service)).collect();
     for other in rivals.into_values().filter(|s| Some(s.id) != id) {
-        for port in published_ports(other) {
+        for port in published_ports(other).filter(|port| !is_given_up(other, port)) {
             let Some(&(at, mode)) = wanted.get(&key(port)) else {
                 continue;
             };
@@ -165,4 +166,15 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
 fn published_ports(service: &Service) -> impl Iterator<Item = &PortConfig> {
     let declared = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     declared.chain(service.endpoint.iter().flat_map(|e| &e.ports))
+}
+
+/// Whether a service no longer asks for a fixed port that it still has. The allocator passes such
+/// a port on when the service's old tasks are gone.
+fn is_given_up(service: &Service, port: &PortConfig) -> bool {
+    let is_same = |other: &PortConfig| {
+        (other.published_port, other.protocol) == (port.published_port, port.protocol)
+    };
+    let mut asked_before = service.endpoint.iter().flat_map(|e| &e.spec.ports);
+    let mut asked = service.spec.endpoint.iter().flat_map(|e| &e.ports);
+    asked_before.any(is_same) && !asked.any(is_same)
 }

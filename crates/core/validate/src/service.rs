@@ -34,6 +34,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
     check_placement_options(&mut check, spec);
     check_timing(&mut check, spec);
+    crate::shared_network::check_role(&mut check, spec);
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
             check_update(&mut check, name, config);

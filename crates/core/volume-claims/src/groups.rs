@@ -1,13 +1,14 @@
 //! Groups: the claims and tasks that must share a node.
 //!
 //! A task joins the claims that it waits for, and a host path joins the paths above and below it.
+//! Services that share a network namespace are joined too, with or without claims.
 //! Groups are derived from specs and never stored, so a service without tasks counts too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path};
+use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path, shared_network};
 
 use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
 use crate::image::has_image_volumes;
@@ -24,7 +25,8 @@ type ClaimKey = (String, u64);
 pub struct Group {
     /// The volume names and slots. Some of them may have no claim yet.
     pub claims: BTreeSet<ClaimKey>,
-    /// A placeholder task for each replica that waits for one of the claims.
+    /// A placeholder task for each replica that waits for one of the claims, or that shares a
+    /// network namespace with such a replica.
     pub tasks: Vec<Task>,
 }
 
@@ -37,6 +39,8 @@ struct Demand {
     claims: Vec<ClaimKey>,
     /// The host paths among the claims.
     paths: Vec<String>,
+    /// The owner of the network namespace that the replicas share.
+    namespace: Option<String>,
 }
 
 /// The demands of a set of services, from which groups are formed.
@@ -61,7 +65,8 @@ impl Groups {
 
     fn add(&mut self, view: &State, service: ServiceId, spec: &Arc<ServiceSpec>) {
         let has_images = has_image_volumes(view, spec);
-        if !has_claims(spec) && !has_images {
+        let namespace = single_namespace(view, spec);
+        if !has_claims(spec) && !has_images && namespace.is_none() {
             return;
         }
         let mut same_for_all = None;
@@ -73,7 +78,7 @@ impl Groups {
             let task = placeholder(service, spec, slot);
             let mut all = uses_under(view, &task, spec.mode);
             all.retain(|one| one.waits);
-            match all.is_empty() {
+            match all.is_empty() && namespace.is_none() {
                 // Only some slots may have image volumes.
                 true if has_images => continue,
                 true => return,
@@ -91,17 +96,21 @@ impl Groups {
                 slots: vec![slot],
                 claims: claims.collect(),
                 paths: paths.map(str::to_owned).collect(),
+                namespace: namespace.map(str::to_owned),
             });
         }
     }
 
-    /// The group of a service's first replica. It is empty if the service waits for no claim.
+    /// The group of a service's first replica. It is empty if the service waits for no claim and
+    /// shares no network namespace.
     pub fn of_service(&self, service: ServiceId) -> Group {
         let first = self.0.iter().find(|demand| demand.service == service);
-        self.connect(first.into_iter().flat_map(|d| d.claims.clone()).collect())
+        let claims = first.into_iter().flat_map(|d| d.claims.clone()).collect();
+        self.connect(claims, first.and_then(|d| d.namespace.as_deref()))
     }
 
-    fn connect(&self, claims: BTreeSet<ClaimKey>) -> Group {
+    fn connect(&self, claims: BTreeSet<ClaimKey>, namespace: Option<&str>) -> Group {
+        let mut namespaces = Vec::from_iter(namespace);
         let (mut group, mut paths) = (Group::default(), Vec::<&str>::new());
         group.claims = claims;
         let mut rest: Vec<_> = self.0.iter().collect();
@@ -110,6 +119,7 @@ impl Groups {
                 let overlaps = |own: &String| paths.iter().any(|p| host_path::overlaps(p, own));
                 demand.claims.iter().any(|key| group.claims.contains(key))
                     || demand.paths.iter().any(overlaps)
+                    || (demand.namespace.as_deref()).is_some_and(|own| namespaces.contains(&own))
             };
             let (joined, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_joined);
             if joined.is_empty() {
@@ -120,10 +130,18 @@ impl Groups {
                 group.tasks.extend(demand.slots.iter().map(task));
                 group.claims.extend(demand.claims.iter().cloned());
                 paths.extend(demand.paths.iter().map(String::as_str));
+                namespaces.extend(demand.namespace.as_deref());
             }
             rest = others;
         }
     }
+}
+
+/// Returns the owner of a spec's network namespace, unless every node has such a namespace.
+fn single_namespace<'a>(view: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
+    let name = shared_network::namespace(spec).filter(|_| !spec.mode.is_global())?;
+    let mut owners = view.services().by_name(name);
+    (!owners.any(|owner| owner.spec.mode.is_global())).then_some(name)
 }
 
 /// The slots of a service. A service that is scaled to 0 keeps slot 1, because it may return.
@@ -145,7 +163,7 @@ fn placeholder(service: ServiceId, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
 impl Group {
     /// The group of one copy of a volume, according to the stored services.
     pub fn around(view: &State, volume: &str, slot: u64) -> Self {
-        Groups::of(view).connect([(volume.to_owned(), slot)].into())
+        Groups::of(view).connect([(volume.to_owned(), slot)].into(), None)
     }
 
     /// The group of a task that mounts a single copy, while none of the task's volumes is claimed.
@@ -160,7 +178,15 @@ impl Group {
             return None;
         }
         let claims = all.into_iter().filter_map(|o| Some((o.volume, o.slot?)));
-        Some(Groups::of(view).connect(claims.collect()))
+        Some(Groups::of(view).connect(claims.collect(), None))
+    }
+
+    /// The group of a task that owns a network namespace. Its members can only follow it, so it
+    /// must go where they can run.
+    pub fn of_owner(view: &State, task: &Task) -> Option<Self> {
+        let spec = &task.service_spec;
+        let name = single_namespace(view, spec).filter(|_| shared_network::is_owner(spec))?;
+        Some(Groups::of(view).connect(BTreeSet::new(), Some(name)))
     }
 
     /// One task of each service.

@@ -57,13 +57,15 @@ pub fn has_single_copy(spec: &ServiceSpec) -> bool {
     !spec.mode.is_global() && named_volumes(spec).any(|m| m.copies() == Some(Copies::One))
 }
 
-/// Whether its data may decide the node of a task.
+/// Whether its data, or that of the members of its network namespace, may decide the node of a
+/// task.
 pub fn needs_review(task: &Task) -> bool {
     let spec = &task.service_spec;
     let has_data = || {
         named_volumes(spec).next().is_some()
             || unpinned_paths(spec).next().is_some()
             || types::image_volume::are_kept(spec)
+            || types::shared_network::is_owner(spec)
     };
     task.service_id.is_some() && !spec.mode.is_global() && has_data()
 }

@@ -28,9 +28,13 @@ pub fn unpinned_paths(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     unpinned_mounts(spec).map(|(_, path)| path)
 }
 
-/// The node on which a task's slot last ran, if the task has unpinned paths.
+/// The node on which a task's slot last ran, if the task has unpinned paths, or owns a network
+/// namespace whose members may have some.
 pub(crate) fn last_node(view: &State, task: &Task) -> Option<NodeId> {
-    unpinned_paths(&task.service_spec).next()?;
+    let spec = &task.service_spec;
+    if unpinned_paths(spec).next().is_none() && !types::shared_network::is_owner(spec) {
+        return None;
+    }
     let earlier = view.tasks().of_slot(task.service_id?, task.slot);
     let ran = earlier.filter(|other| other.id != task.id && had_container(other));
     let last = ran.max_by_key(|other| (other.meta.created_at, other.meta.version));

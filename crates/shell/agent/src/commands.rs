@@ -210,7 +210,7 @@ fn ended(exit: Exit) -> CommandOutcome {
         ExitCause::OutOfMemory => CommandOutcome::Killed(TaskReason::OutOfMemory, ended),
         ExitCause::Unhealthy => CommandOutcome::Killed(TaskReason::Unhealthy, ended),
         ExitCause::Stopped => CommandOutcome::Killed(TaskReason::Stopped, ended),
-        ExitCause::Interrupted => CommandOutcome::Interrupted(ended),
+        ExitCause::Interrupted | ExitCause::OwnerEnded => CommandOutcome::Interrupted(ended),
         ExitCause::Lost => CommandOutcome::Lost(ended),
     }
 }

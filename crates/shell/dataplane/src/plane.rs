@@ -318,6 +318,7 @@ fn dummy_network() -> NodeNetworks {
         aliases: Vec::new(),
         virtual_ip: Some(Ipv4Addr::new(192, 0, 2, 2)),
         serves: true,
+        is_fallback: false,
         has_nameservers: false,
         hostname: String::new(),
         container: String::new(),

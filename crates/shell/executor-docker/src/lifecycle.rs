@@ -2,6 +2,7 @@
 
 mod exit_cause;
 mod leftovers;
+mod shared_network;
 mod stop;
 mod vanish;
 mod volumes;
@@ -34,6 +35,7 @@ use types::naming::task_name;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId};
 
+use self::shared_network::joined_container;
 use self::volumes::ImageVolumes;
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, root_cause};
@@ -184,7 +186,7 @@ impl Lifecycle {
             return None;
         };
         let phase = match timeout_at(until, self.inspect(&id)).await {
-            Ok(Ok(inspect)) => Phase::of(&inspect?),
+            Ok(Ok(inspect)) => observe(&inspect?, &self.tasks.entry(task_id)),
             Ok(Err(_)) | Err(_) => Phase::listed(&container),
         };
         let entry = self.tasks.entry(task_id);
@@ -214,6 +216,7 @@ impl Lifecycle {
             .images
             .refresh(&self.engine, &expanded, self.pull)
             .await;
+        Box::pin(self.join_owner(run, &mut body)).await?;
         match Box::pin(self.create(run, &expanded.mounts, body.clone())).await? {
             Created::Yes => return Ok(()),
             Created::ImageMissing(engine_words) => tracing::debug!(engine_words, "pulling"),
@@ -334,16 +337,17 @@ impl Lifecycle {
     // === start ===
 
     pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
-        let never_ran = self.tasks.entry(run.id()).observed().never_ran;
+        let entry = self.tasks.entry(run.id());
+        let never_ran = entry.observed().never_ran;
         let started_now = match self.start_exclusively(run).await {
-            // `docker container prune` removes containers that are waiting to start.
-            Err(ExecError::NotFound(_)) if never_ran => {
+            // `docker container prune` removes containers that are waiting to start, and so does
+            // `check_owner`.
+            Err(ExecError::NotFound(_)) if never_ran || entry.observed().never_ran => {
                 Box::pin(self.prepare(run)).await?;
                 self.start_exclusively(run).await?
             }
             begun => begun?,
         };
-        let entry = self.tasks.entry(run.id());
         let mut changes = entry.subscribe();
         loop {
             changes.mark_unchanged();
@@ -377,6 +381,10 @@ impl Lifecycle {
                 }
                 Phase::Unhealthy(_, grace) => {
                     self.stop_unhealthy(run.id(), grace).await?;
+                    continue;
+                }
+                Phase::Starting(_) if self.has_lost_owner(&entry).await => {
+                    self.stop_member(run.id()).await?;
                     continue;
                 }
                 // Set up the network path before other nodes learn that the task is ready.
@@ -419,6 +427,7 @@ impl Lifecycle {
         }
         let mounts = executor::expand(run)?.mounts;
         let cleared = Box::pin(writers::check(&self.engine, run, &mounts)).await?;
+        Box::pin(self.check_owner(run, entry)).await?;
         self.networks.ready(run).await?;
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
@@ -444,6 +453,9 @@ impl Lifecycle {
                     .engine
                     .query_error("cannot start the container", &error))
             }
+            Err(error) if self.has_lost_owner(entry).await => Err(self
+                .engine
+                .query_error("cannot start the container", &error)),
             Err(error) => Err(self
                 .engine
                 .operation_error("cannot start the container", &error)),
@@ -484,6 +496,10 @@ impl Lifecycle {
                     };
                     break lost(container, "the engine does not know that it ever ran");
                 }
+                Ok(Some(_)) if self.has_lost_owner(&entry).await => {
+                    self.stop_member(task).await?;
+                    continue;
+                }
                 Ok(Some(phase)) => {
                     absent_since = None;
                     entry.observed().is_watched = true;
@@ -518,7 +534,7 @@ impl Lifecycle {
         let entry = self.tasks.entry(task);
         if let Some(id) = entry.container() {
             match self.inspect(&id).await {
-                Ok(Some(inspect)) => return Ok(Some(Phase::of(&inspect))),
+                Ok(Some(inspect)) => return Ok(Some(observe(&inspect, &entry))),
                 Ok(None) => entry.set_container(None),
                 Err(error) => tracing::debug!(%task, %error, "looking at the list"),
             }
@@ -529,7 +545,7 @@ impl Lifecycle {
         let id = container.id.clone().unwrap_or_default();
         entry.set_container(Some(id.clone()));
         match self.inspect(&id).await {
-            Ok(inspect) => Ok(inspect.as_ref().map(Phase::of)),
+            Ok(inspect) => Ok(inspect.map(|inspect| observe(&inspect, &entry))),
             Err(error) => match Phase::listed(&container) {
                 // The list lacks the health status and some ports.
                 Phase::Running(_) => Err(error),
@@ -676,6 +692,12 @@ async fn shielded<T: Send + 'static>(
 async fn wait_for_change(changes: &mut watch::Receiver<u64>, pause: Duration) {
     // A timeout counts as a change. The caller's entry keeps the sender alive.
     let _ = tokio::time::timeout(pause, changes.changed()).await;
+}
+
+/// Records what an inspection says about a task's container, and returns its phase.
+fn observe(inspect: &ContainerInspectResponse, entry: &Entry) -> Phase {
+    entry.set_joined(joined_container(inspect));
+    Phase::of(inspect)
 }
 
 fn container_of(phase: Phase) -> Option<ContainerStatus> {

@@ -31,6 +31,10 @@ pub(crate) struct Observed {
     pub(crate) unhealthy: Option<String>,
     /// Its main process, if that was seen on this machine.
     pub(crate) process: Option<ContainerStatus>,
+    /// It is being stopped, so no other container may join its network namespace.
+    pub(crate) is_stopping: bool,
+    /// It was stopped because of the container whose network namespace it had joined.
+    pub(crate) has_lost_owner: bool,
     /// Its task has ended.
     pub(crate) is_terminated: bool,
 }
@@ -40,6 +44,8 @@ pub(crate) struct Observed {
 pub(crate) struct Entry {
     /// Id of its container, once known.
     container: Mutex<Option<String>>,
+    /// Id of the container whose network namespace it has joined, as of its last inspection.
+    joined: Mutex<Option<String>>,
     /// Whether this process created the container and has not attempted to start it.
     fresh: AtomicBool,
     observed: Mutex<Observed>,
@@ -54,6 +60,7 @@ impl Default for Entry {
     fn default() -> Self {
         Self {
             container: Mutex::default(),
+            joined: Mutex::default(),
             fresh: AtomicBool::new(false),
             observed: Mutex::default(),
             operation_lock: Arc::default(),
@@ -75,6 +82,21 @@ impl Entry {
 
     pub(crate) fn set_container(&self, id: Option<String>) {
         *self.lock() = id;
+    }
+
+    pub(crate) fn joined(&self) -> Option<String> {
+        let joined = self.joined.lock();
+        joined.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_joined(&self, id: Option<String>) {
+        *self.joined.lock().unwrap_or_else(PoisonError::into_inner) = id;
+    }
+
+    /// Whether the container is being stopped, or its task has ended.
+    pub(crate) fn is_closing(&self) -> bool {
+        let observed = self.observed();
+        observed.is_stopping || observed.is_terminated
     }
 
     pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
@@ -131,6 +153,22 @@ impl TaskTable {
 
     pub(crate) fn get(&self, task: TaskId) -> Option<Arc<Entry>> {
         self.lock().get(&task).cloned()
+    }
+
+    pub(crate) fn with_container(&self, id: &str) -> Option<Arc<Entry>> {
+        let has_it = |entry: &&Arc<Entry>| entry.lock().as_deref() == Some(id);
+        self.lock().values().find(has_it).cloned()
+    }
+
+    /// Returns the tasks whose containers have joined the network namespace of this one's.
+    pub(crate) fn members_of(&self, owner: &Entry) -> Vec<(TaskId, Arc<Entry>)> {
+        let id = owner.container();
+        let entries = self.lock();
+        let members = entries.iter();
+        let members = members.filter(|(_, entry)| id.is_some() && entry.joined() == id);
+        members
+            .map(|(task, entry)| (*task, entry.clone()))
+            .collect()
     }
 
     pub(crate) fn has_ended_tasks(&self) -> bool {

@@ -68,6 +68,9 @@ impl fmt::Display for Exit {
                 "ended by a restart of its engine or machine ({})",
                 self.code
             )?,
+            ExitCause::OwnerEnded => {
+                f.write_str("stopped with the task whose network namespace it shared")?;
+            }
             ExitCause::Lost => f.write_str("it is gone and its exit code is not known")?,
         }
         if !self.detail.is_empty() {
@@ -91,6 +94,9 @@ pub enum ExitCause {
     Stopped,
     /// The engine or the machine restarted. This is neither a success nor a failure of the task.
     Interrupted,
+    /// The task whose network namespace it had joined was stopped or has ended. This is no failure
+    /// of the task either.
+    OwnerEnded,
     /// It was removed outside the executor, or lost in a crash of the node.
     Lost,
 }

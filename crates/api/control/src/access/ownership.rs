@@ -246,6 +246,7 @@ impl Authorizer<'_> {
             }
             check_foreign_image(state, stack.as_deref(), diff)?;
             escalation::check(state, old, new)?;
+            super::shared_network::admit(before, state, new)?;
             endpoints::admit(self.draft, old, new)?;
         }
         let state = self.draft.state();

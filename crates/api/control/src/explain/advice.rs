@@ -194,10 +194,13 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
                 None => format!("{drop} does without it"),
             }
         }
-        Filter::Affinity => {
-            let drop = update(&format!("--affinity-rm {}", expression()?));
-            format!("{drop} does without it")
-        }
+        Filter::Affinity => match types::shared_network::joined(&task.service_spec) {
+            Some(owner) => format!("it needs a node that suits it and runs a task of {owner}"),
+            None => {
+                let drop = update(&format!("--affinity-rm {}", expression()?));
+                format!("{drop} does without it")
+            }
+        },
         Filter::Resources => format!(
             "{}free room on a node, or let it reserve less ({})",
             join(", "),

@@ -56,7 +56,5 @@ fn hashed(text: &str, bytes_max: usize) -> String {
         .collect::<Vec<_>>()
         .join("-");
     slug.truncate(bytes_max - 9);
-    // FNV-1a.
-    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    format!("{slug}-{:08x}", text.bytes().fold(0x811c_9dc5, step))
+    format!("{slug}-{:08x}", types::hash::fnv1a(text))
 }

@@ -20,6 +20,9 @@ pub struct RunArgs {
     /// devices)
     #[arg(long, value_name = "GPUS")]
     pub gpus: Option<String>,
+    /// Network namespace: service:NAME joins that of another service, which must be shareable
+    #[arg(long, value_name = "MODE")]
+    pub network_mode: Option<String>,
     /// PID namespace: host (nodes need --allow host-namespaces for any host namespace)
     #[arg(long, value_name = "MODE")]
     pub pid: Option<String>,
@@ -89,6 +92,7 @@ pub(super) fn apply(labels: &mut Labels, args: &RunArgs, edits: &Edits) -> Resul
     let flags = [
         ("privileged", &privileged),
         ("gpus", &args.gpus),
+        ("network-mode", &args.network_mode),
         ("pid", &args.pid),
         ("ipc", &args.ipc),
         ("uts", &args.uts),

@@ -3778,6 +3778,9 @@ pub struct NetworkEntry {
     /// In place of `host` if that is an IPv6 address, which earlier agents cannot read.
     #[prost(string, tag = "91")]
     pub ipv6_host: ::prost::alloc::string::String,
+    /// Whether it is starting, and its service's name leads to it while no task serves.
+    #[prost(bool, tag = "340")]
+    pub is_fallback: bool,
 }
 /// The ports that every node opens, and the tasks behind them.
 #[derive(Clone, PartialEq, ::prost::Message)]

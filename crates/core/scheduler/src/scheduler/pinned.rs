@@ -47,7 +47,8 @@ impl Scheduler {
             volumes: volumes.map(|one| one.volume).collect(),
             ..Review::default()
         };
-        if let Some(group) = Group::undecided(cycle.view, task) {
+        let group = Group::undecided(cycle.view, task);
+        if let Some(group) = group.or_else(|| Group::of_owner(cycle.view, task)) {
             // The first claim of the group decides, and until then every node may.
             let volumes = group.claims.into_iter().map(|(volume, _)| volume);
             review.volumes.extend(volumes);

@@ -97,9 +97,7 @@ pub fn volume_name(path: &str) -> String {
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
     let mut slug = words.join("-");
     slug.truncate(SLUG_BYTES_MAX);
-    // FNV-1a.
-    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = path.bytes().fold(0x811c_9dc5, step);
+    let hash = crate::hash::fnv1a(path);
     format!("{NAME_PREFIX}{slug}-{hash:08x}")
 }
 

@@ -102,9 +102,7 @@ fn suffix(target: &str) -> String {
         _ => '_',
     };
     let slug = path.chars().skip(1).take(SLUG_BYTES_MAX).map(readable);
-    // FNV-1a.
-    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = path.bytes().fold(0x811c_9dc5, step);
+    let hash = crate::hash::fnv1a(path);
     format!("{}-{hash:08x}", slug.collect::<String>())
 }
 

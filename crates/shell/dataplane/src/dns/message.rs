@@ -207,6 +207,7 @@ mod tests {
             aliases: Vec::new(),
             virtual_ip: None,
             serves: true,
+            is_fallback: false,
             has_nameservers: service == "own",
             hostname: String::new(),
             container: String::new(),

@@ -88,6 +88,7 @@ impl Managers {
                 aliases: Vec::new(),
                 virtual_ip: None,
                 serves: true,
+                is_fallback: false,
                 has_nameservers: false,
                 hostname: String::new(),
                 container: String::new(),

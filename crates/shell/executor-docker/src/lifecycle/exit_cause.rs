@@ -49,6 +49,9 @@ impl Lifecycle {
         if let Some(output) = observed.unhealthy.or_else(|| self.files.unhealthy(task)) {
             (exit.cause, exit.detail) = (ExitCause::Unhealthy, output);
         }
+        if observed.has_lost_owner {
+            (exit.cause, exit.detail) = (ExitCause::OwnerEnded, String::new());
+        }
         if exit.cause != ExitCause::Ended {
             return Ok(exit);
         }
@@ -93,7 +96,11 @@ impl Lifecycle {
 
     /// Marks a task as terminated. `changes` has the notifications since its exit was observed.
     pub(super) fn mark_terminated(&self, task: TaskId, changes: &watch::Receiver<u64>) {
-        self.tasks.entry(task).observed().is_terminated = true;
+        let entry = self.tasks.entry(task);
+        entry.observed().is_terminated = true;
+        for (_, member) in self.tasks.members_of(&entry) {
+            member.notify();
+        }
         if changes.has_changed().unwrap_or_default() {
             self.tasks.revived.notify_one();
         }

@@ -25,8 +25,19 @@ impl Lifecycle {
         self.signal(task, grace).await
     }
 
-    /// Sends the stop signal, and kills after the grace period: the container's, if none is given.
+    /// Stops the containers that share the task's network namespace, and then its own.
     async fn signal(&self, task: TaskId, grace: Option<Duration>) -> Result<(), ExecError> {
+        self.after_start(task).await?;
+        Box::pin(self.stop_members(task)).await?;
+        self.signal_container(task, grace).await
+    }
+
+    /// Sends the stop signal, and kills after the grace period: the container's, if none is given.
+    pub(super) async fn signal_container(
+        &self,
+        task: TaskId,
+        grace: Option<Duration>,
+    ) -> Result<(), ExecError> {
         if let Some(id) = self.after_start(task).await? {
             let docker = self.engine.docker_for_stop();
             let options = grace.map(|_| StopContainerOptions {
@@ -43,6 +54,7 @@ impl Lifecycle {
         let Some(id) = self.after_start(task).await? else {
             return self.wait_until_stopped(task).await;
         };
+        Box::pin(self.kill_members(task)).await;
         let killed = timeout(KILL_TIMEOUT, self.kill_container(task, &id)).await;
         killed.unwrap_or_else(|_| {
             Err(ExecError::retry(format!(
@@ -86,7 +98,7 @@ impl Lifecycle {
     }
 
     /// Waits for any start in progress, and returns the task's container.
-    async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
+    pub(super) async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
         let entry = self.tasks.entry(task);
         let _after_start = entry.operation_lock.lock().await;
         self.container(task).await

@@ -37,6 +37,8 @@ pub(crate) fn add(
         shm_bytes, cpu_shares, cpuset, domainname, runtime,
         // Applied when the image is pulled and the container is created.
         platform: _, pull: _,
+        // Applied by `Lifecycle::join_owner`, which finds the container to join.
+        network_mode: _,
     } = options.clone();
     body.domainname = domainname;
     let host = body.host_config.get_or_insert_default();

@@ -616,16 +616,18 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let is_own = |plugin: &PluginDescription| plugin.name.starts_with("swarmd");
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| !is_own(plugin)).collect();
-    let feature = PluginDescription {
+    let [options, shared] = ["run-options", "shared-networks"].map(|name| PluginDescription {
         kind: "Feature".into(),
-        name: "run-options".into(),
-    };
+        name: name.into(),
+    });
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
     let stored = types::seed::stored_plugin();
     let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
     assert_eq!(
         offered,
-        [loki, feature, standalone, seed, stored, image, host_path]
+        [
+            loki, options, shared, standalone, seed, stored, image, host_path
+        ]
     );
 }
 

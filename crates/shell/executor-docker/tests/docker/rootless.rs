@@ -24,6 +24,7 @@ async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
         names,
         [
             "run-options",
+            "shared-networks",
             types::standalone::KIND,
             &images.name,
             types::host_path::PLUGIN_NAME
