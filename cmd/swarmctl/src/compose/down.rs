@@ -1,7 +1,7 @@
 //! `compose down`.
 
 use clap::Args;
-use manager_client::service;
+use wire::api;
 
 use super::{Deployed, ProjectArgs, volumes};
 use crate::client::Client;
@@ -35,10 +35,8 @@ pub(super) async fn run(
         .services
         .iter()
         .partition(|(name, _)| is_removed(&deployed, name, args));
-    let removed: Vec<_> = removed
-        .iter()
-        .map(|(_, service)| service.name().to_owned())
-        .collect();
+    let services: Vec<_> = removed.iter().map(|(_, s)| (*s).clone()).collect();
+    let removed: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
     let volumes = match args.volumes {
         true => volumes::to_delete(client, &deployed, &owners(&deployed, args), &removed).await?,
@@ -51,7 +49,7 @@ pub(super) async fn run(
             .chain(volumes)
             .try_for_each(|line| out::print(&line));
     }
-    match remove(client, &deployed.name, (&removed, &kept), args).await {
+    match remove(client, &deployed.name, (&services, &kept), args).await {
         Err(CliError::NoSuch { kind: "stack", .. }) if volumes.is_empty() => {
             let project = &deployed.name;
             out::note(&format!("warning: project {project} has nothing to remove"));
@@ -67,14 +65,14 @@ pub(super) async fn run(
 async fn remove(
     client: &Client,
     project: &str,
-    (removed, kept): (&[String], &[&str]),
+    (removed, kept): (&[api::Service], &[&str]),
     args: &DownArgs,
 ) -> Result<()> {
     let wait = WaitArgs::default();
     if args.services.is_empty() && kept.is_empty() {
         return deploy::remove(client, project, &wait).await;
     }
-    service::remove_all(client, removed, &wait).await?;
+    deploy::remove_in_order(client, removed, &wait).await?;
     if !kept.is_empty() {
         out::note(&format!(
             "warning: networks, secrets and configs are kept for {}",

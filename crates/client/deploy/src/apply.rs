@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use docker_cli::spec::{mode, options};
 use manager_client::client::{Client, retry_on_conflict};
 use manager_client::error::{CliError, Result};
+use manager_client::resolve::Named;
 use manager_client::wait::{self, Target, WaitArgs};
 use manager_client::{network, out, resolve, service, worst_case};
 use types::options::DependencyCondition;
@@ -37,6 +38,8 @@ impl Plan {
             ..WaitArgs::default()
         };
         let pruned = service::remove_all(client, &orphans, &detached).await;
+        let replaced: Vec<_> = self.replaced.iter().map(|s| s.name().to_owned()).collect();
+        service::remove_all(client, &replaced, &detached).await?;
         Box::pin(self.create_resources(client)).await?;
         // The timeout is for all waits together.
         let mut waited = Duration::ZERO;
@@ -146,7 +149,7 @@ impl Plan {
                 });
             nodes.push(Node {
                 action,
-                dependencies: dependencies.collect(),
+                dependencies: dependencies.chain(self.predecessors(at)).collect(),
             });
         }
         Ok(nodes)

@@ -2,12 +2,13 @@
 //! applies the same rules to the objects that it can list.
 
 use cluster_state::{Action, Draft, State};
+use compose::Dialect;
 use control::service::check::{Checker, ListedObjects};
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::secret_config::NewEntry;
 use manager_client::{list, out};
-use types::level::SEEDED_VOLUMES;
+use types::level::{SEEDED_VOLUMES, SHARED_NETWORKS};
 use types::seed::PARTS_LABEL;
 use wire::api::{self, Annotations, NetworkSpec};
 use wire::swarm::v1::proposed_change::Change;
@@ -19,6 +20,7 @@ use crate::plan::{PLACEHOLDER_ID, Plan, container};
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
     require_seeding(client, plan).await?;
+    require_shared_networks(plan)?;
     match plan.ask_leader(client).await {
         Err(error) if error.is_unimplemented() => {}
         answer => return report_result(&answer?),
@@ -53,6 +55,23 @@ async fn require_seeding(client: &Client, plan: &Plan) -> Result<()> {
          {SEEDED_VOLUMES}; nothing was changed\nhint: upgrade all managers, or add :ro to the bind",
         service.name
     )))
+}
+
+/// Names the key for a leader of an earlier release, which would reject only a label.
+fn require_shared_networks(plan: &Plan) -> Result<()> {
+    let mut services = plan.stack.services.iter();
+    match services.find(|service| crate::sequence::joined(&service.spec).is_some()) {
+        Some(service)
+            if plan.options.dialect == Dialect::Compose && plan.level < SHARED_NETWORKS =>
+        {
+            Err(CliError::Failed(format!(
+                "the network_mode of service {} needs feature level {SHARED_NETWORKS}; nothing \
+                 was changed\nhint: upgrade all managers, and let the feature level rise",
+                service.name
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Validates the stack against an empty cluster of this release, assuming that external objects

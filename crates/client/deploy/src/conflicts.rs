@@ -7,7 +7,7 @@ use compose::{Dialect, EXTERNAL_LABEL, STACK_LABEL};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use wire::api::mount::Type;
-use wire::api::{Driver, Network, NetworkSpec, ServiceSpec};
+use wire::api::{Driver, Network, NetworkSpec, Service, ServiceSpec};
 
 use crate::plan::{Plan, container};
 
@@ -60,6 +60,19 @@ pub(crate) fn check(plan: &Plan) -> Result<()> {
         out::note(HINT);
     }
     Ok(())
+}
+
+/// Refuses to take over a service of another stack. Service `admin_db` of stack `shop` and service
+/// `db` of stack `shop_admin` have the same name.
+pub(crate) fn check_owner(outsider: &Service) -> Result<()> {
+    let annotations = outsider.spec.as_ref().and_then(|s| s.annotations.as_ref());
+    match annotations.and_then(|a| Some((&a.name, a.labels.get(STACK_LABEL)?))) {
+        None => Ok(()),
+        Some((name, stack)) => Err(CliError::Failed(format!(
+            "cannot deploy the stack, nothing was changed: service {name} belongs to stack \
+             {stack}\nhint: rename the service in the file, or choose another project name"
+        ))),
+    }
 }
 
 /// The settings in which a network differs from its declaration.

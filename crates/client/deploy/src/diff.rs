@@ -7,6 +7,7 @@ use docker_cli::show;
 use docker_cli::spec::build::container_mut;
 use manager_client::client::Client;
 use manager_client::error::Result;
+use manager_client::resolve::Named;
 use serde_json::{Value, json};
 use wire::api::ServiceSpec;
 
@@ -25,6 +26,8 @@ impl Plan {
     pub async fn diff(&self, client: Option<&Client>) -> Result<Vec<String>> {
         let pruned = self.orphans().filter(|_| self.options.prune);
         let mut lines: Vec<_> = pruned.map(|name| format!("- service {name}")).collect();
+        let replaced = self.replaced.iter().map(Named::name);
+        lines.extend(replaced.map(|name| format!("- service {name} (its mode changes)")));
         let networks = self
             .stack
             .networks

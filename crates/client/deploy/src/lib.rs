@@ -16,11 +16,13 @@ mod places;
 mod plan;
 mod preserve;
 mod remove;
+mod replace;
 mod seeds;
+mod sequence;
 mod take_over;
 mod volumes;
 
 pub use plan::{Options, Plan};
-pub use remove::{remove, services};
+pub use remove::{remove, remove_in_order, services, stop_order};
 pub use take_over::TakeOver;
 pub use volumes::feature_level;

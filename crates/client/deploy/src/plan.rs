@@ -24,7 +24,9 @@ use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
-use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
+use crate::preserve::{
+    Kept, is_up_to_date, keep, keep_resolution, names_same_image, refreshes_login,
+};
 use crate::volumes::{Volumes, feature_level};
 use crate::{check, conflicts, host_paths, remove};
 
@@ -70,6 +72,8 @@ pub struct Plan {
     pub(crate) unnamed: Unnamed,
     /// The services that the cluster has under the names or with the label of the stack.
     pub(crate) services: BTreeMap<String, Service>,
+    /// The deployed services that are removed and created again. They are not in `services`.
+    pub(crate) replaced: Vec<Service>,
     /// The networks that exist, by the names that the stack uses.
     pub(crate) networks: BTreeMap<String, Network>,
     /// The secrets and configs that exist.
@@ -91,6 +95,7 @@ impl Plan {
             unnamed: Unnamed::new(),
             files: stack.files.iter().map(File::new).collect(),
             services: BTreeMap::new(),
+            replaced: Vec::new(),
             networks: BTreeMap::new(),
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
@@ -190,7 +195,8 @@ impl Plan {
             self.file_ids.insert((kind, name), id);
         }
         for name in self.external_networks() {
-            let network = resolve::network(client, &name).await?;
+            let found = resolve::network(client, &name).await;
+            let network = found.map_err(|error| self.explain_missing(&name, error))?;
             self.networks.insert(name, network);
         }
         for compose::Network { name, .. } in &self.stack.networks {
@@ -210,11 +216,23 @@ impl Plan {
         for compose::Service { name, .. } in &self.stack.services {
             if !self.services.contains_key(name) {
                 let found = exact_match(resolve::service(client, name).await, name)?;
+                found.iter().try_for_each(conflicts::check_owner)?;
                 self.services
                     .extend(found.map(|found| (name.clone(), found)));
             }
         }
         Ok(())
+    }
+
+    /// Adds the place in the files and the remedy to the error for a missing external network.
+    fn explain_missing(&self, network: &str, error: CliError) -> CliError {
+        match (self.stack.external_networks.get(network), error) {
+            (Some(place), error @ CliError::NoSuch { .. }) => CliError::Failed(format!(
+                "{place}: {error}\nhint: an external network must exist in the cluster; create it \
+                 with `swarmctl network create {network}`"
+            )),
+            (_, error) => error,
+        }
     }
 
     async fn check(&mut self, client: &Client) -> Result<()> {
@@ -227,7 +245,9 @@ impl Plan {
             let volumes = Volumes::list(client).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
             Box::pin(self.find_image_volumes(client, &volumes)).await?;
+            self.find_replaced();
         }
+        self.put_in_sequence();
         self.images = self.pin_images(client).await?;
         check::with_cluster(client, self).await?;
         self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
@@ -275,7 +295,10 @@ impl Plan {
     /// Returns the changes in order, for validation, which finds secrets and configs by name.
     pub(crate) fn changes(&self) -> Result<Vec<Change>> {
         let pruned = self.orphans().filter(|_| self.options.prune);
-        let pruned = pruned.map(|name| Change::RemoveServiceId(self.services[name].id.clone()));
+        let pruned = pruned
+            .map(|name| &self.services[name])
+            .chain(&self.replaced);
+        let pruned = pruned.map(|service| Change::RemoveServiceId(service.id.clone()));
         let networks = self
             .stack
             .networks
@@ -334,6 +357,9 @@ impl Plan {
             };
             keep(kept, before, &mut spec)?;
             self.label_image_volumes(deployed, &mut spec, true)?;
+            if !self.options.force {
+                keep_resolution(before, &mut spec);
+            }
         }
         Ok(spec)
     }

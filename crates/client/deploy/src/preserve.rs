@@ -7,6 +7,7 @@ use compose::{EXTERNAL_LABEL, IMAGE_LABEL, PLATFORM_LABEL, STACK_LABEL};
 use control::image::registry_login;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
+use types::naming::RESOLVE_STARTING_LABEL;
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
 
@@ -62,6 +63,16 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
         container_mut(spec.task.get_or_insert_default())?.mounts = declared;
     }
     Ok(())
+}
+
+/// Leaves out the label that earlier releases did not set, until the tasks are replaced anyway.
+pub(crate) fn keep_resolution(before: &ServiceSpec, spec: &mut ServiceSpec) {
+    let mut labels = before.annotations.iter().map(|a| &a.labels);
+    let had_it = labels.any(|labels| labels.contains_key(RESOLVE_STARTING_LABEL));
+    if !had_it && normalized(spec).map(|spec| spec.task) == normalized(before).map(|old| old.task) {
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        labels.remove(RESOLVE_STARTING_LABEL);
+    }
 }
 
 /// The autoscaler decides how many replicas there are.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use compose::STACK_LABEL;
 use docker_cli::parse::filter::Filters;
+use docker_cli::spec::options;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out::inspect::combine_errors;
@@ -14,6 +15,8 @@ use manager_client::{list, network, out, service};
 use rpc::Refusal;
 use tokio::time::{Instant, sleep};
 use wire::api;
+
+use crate::sequence::joined;
 
 /// How long to retry removing a network that stopping tasks still use.
 const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
@@ -44,13 +47,68 @@ async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
     Ok(listed.iter().map(|n| n.name().to_owned()).collect())
 }
 
+/// Sorts the names of services into groups that stop one after the other. A service stops after all
+/// that depend on it.
+pub fn stop_order(services: &[api::Service]) -> Vec<Vec<String>> {
+    let needs = |service: &api::Service| {
+        let spec = service.spec.clone().unwrap_or_default();
+        let dependencies = options::read(&spec).0.depends_on.into_iter();
+        let owner = joined(&spec).map(str::to_owned);
+        let needed = dependencies.map(|one| one.service).chain(owner);
+        (service.name().to_owned(), needed.collect())
+    };
+    dependents_first(services.iter().map(needs).collect())
+}
+
+fn dependents_first(mut rest: Vec<(String, Vec<String>)>) -> Vec<Vec<String>> {
+    let mut groups = Vec::new();
+    while !rest.is_empty() {
+        let is_needed = |name: &String| rest.iter().any(|(_, needed)| needed.contains(name));
+        let names = rest.iter().map(|(name, _)| name.clone());
+        let (needed, free): (Vec<_>, Vec<_>) = names.partition(is_needed);
+        // The cluster rejects cycles, but one must not keep a service from stopping.
+        let group = if free.is_empty() { needed } else { free };
+        rest.retain(|(name, _)| !group.contains(name));
+        groups.push(group);
+    }
+    groups
+}
+
+/// Removes services in their [`stop_order`]. With `wait.detach`, it does not wait between groups.
+///
+/// # Errors
+/// If a service cannot be removed or does not stop. The other services are still removed.
+pub async fn remove_in_order(
+    client: &Client,
+    services: &[api::Service],
+    wait: &WaitArgs,
+) -> Result<()> {
+    let (began, mut errors) = (Instant::now(), Vec::new());
+    let groups = match wait.detach {
+        true => vec![services.iter().map(|s| s.name().to_owned()).collect()],
+        false => stop_order(services),
+    };
+    for group in groups {
+        // The timeout is for all groups together.
+        let waited = Duration::from_secs(began.elapsed().as_secs());
+        // After a timeout or Ctrl+C, the other groups are removed without waiting.
+        let has_given_up = |error: &CliError| matches!(error, CliError::NotConverged(_));
+        let rest = WaitArgs {
+            detach: wait.detach || errors.iter().any(has_given_up),
+            timeout: wait.timeout.map(|timeout| timeout.saturating_sub(waited)),
+            ..*wait
+        };
+        errors.extend(service::remove_all(client, &group, &rest).await.err());
+    }
+    combine_errors(errors)
+}
+
 /// Removes a stack's services, and then its secrets, configs and networks.
 ///
 /// # Errors
 /// If the stack does not exist, or an object cannot be removed.
 pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
     let services = services(client, Some(stack)).await?;
-    let services: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let networks = networks(client, stack).await?;
     let filter = [format!("label={STACK_LABEL}={stack}")];
     let filters = Filters::parse(&filter, &["label"])?;
@@ -65,7 +123,7 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
             wanted: stack.to_owned(),
         });
     }
-    let mut errors = Vec::from_iter(service::remove_all(client, &services, wait).await.err());
+    let mut errors = Vec::from_iter(remove_in_order(client, &services, wait).await.err());
     for (kind, name) in files {
         match kind.remove(client, &name).await {
             Ok(()) => out::print(&name)?,
@@ -91,5 +149,31 @@ async fn remove_network(client: &Client, name: &str) -> Result<()> {
             }
             done => return done,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(services: &[(&str, &str)]) -> Vec<String> {
+        let needs = |(name, needed): &(&str, &str)| {
+            let needed = needed.split_whitespace().map(str::to_owned);
+            ((*name).to_owned(), needed.collect())
+        };
+        let groups = dependents_first(services.iter().map(needs).collect());
+        groups.iter().map(|group| group.join(" ")).collect()
+    }
+
+    #[test]
+    fn a_service_stops_after_all_that_depend_on_it() {
+        let shop = [
+            ("db", "gone"),
+            ("proxy", "app"),
+            ("app", "db"),
+            ("cron", "db"),
+        ];
+        assert_eq!(order(&shop), ["proxy cron", "app", "db"]);
+        assert_eq!(order(&[("a", "b"), ("b", "a"), ("c", "a")]), ["c", "a b"]);
     }
 }

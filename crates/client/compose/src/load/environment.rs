@@ -66,20 +66,21 @@ impl<'a> EnvFile<'a> {
 /// canonical form.
 pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Result<Value> {
     let mut service = project.model["services"][name].clone();
+    let variables = project.variables_at(&format!("services.{name}"));
     for (key, files_key) in [("environment", "env_file"), ("labels", "label_file")] {
         let mut own = service[key].as_object().cloned().unwrap_or_default();
         for (name, value) in own.iter_mut().filter(|(_, value)| value.is_null()) {
-            *value = project.variables.get(name).cloned().into();
+            *value = variables.get(name).cloned().into();
         }
         let outer = |name: &str| {
             let own = || own.get(name)?.as_str().map(str::to_owned);
-            project.variables.get(name).cloned().or_else(own)
+            variables.get(name).cloned().or_else(own)
         };
         let items = Field::at(format!("services.{name}"), &service).items_of(files_key)?;
         let mut read = Variables::new();
         for file in EnvFile::list(project, items)? {
             if file.is_raw || project.dialect == Dialect::Stack {
-                let lines = file.raw(reader.host, &project.variables)?;
+                let lines = file.raw(reader.host, variables)?;
                 let pairs = lines.iter().filter_map(|line| line.split_once('='));
                 read.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
             } else {

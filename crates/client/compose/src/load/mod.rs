@@ -24,8 +24,9 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use self::origins::Origins;
-use self::reader::{Reader, Scope};
+use self::reader::{IncludedVariables, Reader, Scope};
 use self::select::Selection;
+pub(crate) use self::select::joined_service;
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::{Host, Variables};
@@ -78,6 +79,7 @@ pub struct Project {
     pub(crate) selection: Selection,
     pub(crate) deployed: crate::spec::Deployed,
     files: Vec<PathBuf>,
+    included: IncludedVariables,
 }
 
 impl Project {
@@ -122,6 +124,7 @@ impl Project {
             selection: Selection::default(),
             deployed: <_>::default(),
             files: found.files,
+            included: std::mem::take(&mut reader.included),
         };
         let finished = project.finish(&mut reader, options);
         finished.map_err(|error| project.located(error))?;
@@ -181,6 +184,23 @@ impl Project {
     /// A top-level mapping.
     pub(crate) fn part(&self, key: &str) -> Field<'_> {
         Field::at(key, &self.model[key])
+    }
+
+    /// The variables of the file that declares the service, secret or config that `path` leads to.
+    pub(crate) fn variables_at(&self, mut path: &str) -> &Variables {
+        loop {
+            match (self.included.get(path), path.rsplit_once('.')) {
+                (Some(variables), _) => return variables,
+                (None, Some((parent, _))) if !self.declares(path) => path = parent,
+                (None, _) => return &self.variables,
+            }
+        }
+    }
+
+    /// Whether a path is that of an entry in a top-level mapping. Its name may contain dots.
+    fn declares(&self, path: &str) -> bool {
+        let split = path.split_once('.');
+        split.is_some_and(|(part, name)| self.model[part].get(name).is_some())
     }
 
     pub(crate) fn located(&self, error: ComposeError) -> ComposeError {

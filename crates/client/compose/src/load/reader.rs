@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -49,9 +50,13 @@ pub(super) struct Reader<'a> {
     pub interpolator: Interpolator,
     pub origins: Origins,
     pub warnings: Vec<String>,
+    pub included: IncludedVariables,
     files_read: usize,
     copied: usize,
 }
+
+/// The variables of the included file that declares a service, secret or config, by its path.
+pub(super) type IncludedVariables = BTreeMap<String, Arc<Variables>>;
 
 /// Files that `extends` has read, within one scope.
 type Bases = BTreeMap<PathBuf, Rc<Document>>;
@@ -64,6 +69,7 @@ impl<'a> Reader<'a> {
             interpolator: Interpolator::new(dialect),
             origins: Origins::default(),
             warnings: Vec::new(),
+            included: IncludedVariables::new(),
             files_read: 0,
             copied: 0,
         }
@@ -216,12 +222,25 @@ impl<'a> Reader<'a> {
             parents: &parents,
         };
         let mut model = self.model(&files, &inner)?;
+        self.remember_variables(&model, variables);
         paths::name_build_contexts(&mut model);
         paths::map_model(&mut model, &|path| paths::rebased(path, &dir, scope.dir));
         if let Some(fields) = model.as_object_mut() {
             fields.retain(|key, _| key != "name" && key != "version");
         }
         Ok(model)
+    }
+
+    /// Keeps the variables of an `include` for the keys that name a variable without `$`. A nested
+    /// `include` has come first, and has more variables.
+    fn remember_variables(&mut self, model: &Value, variables: Variables) {
+        let variables = Arc::new(variables);
+        for part in ["services", "secrets", "configs"] {
+            for (name, _) in model[part].as_object().into_iter().flatten() {
+                let entry = self.included.entry(format!("{part}.{name}"));
+                entry.or_insert_with(|| Arc::clone(&variables));
+            }
+        }
     }
 
     /// Adds the variables of env files to those that are set already, which take precedence.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::Value;
+
 use super::{Dialect, Options};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
@@ -43,6 +45,7 @@ pub(super) fn select(
     };
     let mut selected = BTreeSet::new();
     while let Some(name) = open.pop() {
+        let joined = joined_service(services.value, &name);
         let Some(service) = services.get(&name)?.filter(|_| selected.insert(name)) else {
             continue;
         };
@@ -50,7 +53,9 @@ pub(super) fn select(
         if options.dialect == Dialect::Stack || options.no_deps {
             continue;
         }
-        for (other, field, is_required) in dependencies(&service)? {
+        let owner = joined.zip(service.get("network_mode")?);
+        let owner = owner.map(|(other, field)| (other.to_owned(), field, true));
+        for (other, field, is_required) in dependencies(&service)?.into_iter().chain(owner) {
             match (enabled.contains(&other), services.get(&other)?) {
                 (true, _) => open.push(other),
                 _ if !is_required => {}
@@ -72,6 +77,19 @@ pub(super) fn profiles_of(service: &Field<'_>) -> Result<Vec<String>> {
         .iter()
         .map(Field::text)
         .collect()
+}
+
+/// Returns the service whose network namespace a service joins, by its name or `container_name`.
+pub(crate) fn joined_service<'a>(services: &'a Value, name: &str) -> Option<&'a str> {
+    match services[name]["network_mode"].as_str()?.split_once(':')? {
+        ("service", other) => Some(other),
+        ("container", container) => {
+            let mut all = services.as_object()?.iter();
+            let found = all.find(|(_, other)| other["container_name"] == container);
+            found.map(|(other, _)| other.as_str())
+        }
+        _ => None,
+    }
 }
 
 /// Returns a service's dependencies, each with its field and whether it is required.

@@ -92,7 +92,7 @@ impl Build {
                 self.add("file", ["-".to_owned()]);
             }
             "args" => {
-                let variables = &context.project.variables;
+                let variables = context.project.variables_at(&value.path);
                 let valued = |pair: String| match pair.contains('=') {
                     true => Some(pair),
                     false => Some(format!("{pair}={}", variables.get(&pair)?)),
@@ -162,7 +162,10 @@ impl Build {
             let source = if !file.is_empty() {
                 ("src", location(context, &secret, &file)?)
             } else if !variable.is_empty() {
-                let known = context.project.variables.get_key_value(&variable);
+                let known = context
+                    .project
+                    .variables_at(&secret.path)
+                    .get_key_value(&variable);
                 self.env.extend(known.map(|(k, v)| (k.clone(), v.clone())));
                 ("env", variable)
             } else {

@@ -28,7 +28,7 @@ fn file(file: &File) -> String {
     let (before, from) = match &file.source {
         Source::File(path) => (String::new(), path.display().to_string()),
         Source::Text(text) => (format!("printf %s {} | ", word(text)), "-".to_owned()),
-        Source::Variable(name) => (format!("printf %s \"${name}\" | "), "-".to_owned()),
+        Source::Variable(name, _) => (format!("printf %s \"${name}\" | "), "-".to_owned()),
     };
     let labels = file
         .label_pairs

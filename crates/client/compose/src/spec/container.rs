@@ -72,8 +72,9 @@ pub(super) fn entrypoint(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 
 pub(super) fn environment(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
+    let variables = context.project.variables_at(&value.path);
     for pair in value.pairs()? {
-        let variable = env::variable(&pair, |name| context.project.variables.get(name).cloned());
+        let variable = env::variable(&pair, |name| variables.get(name).cloned());
         let variable =
             variable.or_else(|why| value.fail(format!("\"{}\": {why}", env::name(&pair))))?;
         b.flag("env", &pair);
@@ -89,7 +90,7 @@ pub(super) fn env_files(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let mut variables = Vec::new();
     for file in EnvFile::list(project, value.items())? {
         b.flag("env-file", file.path.display());
-        variables.extend(file.raw(b.context.host, &project.variables)?);
+        variables.extend(file.raw(b.context.host, project.variables_at(&value.path))?);
     }
     b.container.env.splice(0..0, variables);
     Ok(())

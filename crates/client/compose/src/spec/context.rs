@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use super::files::File;
+use super::network_mode::Modes;
 use super::{Seed, binds, health, networks};
 use crate::error::{Problem, Result};
 use crate::field::Field;
@@ -32,6 +33,7 @@ pub(super) struct Context<'a> {
     pub jobs: BTreeSet<String>,
     /// The names that `links` give to each service.
     pub link_aliases: BTreeMap<String, BTreeSet<String>>,
+    pub network_modes: Modes,
     /// The bound paths inside the project.
     pub sources: binds::Sources,
     pub notes: RefCell<Notes>,
@@ -44,6 +46,10 @@ impl<'a> Context<'a> {
             host,
             jobs: BTreeSet::new(),
             link_aliases: BTreeMap::new(),
+            network_modes: match project.dialect {
+                Dialect::Compose => Modes::of(project)?,
+                Dialect::Stack => Modes::default(),
+            },
             sources: binds::Sources::default(),
             notes: RefCell::default(),
         };

@@ -4,6 +4,7 @@ use docker_cli::flags::lists::List;
 use docker_cli::flags::policy::Policy;
 use docker_cli::parse::scalar;
 use docker_cli::spec::mode;
+use docker_cli::spec::options::NO_SCHEDULE;
 use wire::api::Platform;
 
 use super::PLATFORM_LABEL;
@@ -36,11 +37,42 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
             "restart_policy" => restart_policy(b, value)?,
             "resources" => resources(b, value)?,
             "placement" => placement(b, value)?,
-            "x-schedule" => schedule(b, value)?,
+            "x-schedule" => {
+                imply_job(b, value)?;
+                schedule(b, value)?;
+            }
             "x-job-deadline" => b.args.options.job_deadline = b.duration("job-deadline", value)?,
             _ if key.starts_with("x-") => {}
             _ => b.context.leave_out(value, REMOVE_HINT),
         }
+    }
+    Ok(())
+}
+
+/// Whether a service's `deploy` section makes it a job: by its mode, or by a schedule without one.
+pub(super) fn is_job(service: &Field<'_>) -> bool {
+    let deploy = &service.value["deploy"];
+    match deploy["mode"].as_str().filter(|mode| !mode.is_empty()) {
+        Some(mode) => mode.ends_with("-job"),
+        None => {
+            let schedule = Field::at("", &deploy["x-schedule"]);
+            !schedule.is_empty() && *schedule.value != NO_SCHEDULE
+        }
+    }
+}
+
+fn imply_job(b: &mut Builder<'_>, schedule: &Field<'_>) -> Result<()> {
+    let mode = b.field.value["deploy"]["mode"].as_str().unwrap_or_default();
+    if mode.is_empty() && is_job(&b.field) {
+        b.mode.push_str("-job");
+        b.flag("mode", b.mode.clone());
+    } else if matches!(mode, "replicated" | "global")
+        && !b.context.jobs.contains(b.name)
+        && *schedule.value != NO_SCHEDULE
+    {
+        return schedule.fail(format!(
+            "only a job has a schedule; write `mode: {mode}-job`"
+        ));
     }
     Ok(())
 }

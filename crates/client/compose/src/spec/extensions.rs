@@ -48,6 +48,11 @@ const NAMED: [&str; 7] = [
 const FREE_FORM: &str =
     "annotations args driver_opts environment extra_hosts labels options sysctls";
 
+/// The endings of plurals and verb forms.
+const ENDINGS: [&str; 12] = [
+    "e", "s", "y", "ed", "es", "ys", "ied", "ies", "ing", "ned", "ning", "ying",
+];
+
 /// Checks all keys of a project.
 pub(super) fn check(context: &Context<'_>) {
     visit(context, &Field::at("", &context.project.model), TOP);
@@ -97,10 +102,18 @@ fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
     }
 }
 
-/// Whether one typing error leads from a name to a key, or two in a long name.
+/// Whether a key is another form of a name, or one typing error away from it, or two from a long
+/// name.
 fn is_similar(key: &str, name: &str) -> bool {
     let errors = if name.len() > "x-copies".len() { 2 } else { 1 };
-    is_within(key.as_bytes(), name.as_bytes(), errors) || (key, name) == ("x-copy", "x-copies")
+    is_within(key.as_bytes(), name.as_bytes(), errors)
+        || stems(key).any(|stem| stems(name).any(|other| stem == other))
+}
+
+/// Returns a word, and what is left of it without each English ending that it has.
+fn stems(word: &str) -> impl Iterator<Item = &str> {
+    let stems = ENDINGS.iter().filter_map(|end| word.strip_suffix(end));
+    stems.chain([word])
 }
 
 /// Whether at most this many insertions, deletions, replacements and swaps turn `a` into `b`.

@@ -66,7 +66,8 @@ pub struct File {
 pub(crate) enum Source {
     File(PathBuf),
     Text(String),
-    Variable(String),
+    /// The name of a variable, and the path of the key that names it.
+    Variable(String, String),
 }
 
 impl File {
@@ -83,8 +84,8 @@ impl File {
         };
         let mut data = match &source {
             Source::Text(text) => text.clone().into_bytes(),
-            Source::Variable(variable) => {
-                let value = context.project.variables.get(variable).cloned();
+            Source::Variable(variable, path) => {
+                let value = context.project.variables_at(path).get(variable).cloned();
                 let unset = || unreadable(&format!("variable {variable}"), &"it is not set");
                 value.ok_or_else(unset)?.into_bytes()
             }
@@ -243,7 +244,7 @@ fn file(context: &Context<'_>, kind: FileKind, name: String, field: &Field<'_>) 
         match key {
             "file" => source = Some(Source::File(context.project.path(&value, &value.text()?)?)),
             "content" => source = Some(Source::Text(value.text()?)),
-            "environment" => source = Some(Source::Variable(value.text()?)),
+            "environment" => source = Some(Source::Variable(value.text()?, value.path)),
             "labels" => pairs = value.pairs()?,
             "template_driver" => template_driver = Some(value.text()?),
             "driver" | "driver_opts" => {

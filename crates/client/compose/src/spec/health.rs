@@ -93,8 +93,7 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
                 format_args!("{} is not restarted when {name} is updated", b.name),
             );
         }
-        let mode = other.value["deploy"]["mode"].as_str().unwrap_or_default();
-        let is_job = mode.ends_with("-job") || context.jobs.contains(&name);
+        let is_job = super::deploy::is_job(&other) || context.jobs.contains(&name);
         let until = match options.text_of("condition")?.as_str() {
             "" | "service_started" => "started",
             COMPLETED => "completed",

@@ -69,7 +69,7 @@ pub(super) const BUILD_HINT: &str =
 pub(super) const REMOVE_HINT: &str = "remove the key";
 const CPU_HINT: &str = "limit the processor time with `cpus`";
 pub(super) const NAMESPACE_HINT: &str =
-    "tasks cannot join each other's namespaces; use `host` in both services, or remove the key";
+    "tasks can share only their network namespace; use `host` in both services, or remove the key";
 const HOOK_HINT: &str = "run the command in the entrypoint, or in a service that others depend on";
 
 #[rustfmt::skip]
@@ -134,9 +134,9 @@ const KEYS: &[Key] = &[
     compose("mem_swappiness", container::setting, ""),
     key("memswap_limit", Rule::Elsewhere, LEFT_OUT, ""),
     refused("models", "run the model server as a service"),
-    key("network_mode", Rule::Convert(networks::mode),
+    key("network_mode", Rule::Convert(super::network_mode::convert),
         Rule::LeftOut("an external network named host, bridge or none"),
-        "`host`, `bridge` and `none` only"),
+        "`host`, `bridge`, `none` or [`service:NAME`](../guides/shared-networks.md)"),
     both("networks", networks::attach_all, "without fixed addresses"),
     missing("oom_kill_disable", "lower `oom_score_adj`"),
     both("oom_score_adj", container::setting, ""),

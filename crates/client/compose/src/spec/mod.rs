@@ -11,7 +11,9 @@ mod files;
 mod health;
 mod keys;
 mod names;
+mod network_mode;
 mod networks;
+mod one_machine;
 mod ports;
 mod routes;
 mod run;
@@ -19,7 +21,7 @@ mod service;
 mod unselected;
 mod volumes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use types::naming::STACK_LABEL;
 use wire::api::{NetworkSpec, ServiceSpec};
@@ -57,6 +59,8 @@ pub struct Stack {
     pub name: String,
     /// The networks to create for the stack. External networks are not listed.
     pub networks: Vec<Network>,
+    /// The file, line and key that declare each external network, by its name in the cluster.
+    pub external_networks: BTreeMap<String, String>,
     /// The secrets and configs to create for the stack.
     pub files: Vec<File>,
     /// The sources inside the project that volumes begin with. The specs do not refer to them yet.
@@ -164,6 +168,9 @@ impl Stack {
             settings: Settings::of_project(&context)?,
         };
         extensions::check(&context);
+        if context.is_compose() {
+            one_machine::check(&context)?;
+        }
         let notes = context.notes.take();
         if !notes.unsupported.is_empty() {
             return Err(ComposeError::Unsupported(notes.unsupported));
@@ -172,6 +179,7 @@ impl Stack {
         let mut stack = Self {
             name: project.name.clone(),
             networks,
+            external_networks: networks::external(&context)?,
             seeds: notes.seeds.into_values().collect(),
             files,
             services,

@@ -1,6 +1,6 @@
 //! Networks, and the names that services have on them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use docker_cli::parse::keyed::labels;
 use serde_json::Value;
@@ -33,39 +33,15 @@ pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
     service.items_of("links")?.iter().map(link).collect()
 }
 
-pub(super) fn mode(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    if b.field
-        .get("networks")?
-        .is_some_and(|networks| !networks.is_empty())
-    {
-        return value.fail("it cannot be combined with networks");
-    }
-    let target = match value.text()?.as_str() {
-        "default" => "bridge".to_owned(),
-        mode if NODE_NETWORKS.contains(&mode) => mode.to_owned(),
-        _ => {
-            b.context.refuse(
-                value,
-                "put both services on one network and connect by service name",
-            );
-            return Ok(());
-        }
-    };
-    b.networks.push(NetworkAttachmentConfig {
-        target,
-        ..<_>::default()
-    });
-    Ok(())
-}
-
 pub(super) fn attach_all(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let mut named = value.named()?.into_iter();
     named.try_for_each(|(name, options)| attach(b, &name, &options))
 }
 
-/// Attaches the service to the project's default network if it has no other network.
+/// Attaches the service to the project's default network if it has no other network, and joins no
+/// other service's.
 pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
-    match b.networks.is_empty() {
+    match b.networks.is_empty() && b.args.run.network_mode.is_none() {
         true => attach(b, "default", &Field::at(&b.field.path, &Value::Null)),
         false => Ok(()),
     }
@@ -156,7 +132,7 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
     if !declared.iter().any(|(name, _)| *name == "default") {
         declared.insert(0, ("default", Field::at("networks.default", &Value::Null)));
     }
-    let (mut networks, mut given) = (Vec::new(), std::collections::BTreeMap::new());
+    let (mut networks, mut given) = (Vec::new(), BTreeMap::new());
     for (name, field) in declared {
         let full = context.project.full_name(name, &field)?;
         let name = name_in_cluster(context, name, &field)?;
@@ -173,6 +149,22 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
         }
     }
     Ok(networks)
+}
+
+/// Returns where each external network is declared, by its name in the cluster.
+pub(super) fn external(context: &Context<'_>) -> Result<BTreeMap<String, String>> {
+    let mut places = BTreeMap::new();
+    for (name, field) in context.project.part("networks").map()? {
+        if is_external(&field)? {
+            let place = format!(
+                "{}: {}",
+                context.project.origins.find(&field.path),
+                field.path
+            );
+            places.insert(name_in_cluster(context, name, &field)?, place);
+        }
+    }
+    Ok(places)
 }
 
 fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Network> {

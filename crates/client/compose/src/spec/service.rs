@@ -12,6 +12,7 @@ use docker_cli::parse::{env, scalar};
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::error::SpecError;
 use docker_cli::spec::{build, mode};
+use types::naming::RESOLVE_STARTING_LABEL;
 use wire::api::{ContainerSpec, NetworkAttachmentConfig, Platform, ServiceSpec};
 
 use super::context::Context;
@@ -68,6 +69,7 @@ pub(super) fn convert<'a>(
         keys::apply(&mut builder, key, &value)?;
     }
     networks::attach_default(&mut builder)?;
+    super::network_mode::finish(&mut builder)?;
     mounts::inherit(&mut builder)?;
     placement::warn_of_unused_keys(&builder)?;
     deploy::defaults(&mut builder)?;
@@ -174,6 +176,10 @@ impl Builder<'_> {
             [of_stack.clone(), format!("{IMAGE_LABEL}={image}")],
         );
         self.add(List::ContainerLabel, [of_stack]);
+        let own_choice = &self.field.value["deploy"]["labels"][RESOLVE_STARTING_LABEL];
+        if self.context.is_compose() && own_choice.is_null() {
+            self.add(List::Label, [format!("{RESOLVE_STARTING_LABEL}=true")]);
+        }
         let spec = self.spec(&name, &image).or_else(|error| match error {
             SpecError::Flag { flag, value, why } => self
                 .field

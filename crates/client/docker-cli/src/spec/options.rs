@@ -20,7 +20,7 @@ use crate::parse::scalar;
 const STRATEGY_OF_CLUSTER: &str = "default";
 
 /// The value of `--schedule` that removes the schedule.
-const NO_SCHEDULE: &str = "none";
+pub const NO_SCHEDULE: &str = "none";
 
 /// Flags with one value.
 #[derive(Debug, Clone, Default, Args)]

@@ -1,0 +1,179 @@
+//! The key `network_mode`: a network of the node, or the network namespace of another service.
+
+use std::collections::BTreeSet;
+
+use docker_cli::flags::lists::List;
+use types::network::NODE_NETWORKS;
+use types::shared_network::{SERVICE_PREFIX, SHAREABLE};
+use wire::api::NetworkAttachmentConfig;
+
+use super::networks;
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::Field;
+use crate::load::Project;
+
+/// The keys that belong to a network namespace. Docker rejects them for a container that joins one.
+const KEYS_OF_OWNER: [&str; 5] = ["ports", "hostname", "dns", "extra_hosts", "x-routes"];
+
+const OWNER_HINT: &str = "move the key to the service whose network namespace this one joins";
+
+const CONTAINER_HINT: &str =
+    "add the container to this project as a service, and write `service:NAME`";
+
+const MODE_HINT: &str = "write host, bridge, none or service:NAME, or name a network in `networks`";
+
+const LINK_HINT: &str = "remove `network_mode` to put both services on the project's network";
+
+/// What the network modes of some services mean for others.
+#[derive(Default)]
+pub(super) struct Modes {
+    /// The services whose network namespace another one joins.
+    owners: BTreeSet<String>,
+    /// The services on the default bridge that have a link to one another.
+    linked: BTreeSet<String>,
+}
+
+impl Modes {
+    pub(super) fn of(project: &Project) -> Result<Self> {
+        let mut modes = Self::default();
+        for (name, service) in project.part("services").map()? {
+            // A member in a profile that is not in use must not restrict its owner.
+            let is_in_use = project.selection.selected.contains(name)
+                || project.deployed.is_member(&project.service_name(name));
+            if is_in_use && let Ok(Some(owner)) = owner(project, name) {
+                modes.owners.insert(owner);
+            }
+            for (other, _) in networks::links(&service)? {
+                if is_on_bridge(project, name) && is_on_bridge(project, &other) {
+                    modes.linked.extend([name.to_owned(), other]);
+                }
+            }
+        }
+        Ok(modes)
+    }
+}
+
+fn is_on_bridge(project: &Project, service: &str) -> bool {
+    let mode = &project.model["services"][service]["network_mode"];
+    matches!(mode.as_str(), Some("bridge" | "default"))
+}
+
+/// Follows a chain of `service:` modes to the service that has the namespace. The error is a cycle.
+fn owner(project: &Project, member: &str) -> std::result::Result<Option<String>, String> {
+    let (mut chain, mut last) = (vec![member], member);
+    while let Some(next) = crate::load::joined_service(&project.model["services"], last) {
+        let is_cycle = chain.contains(&next);
+        chain.push(next);
+        if is_cycle {
+            return Err(chain.join(" -> "));
+        }
+        last = next;
+    }
+    Ok((last != member).then(|| last.to_owned()))
+}
+
+/// Converts `network_mode` in the Compose dialect.
+pub(super) fn convert(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let (context, networks) = (b.context, b.field.get("networks")?);
+    if networks.is_some_and(|networks| !networks.is_empty()) {
+        return value.fail("it cannot be combined with networks");
+    }
+    match owner(context.project, b.name) {
+        Ok(Some(owner)) => return join(b, value, &owner),
+        Ok(None) => {}
+        Err(cycle) => return value.fail(format!("the services form a cycle: {cycle}")),
+    }
+    match value.text()?.as_str() {
+        "default" | "bridge" => bridge(b, value)?,
+        mode if NODE_NETWORKS.contains(&mode) => attach(b, mode),
+        mode if mode.starts_with("container:") => {
+            let why = "no service of the project has this container_name";
+            context.refuse_because(value, why, CONTAINER_HINT);
+        }
+        _ => context.refuse(value, MODE_HINT),
+    }
+    Ok(())
+}
+
+fn attach(b: &mut Builder<'_>, target: &str) {
+    b.networks.push(NetworkAttachmentConfig {
+        target: target.to_owned(),
+        ..<_>::default()
+    });
+}
+
+/// Links do not work between the bridges of two nodes, so linked services get the default network.
+fn bridge(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    let links = networks::links(&b.field)?;
+    if let Some((other, _)) = links.iter().find(|l| !is_on_bridge(context.project, &l.0)) {
+        let why = format!("`links` cannot reach {other}, which is not on the default bridge");
+        context.refuse_because(value, why, LINK_HINT);
+    }
+    if context.network_modes.linked.contains(b.name) {
+        let what = "the service is put on the project's default network, so that `links` works";
+        context.warn(value, what);
+    } else {
+        attach(b, "bridge");
+    }
+    Ok(())
+}
+
+fn join(b: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()> {
+    let context = b.context;
+    let Some(declared) = context.declared("services", owner)? else {
+        return value.fail(format!("service \"{owner}\" is not defined"));
+    };
+    for key in KEYS_OF_OWNER {
+        if let Some(field) = b.field.get(key)?.filter(|field| !field.is_empty()) {
+            let why = format!("the service shares the network namespace of {owner}");
+            context.refuse_because(&field, why, OWNER_HINT);
+        }
+    }
+    let full = context.project.service_name(owner);
+    set(b, format!("{SERVICE_PREFIX}{full}"));
+    let dependency = &b.field.value["depends_on"][owner];
+    if is_tunnel_with_check(&declared) && dependency["condition"] != "service_healthy" {
+        let what = format!(
+            "{} can send traffic before {owner} is healthy; to prevent that, add {owner} to \
+             depends_on with `condition: service_healthy`",
+            b.name
+        );
+        context.warn(value, what);
+    }
+    let is_linked = networks::links(&b.field)?.iter().any(|l| l.0 == owner);
+    if dependency.is_null() && !is_linked {
+        b.add(List::DependsOn, [format!("{full}:started")]);
+    }
+    Ok(())
+}
+
+/// Whether a service may change its routes after it has started, and says when it is done.
+fn is_tunnel_with_check(service: &Field<'_>) -> bool {
+    let added = service.value["cap_add"].to_string().to_uppercase();
+    let check = &service.value["healthcheck"];
+    let may_route = added.contains("NET_ADMIN") || service.value["privileged"] == true;
+    may_route && !check["test"].is_null() && check["disable"] != true
+}
+
+fn set(b: &mut Builder<'_>, mode: String) {
+    b.flag("network-mode", &mode);
+    b.args.run.network_mode = Some(mode);
+}
+
+/// Marks an owner as shareable. In the stack dialect, which leaves the key out, warns a member.
+pub(super) fn finish(b: &mut Builder<'_>) -> Result<()> {
+    let context = b.context;
+    if context.is_compose() {
+        if context.network_modes.owners.contains(b.name) {
+            set(b, SHAREABLE.to_owned());
+        }
+    } else if let Ok(Some(owner)) = owner(context.project, b.name)
+        && let Some(value) = b.field.get("network_mode")?
+    {
+        let what = format!("its traffic does not pass through {owner}; deploy with `compose up`");
+        context.warn(&value, what);
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Warns of settings that assume that all services run on one machine.
+
+use super::context::Context;
+use crate::error::Result;
+use crate::field::Field;
+
+const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+
+/// Checks the selected services. A global service is meant to act on each node, so it is skipped.
+pub(super) fn check(context: &Context<'_>) -> Result<()> {
+    let mut services = context.project.part("services").map()?;
+    services.retain(|(name, service)| {
+        let mode = service.value["deploy"]["mode"].as_str().unwrap_or_default();
+        context.project.selection.selected.contains(*name) && !mode.starts_with("global")
+    });
+    for (_, service) in &services {
+        docker_socket(context, service)?;
+    }
+    host_network(context, &services)
+}
+
+fn docker_socket(context: &Context<'_>, service: &Field<'_>) -> Result<()> {
+    for mount in service.items_of("volumes")? {
+        if DOCKER_SOCKETS
+            .iter()
+            .any(|path| mount.value["source"] == *path)
+        {
+            let what = "this socket shows only the containers of the task's own node, and they \
+                        have no com.docker.compose labels; to route requests to services on all \
+                        nodes, use x-routes or the discovery socket (swarmd --api …,read-only)";
+            context.warn(&mount, what);
+        }
+    }
+    Ok(())
+}
+
+fn host_network(context: &Context<'_>, services: &[(&str, Field<'_>)]) -> Result<()> {
+    let all = services.iter();
+    let mut on_host = all.filter(|(_, service)| service.value["network_mode"] == "host");
+    let Some((first, first_service)) = on_host.next() else {
+        return Ok(());
+    };
+    let constraints = |service: &Field<'_>| {
+        let found = service.value.pointer("/deploy/placement/constraints");
+        found.cloned()
+    };
+    for (name, service) in on_host {
+        // The user has chosen the nodes of both.
+        let is_placed = constraints(service)
+            .and(constraints(first_service))
+            .is_some();
+        if let Some(mode) = service.get("network_mode")?.filter(|_| !is_placed) {
+            let what = format!(
+                "{name} and {first} may run on different nodes, and then cannot reach each other \
+                 at 127.0.0.1; to keep them together, write `network_mode: service:{first}`"
+            );
+            context.warn(&mode, what);
+        }
+    }
+    Ok(())
+}
