@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, value_parser};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use types::Timestamp;
+use types::level::MIDDLEWARE;
 use wire::swarm::v1::{
     DisableIngressRequest, EnableIngressRequest, GetIngressRequest, IngressSettings, IngressStatus,
     ListRoutesRequest, ProxyStatus, RouteStatus,
@@ -76,6 +77,9 @@ pub(crate) struct EnableArgs {
     /// Write a line for each request to a file on its entry node
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     access_log: Option<bool>,
+    /// Turn the Traefik labels of services into routes
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    traefik_labels: Option<bool>,
     /// Port for HTTP (default 80)
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     http_port: Option<u16>,
@@ -113,6 +117,7 @@ impl EnableArgs {
             trusted_proxies: self.trusted_proxy.map_or(old.trusted_proxies, list),
             proxy_protocol: self.proxy_protocol.unwrap_or(old.proxy_protocol),
             access_log: self.access_log.unwrap_or(old.access_log),
+            traefik_labels: self.traefik_labels.unwrap_or(old.traefik_labels),
             acme_directory,
             acme_email: self.acme_email.unwrap_or(old.acme_email).trim().to_owned(),
             acme_roots: acme_roots.trim_start_matches('\u{feff}').to_owned(),
@@ -154,9 +159,17 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
+    let traefik_labels = args.traefik_labels;
+    // An older leader would ignore the setting.
+    if traefik_labels == Some(true) && deploy::feature_level(client).await? < MIDDLEWARE {
+        return Err(CliError::Failed(format!(
+            "--traefik-labels needs feature level {MIDDLEWARE}\nhint: upgrade all managers first"
+        )));
+    }
     let settings = args.apply(status(client).await?.settings.unwrap_or_default())?;
     let request = EnableIngressRequest {
         settings: Some(settings.clone()),
+        traefik_labels,
     };
     call("enable the ingress", client.ingress().enable(request)).await?;
     let deadline = Instant::now() + START_TIMEOUT;

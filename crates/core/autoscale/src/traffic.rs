@@ -75,7 +75,7 @@ pub(crate) fn is_entry(state: &State, node: NodeId) -> bool {
 fn has_route(state: &State, service: ServiceId, address: &str) -> bool {
     let service = state.services().get(service);
     let mut routes = service.iter().flat_map(|s| s.spec.options.routes.values());
-    routes.any(|route| address.strip_prefix(&route.host) == Some(&route.path))
+    routes.any(|route| route.address() == address)
 }
 
 impl Traffic {

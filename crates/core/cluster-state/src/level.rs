@@ -148,6 +148,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
             Some(types::level::WEBHOOK_DELIVERY)
         }
+        Object::Ingress(ingress) if ingress.settings.has_traefik_labels => {
+            Some(types::level::MIDDLEWARE)
+        }
         _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
     }

@@ -524,6 +524,9 @@ impl<'a> Explainer<'a> {
             .iter()
             .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
             .map(|p| match p.kind {
+                types::ingress::PLUGIN_KIND if p.name != types::ingress::PLUGIN_NAME => {
+                    "support for HTTPS to its tasks, which needs swarmd 0.4.0".to_owned()
+                }
                 types::ingress::PLUGIN_KIND => {
                     "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
                         .to_owned()

@@ -275,6 +275,9 @@ fn network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static 
     if !spec.options.routes.is_empty() {
         add(ingress::PLUGIN_KIND, ingress::PLUGIN_NAME);
     }
+    if spec.options.routes.values().any(|route| route.tls) {
+        add(ingress::PLUGIN_KIND, ingress::MIDDLEWARE_PLUGIN_NAME);
+    }
 }
 
 fn mounts_cluster_volume(task: &Task) -> bool {

@@ -24,6 +24,18 @@ pub fn plugin() -> PluginDescription {
     }
 }
 
+/// The name of the plugin that a node lists if its proxy knows the keys of
+/// [`route::Route::is_extended`].
+pub const MIDDLEWARE_PLUGIN_NAME: &str = "middleware";
+
+/// Returns the plugin with the name [`MIDDLEWARE_PLUGIN_NAME`].
+pub fn middleware_plugin() -> PluginDescription {
+    PluginDescription {
+        name: MIDDLEWARE_PLUGIN_NAME.to_owned(),
+        ..plugin()
+    }
+}
+
 /// The ingress. A cluster has one from the first time that it is enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ingress {
@@ -77,6 +89,8 @@ pub struct IngressSettings {
     pub has_access_log: bool,
     /// Whether the connections of trusted proxies begin with a PROXY protocol header.
     pub has_proxy_protocol: bool,
+    /// Whether Traefik's labels become routes.
+    pub has_traefik_labels: bool,
 }
 
 /// The status of a node's proxy, as the node reports it.

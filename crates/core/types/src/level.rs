@@ -119,6 +119,9 @@ pub const STORED_CONTENT: u32 = 4;
 /// Repositories are checked on a schedule, a backup can be verified, and a dump may have a timeout.
 pub const BACKUP_CHECKS: u32 = 4;
 
+/// A route may have middleware, a scheme and a rule, and Traefik's labels may become routes.
+pub const MIDDLEWARE: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

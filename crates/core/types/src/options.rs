@@ -171,10 +171,7 @@ pub struct OptionError {
 impl ServiceOptions {
     /// How long a stopping task may finish the requests of its routes; `None` without routes.
     pub fn drain(&self) -> Option<Duration> {
-        let routes = self
-            .routes
-            .values()
-            .filter(|route| route.redirect.is_none());
+        let routes = self.routes.values().filter(|route| route.has_tasks());
         routes
             .map(|route| route.drain.unwrap_or(route::DRAIN_DEFAULT))
             .max()

@@ -234,6 +234,12 @@ fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
         drain: _,
         weight: _,
         sticky: _,
+        tls: _,
+        scheme: _,
+        rule: _,
+        priority: _,
+        router: _,
+        middlewares: _,
     } = route;
     if !stack.hosts.iter().any(|granted| covers(granted, host)) {
         return not_granted(stack, "host", host);

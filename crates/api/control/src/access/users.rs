@@ -10,7 +10,7 @@ use types::access::{
     Credential, CredentialKind, Login, Owned, Quota, Role, Stack, User, UserAuthority,
 };
 use types::id::{AuthorityId, StackId, UserId};
-use types::route::Route;
+use types::route::{ANY_HOST, Route};
 use types::{Annotations, Entropy, Meta, SecretBytes};
 use wire::swarm::v1 as pb;
 
@@ -290,7 +290,7 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
         let host = given.to_lowercase();
         if !format!("host={host},port=1")
             .parse()
-            .is_ok_and(|r: Route| r.host == host)
+            .is_ok_and(|r: Route| r.host == host && host != ANY_HOST)
         {
             return invalid(format!("{given:?} is not a host name"));
         }

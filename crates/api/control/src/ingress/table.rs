@@ -78,7 +78,7 @@ fn former_upstream(service: &Service, route: &Route, task: &Task) -> Option<Upst
     let in_spec = |spec: &ServiceSpec| {
         let mut routes = spec.options.routes.values();
         let same = routes.find(|r| r.host == route.host && r.path == route.path);
-        let former = same.filter(|same| same.redirect.is_none()).map(upstream);
+        let former = same.filter(|same| same.has_tasks()).map(upstream);
         former.filter(|former| *former != upstream(route))
     };
     let (own, previous) = (&*task.service_spec, service.previous_spec.as_deref());
@@ -202,7 +202,7 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
         tasks: BTreeMap::new(),
         entry: is_entry(ingress, node).then(|| entry(state, ingress)),
     };
-    for (service, route) in all_routes(state).filter(|(_, route)| route.redirect.is_none()) {
+    for (service, route) in all_routes(state).filter(|(_, route)| route.has_tasks()) {
         for (task, _) in serving(state, service.id).filter(|(_, node)| *node == id) {
             let local = table.tasks.entry(task.id.to_string()).or_default();
             let former = former_upstream(service, route, task);

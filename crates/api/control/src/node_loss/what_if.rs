@@ -210,7 +210,7 @@ fn failed_routes(
     let failures = routes.filter_map(|(service, route)| {
         let name = &service.spec.annotations.name;
         // The proxy answers a redirect by itself.
-        let impact = (impacts.get(name.as_str())).filter(|_| route.redirect.is_none());
+        let impact = (impacts.get(name.as_str())).filter(|_| route.has_tasks());
         let (cause, dependency) = match impact {
             _ if is_only_entry => (Cause::NoEntryNode, ""),
             Some(impact) if services::is_down(impact) => (Cause::NoTask, ""),

@@ -768,6 +768,9 @@ pub struct IngressSettings {
     /// Whether the connections of trusted proxies begin with a PROXY protocol header.
     #[prost(bool, tag = "121")]
     pub proxy_protocol: bool,
+    /// Whether Traefik's labels become routes.
+    #[prost(bool, tag = "440")]
+    pub traefik_labels: bool,
 }
 /// The ingress proxy of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3337,6 +3340,9 @@ pub struct HoldingsRequest {}
 pub struct EnableIngressRequest {
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<IngressSettings>,
+    /// Replaces the field of `settings`, which an older client would clear. Absent to keep the value.
+    #[prost(bool, optional, tag = "440")]
+    pub traefik_labels: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnableIngressResponse {}
@@ -3415,6 +3421,9 @@ pub struct RouteStatus {
     /// Why the proxy last answered 502 or 503 within that minute; empty if it did not.
     #[prost(string, tag = "123")]
     pub last_error: ::prost::alloc::string::String,
+    /// The kinds of its middleware, in order.
+    #[prost(string, repeated, tag = "440")]
+    pub middlewares: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}

@@ -25,6 +25,7 @@ impl From<&IngressSettings> for v1::IngressSettings {
             acme_roots: settings.acme_roots.clone(),
             access_log: settings.has_access_log,
             proxy_protocol: settings.has_proxy_protocol,
+            traefik_labels: settings.has_traefik_labels,
         }
     }
 }
@@ -42,6 +43,7 @@ impl From<v1::IngressSettings> for IngressSettings {
             acme_roots: settings.acme_roots,
             has_access_log: settings.access_log,
             has_proxy_protocol: settings.proxy_protocol,
+            has_traefik_labels: settings.traefik_labels,
         }
     }
 }

@@ -26,6 +26,7 @@ impl Gen {
                 acme_roots: self.text(),
                 has_access_log: self.flip(),
                 has_proxy_protocol: self.flip(),
+                has_traefik_labels: self.flip(),
             },
             account: self.secret_bytes(),
             thumbprint: self.text(),

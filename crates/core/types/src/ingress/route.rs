@@ -1,9 +1,18 @@
 //! Routes, which map the host and path of HTTP requests to a service.
 
+mod fields;
+pub mod middleware;
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 use std::time::Duration;
+
+pub use self::fields::quote;
+use self::middleware::{MIDDLEWARES, MiddlewareKey};
+use crate::level;
 
 /// The key prefix of route labels. The rest of the key is the name of the route.
 pub const LABEL_PREFIX: &str = "swarm.route.";
@@ -11,19 +20,53 @@ pub const LABEL_PREFIX: &str = "swarm.route.";
 /// The default of [`Route::drain`].
 pub const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
 
+/// The host of a route that takes the requests for all hosts without a route.
+pub const ANY_HOST: &str = "*";
+
 const DRAIN_MAX: Duration = Duration::from_secs(60 * 60);
 const HOST_BYTES_MAX: usize = 253;
 const PATH_BYTES_MAX: usize = 1_024;
 const WEIGHT_MAX: u16 = 1_000;
 
+/// The keys other than those of middleware, for errors.
+const KEYS: &str = "host, path, port, protocol, scheme, match, priority, strip, check, drain, \
+                    certificate, redirect, weight, sticky";
+
+/// The schemes over which a route is served.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Scheme {
+    /// HTTPS. Plain requests are redirected.
+    #[default]
+    Https,
+    /// Plain HTTP only.
+    Http,
+    /// Both.
+    Both,
+}
+
+impl Scheme {
+    /// Returns whether a request can have both schemes.
+    pub fn overlaps(self, other: Self) -> bool {
+        self == other || self == Self::Both || other == Self::Both
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Https => "https",
+            Self::Http => "http",
+            Self::Both => "both",
+        }
+    }
+}
+
 /// A route, written `HOST[/PATH]:PORT[,KEY=VALUE…]` or with keys only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Route {
-    /// A name in lower case, `*.` and a name, or an IPv4 address.
+    /// A name in lower case, `*.` and a name, an IPv4 address, or [`ANY_HOST`].
     pub host: String,
     /// A prefix of whole segments without a final slash; empty for all paths.
     pub path: String,
-    /// The port of the tasks; 0 for a redirect.
+    /// The port of the tasks; 0 if the proxy answers all requests itself.
     pub port: u16,
     /// The host that clients are redirected to.
     pub redirect: Option<String>,
@@ -41,16 +84,128 @@ pub struct Route {
     pub weight: Option<u16>,
     /// Whether a cookie keeps a client with one task.
     pub sticky: bool,
+    /// Whether the tasks speak HTTPS.
+    pub tls: bool,
+    /// The schemes that clients may use.
+    pub scheme: Scheme,
+    /// A further condition for requests, in the syntax of `ingress_routes::Rule`.
+    pub rule: Option<String>,
+    /// The precedence among the routes with this host and path; the highest wins.
+    pub priority: Option<i64>,
+    /// The middlewares with their options, in the order in which a request passes them.
+    pub middlewares: Vec<MiddlewareKey>,
+    /// The Traefik router that the leader derived this route from.
+    pub router: Option<String>,
 }
 
 impl Route {
-    /// Returns the host and path. Only weighted routes may share them.
+    /// Returns the name of the route in lists and metrics: its host and path, after `http://` if it
+    /// is for plain HTTP only, and followed by its rule.
     pub fn address(&self) -> String {
-        format!("{}{}", self.host, self.path)
+        address(self.scheme, &self.host, &self.path, self.rule.as_deref())
+    }
+
+    /// Returns whether two routes are for the same requests. Only weighted routes may be.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        (&self.host, &self.path, &self.rule) == (&other.host, &other.path, &other.rule)
+            && self.priority.unwrap_or(0) == other.priority.unwrap_or(0)
+            && self.scheme.overlaps(other.scheme)
+    }
+
+    /// Returns whether requests are forwarded to tasks.
+    pub fn has_tasks(&self) -> bool {
+        self.port != 0
+    }
+
+    /// Returns the middleware keys that decide who may reach the tasks.
+    pub fn protections(&self) -> impl Iterator<Item = &MiddlewareKey> {
+        let all = self.middlewares.iter();
+        all.filter(|(key, _)| middleware::is_protection(key))
+    }
+
+    /// Returns whether some clients are refused.
+    pub fn is_protected(&self) -> bool {
+        self.protections().next().is_some()
+    }
+
+    /// Returns whether the route uses a key that the proxies of release 0.3.0 do not know.
+    pub fn is_extended(&self) -> bool {
+        self.host == ANY_HOST
+            || self.tls
+            || self.scheme != Scheme::Https
+            || self.rule.is_some()
+            || self.priority.is_some()
+            || self.router.is_some()
+            || !self.middlewares.is_empty()
+    }
+
+    /// Returns the feature level that the route's keys need, with their name in errors, if it is
+    /// above that of routes.
+    pub fn level(&self) -> Option<(u32, &'static str)> {
+        let name = "a route with middleware, a scheme, a rule or HTTPS to its tasks";
+        self.is_extended().then_some((level::MIDDLEWARE, name))
+    }
+
+    /// Returns what a task's node needs to probe and drain the task. A node of release 0.3.0 would
+    /// discard a route with any newer key.
+    pub fn for_node(&self) -> Self {
+        Self {
+            host: match self.host.as_str() {
+                ANY_HOST => "localhost".to_owned(),
+                host => host.to_owned(),
+            },
+            path: self.path.clone(),
+            port: self.port,
+            h2c: self.h2c,
+            tls: self.tls,
+            check: self.check.clone(),
+            drain: self.drain,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the keys of [`Self::is_extended`].
+    fn set_extended(&mut self, key: &str, value: &str) -> Result<(), String> {
+        if value.contains(char::is_control) {
+            return Err(format!(
+                "the value of {key:?} has a line break or another control character"
+            ));
+        }
+        match key {
+            "scheme" => {
+                let mut all = [Scheme::Https, Scheme::Http, Scheme::Both].into_iter();
+                let invalid = || format!("scheme {value:?} is not https, http or both");
+                self.scheme = all.find(|s| s.name() == value).ok_or_else(invalid)?;
+            }
+            "match" => self.rule = Some(value.to_owned()),
+            "priority" => {
+                let invalid = |_| format!("priority {value:?} is not a whole number");
+                self.priority = Some(value.parse().map_err(invalid)?);
+            }
+            "router" => self.router = Some(value.to_owned()),
+            _ if MIDDLEWARES.contains(&middleware::kind(key))
+                && key
+                    .bytes()
+                    .all(|b| b.is_ascii_lowercase() || b".-".contains(&b)) =>
+            {
+                self.middlewares.push((key.to_owned(), value.to_owned()));
+            }
+            _ => {
+                // Not the whole field, which may be the rest of a list of password hashes.
+                let key = key.split(':').next().unwrap_or_default();
+                return Err(format!(
+                    "unknown key {key:?}; use {KEYS} or a middleware ({}), and put a value with \
+                     commas in double quotes",
+                    MIDDLEWARES.join(", ")
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         match key {
+            "host" if value == ANY_HOST => value.clone_into(&mut self.host),
             "host" => self.host = host(value)?,
             "path" => path(value)?
                 .trim_end_matches('/')
@@ -60,8 +215,10 @@ impl Route {
                 self.port = port.ok_or_else(|| format!("{value:?} is not a port"))?;
             }
             "redirect" => self.redirect = Some(host(value)?),
-            "protocol" if ["http", "h2c"].contains(&value) => self.h2c = value == "h2c",
-            "protocol" => return Err(format!("protocol {value:?} is not http or h2c")),
+            "protocol" if ["http", "h2c", "https"].contains(&value) => {
+                (self.h2c, self.tls) = (value == "h2c", value == "https");
+            }
+            "protocol" => return Err(format!("protocol {value:?} is not http, https or h2c")),
             "strip" => self.strip = value.parse().map_err(|_| "strip must be true or false")?,
             "check" => self.check = Some(path(value)?.to_owned()),
             "drain" => self.drain = Some(drain(value)?),
@@ -73,12 +230,7 @@ impl Route {
                 self.weight = Some(weight.ok_or_else(invalid)?);
             }
             "sticky" => self.sticky = value.parse().map_err(|_| "sticky must be true or false")?,
-            _ => {
-                return Err(format!(
-                    "unknown key {key:?}; use host, path, port, protocol, strip, check, drain, \
-                     certificate, redirect, weight or sticky"
-                ));
-            }
+            _ => self.set_extended(key, value)?,
         }
         Ok(())
     }
@@ -97,10 +249,19 @@ impl Route {
     }
 
     fn checked(self) -> Result<Self, String> {
-        let for_tasks = self.port != 0 || self.h2c || self.check.is_some() || self.drain.is_some();
+        let has_protocol = self.h2c || self.tls;
+        let for_tasks =
+            self.port != 0 || has_protocol || self.check.is_some() || self.drain.is_some();
+        let mut keys = self.middlewares.iter();
+        let needs_port = for_tasks || !keys.any(|(key, _)| middleware::is_answer(key));
         let problem = match &self.redirect {
             _ if self.host.is_empty() => "a host is required",
-            None if self.port == 0 => "a port is required, as in shop.example.com:8000",
+            _ if self.host == ANY_HOST && self.certificate.is_some() => {
+                "a route for any host has no certificate"
+            }
+            None if self.port == 0 && needs_port => {
+                "a port is required, as in shop.example.com:8000"
+            }
             Some(_) if for_tasks => "a redirect has no port, protocol, check or drain",
             Some(_) if self.weight.is_some() || self.sticky => {
                 "a redirect has no weight and is not sticky"
@@ -112,6 +273,19 @@ impl Route {
             _ => return Ok(self),
         };
         Err(problem.to_owned())
+    }
+}
+
+/// Formats the name of a route. See [`Route::address`].
+pub fn address(scheme: Scheme, host: &str, path: &str, rule: Option<&str>) -> String {
+    let scheme = if scheme == Scheme::Http {
+        "http://"
+    } else {
+        ""
+    };
+    match rule {
+        Some(rule) => format!("{scheme}{host}{path} {rule}"),
+        None => format!("{scheme}{host}{path}"),
     }
 }
 
@@ -145,7 +319,7 @@ fn path(text: &str) -> Result<&str, String> {
 }
 
 /// Reads a duration such as `90s` or `1m30s`.
-pub(crate) fn seconds(text: &str) -> Option<Duration> {
+pub fn seconds(text: &str) -> Option<Duration> {
     let seconds = |part: &str| {
         let units = [('s', 1), ('m', 60), ('h', 3_600)];
         let (number, unit) = units
@@ -167,26 +341,33 @@ impl FromStr for Route {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut route = Self::default();
-        for (at, part) in text.split(',').map(str::trim).enumerate() {
-            match part.split_once('=').filter(|(key, _)| !key.contains('/')) {
-                Some((key, value)) => route.set(key.trim(), value.trim())?,
-                None if at == 0 => route.set_short(part)?,
-                None if ["strip", "sticky"].contains(&part) => route.set(part, "true")?,
-                None => route.set(part, "")?,
+        for (at, (key, value)) in fields::split(text)?.into_iter().enumerate() {
+            match value {
+                Some(value) => route.set(key, &value)?,
+                None if at == 0 => route.set_short(key)?,
+                None if ["strip", "sticky"].contains(&key) => route.set(key, "true")?,
+                None => route.set(key, "")?,
             }
         }
         route.checked()
     }
 }
 
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "host={}", self.host)?;
+impl Route {
+    /// Returns the keys that are set with their values, in the order in which they are written.
+    pub fn fields(&self) -> Vec<(&str, String)> {
+        let scheme = Some(self.scheme).filter(|scheme| *scheme != Scheme::Https);
         let fields = [
+            ("host", Some(self.host.clone())),
             ("path", (!self.path.is_empty()).then(|| self.path.clone())),
             ("port", (self.port != 0).then(|| self.port.to_string())),
             ("redirect", self.redirect.clone()),
             ("protocol", self.h2c.then(|| "h2c".to_owned())),
+            ("protocol", self.tls.then(|| "https".to_owned())),
+            ("scheme", scheme.map(|scheme| scheme.name().to_owned())),
+            ("match", self.rule.clone()),
+            ("priority", self.priority.map(|number| number.to_string())),
+            ("router", self.router.clone()),
             ("strip", self.strip.then(|| "true".to_owned())),
             ("check", self.check.clone()),
             ("drain", self.drain.map(|d| format!("{}s", d.as_secs()))),
@@ -194,64 +375,23 @@ impl fmt::Display for Route {
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("sticky", self.sticky.then(|| "true".to_owned())),
         ];
-        for (key, value) in fields {
-            value.map_or(Ok(()), |value| write!(f, ",{key}={value}"))?;
-        }
-        Ok(())
+        let set = fields.into_iter();
+        let set = set.filter_map(|(key, value)| Some((key, value?)));
+        let middlewares = self.middlewares.iter();
+        set.chain(middlewares.map(|(key, value)| (key.as_str(), value.clone())))
+            .collect()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Entropy;
-    use crate::entropy::SeededEntropy;
-
-    #[test]
-    fn the_short_and_the_long_form_mean_the_same() {
-        let short: Route = " Shop.Example.com./api/:80, strip, drain=1m30s"
-            .parse()
-            .unwrap();
-        let long = "host=shop.example.com,path=/api,port=80,strip=true,drain=90s";
-        assert_eq!(short.to_string(), long);
-    }
-
-    #[test]
-    fn errors_name_the_cause() {
-        for (text, cause) in [
-            ("a.test", "a port is required"),
-            ("https://a.test:80", "without a scheme"),
-            ("a.test:65536", "not a port"),
-            ("a_b.test:80", "not a host name"),
-            ("10.0.0.256:80", "not a host name"),
-            ("bücher.test:80", "Punycode"),
-            ("a.test/x/../y:80", "plain URL path"),
-            ("a.test/api/*:80", "plain URL path"),
-            ("a.test:80,weight=1001", "from 0 to 1000"),
-            ("a.test,redirect=b.test,sticky", "is not sticky"),
-            ("a.test:80,drain=2h", "0s to 1h"),
-            ("a.test,redirect=A.test", "to itself"),
-            ("a.test:80,redirect=b.test", "has no port"),
-        ] {
-            let why = text.parse::<Route>().unwrap_err();
-            assert!(why.contains(cause), "{text}: {why}");
-        }
-    }
-
-    #[test]
-    fn accepted_values_round_trip() {
-        let pieces = "a|.|*.|/|:8|=|,|,strip|,check=/|,drain=1m|,redirect=b|,certificate=| |é|-|\
-                      ,sticky|,weight=0";
-        let pieces: Vec<_> = pieces.split('|').collect();
-        let (mut entropy, mut accepted) = (SeededEntropy::new(1), 0);
-        for _ in 0..50_000 {
-            let mut piece = || pieces[entropy.next_u128() as usize % pieces.len()];
-            let text = ["a", piece(), piece(), piece(), piece()].concat();
-            if let Ok(route) = text.parse::<Route>() {
-                assert_eq!(route.to_string().parse(), Ok(route), "{text}");
-                accepted += 1;
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, (key, value)) in self.fields().iter().enumerate() {
+            f.write_str(if at == 0 { "" } else { "," })?;
+            match value.is_empty() {
+                true => f.write_str(key)?,
+                false => write!(f, "{key}={}", quote(value))?,
             }
         }
-        assert!(accepted > 100, "{accepted}");
+        Ok(())
     }
 }

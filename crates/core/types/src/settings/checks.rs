@@ -3,6 +3,7 @@
 use super::row::{Access, Carrier, Codec, Level, Setting};
 use super::table::SETTINGS;
 use crate::meta::Labels;
+use crate::route::Route;
 use crate::service::ServiceSpec;
 
 /// Returns each level that the control API must require for a spec, with the feature's name.
@@ -10,6 +11,7 @@ pub fn required_levels(spec: &ServiceSpec) -> impl Iterator<Item = (u32, &'stati
     SETTINGS
         .iter()
         .filter_map(|row| row.level.requirement().filter(|_| is_used(row, spec)))
+        .chain(spec.options.routes.values().filter_map(Route::level))
 }
 
 /// Returns the level below which the cluster state must not store a spec, if there is one.
@@ -18,7 +20,8 @@ pub fn storage_level(spec: &ServiceSpec) -> Option<u32> {
         Level::UnreadableBelow(level, _) if is_used(setting, spec) => Some(level),
         _ => None,
     });
-    levels.max()
+    let routes = spec.options.routes.values().filter_map(Route::level);
+    levels.chain(routes.map(|(level, _)| level)).max()
 }
 
 /// Returns the level that a client must verify before it sends a key, with the feature's name.

@@ -94,7 +94,7 @@ impl agent::Traffic for Tasks {
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let routes = task.service_spec.options.routes.values();
-            let routes: Vec<_> = routes.filter(|route| route.redirect.is_none()).collect();
+            let routes: Vec<_> = routes.filter(|route| route.has_tasks()).collect();
             for route in routes {
                 let address = self.find(container.pid).await;
                 let address = address.ok_or("waiting for an address that its node can reach")?;

@@ -87,10 +87,11 @@ fn assigned_task(task: &Task) -> api::Task {
     let (mut assigned, spec) = (api::Task::from(task), task.spec());
     // Routes are the only options that a node needs: it probes and drains the task for them.
     let labels = &mut assigned.service_annotations.get_or_insert_default().labels;
-    for (name, route) in &task.service_spec.options.routes {
+    let routes = task.service_spec.options.routes.iter();
+    for (name, route) in routes.filter(|(_, route)| route.has_tasks()) {
         labels.insert(
             format!("{}{name}", types::route::LABEL_PREFIX),
-            route.to_string(),
+            route.for_node().to_string(),
         );
     }
     if assigned.log_driver.is_none() {
