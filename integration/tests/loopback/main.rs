@@ -36,6 +36,7 @@ mod other_roots;
 mod platforms;
 mod project_sources;
 mod recovery;
+mod redeploys;
 mod refusals;
 mod reserved_names;
 mod restores;

@@ -81,12 +81,14 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 6] = [
+const COMPOSE_MODULES: [&str; 8] = [
     "applications",
     "compose",
     "images",
+    "one_machine",
     "rollout",
     "run_options",
+    "shared_networks",
     "users",
 ];
 

@@ -227,6 +227,41 @@ fn a_task_reaches_itself_by_the_name_of_its_service_while_no_task_serves() {
 }
 
 #[test]
+fn a_name_leads_to_starting_tasks_on_request_until_one_serves() {
+    let mut harness = Harness::new();
+    for n in [1, 2, 3] {
+        let mut starting = harness.task(n, "db", THERE, &[0], Some("10.0.0.2"));
+        starting.status.state = TaskState::Preparing;
+        let labels = &mut Arc::make_mut(&mut starting.service_spec).annotations.labels;
+        labels.insert(types::naming::RESOLVE_STARTING_LABEL.into(), "true".into());
+        harness.apply(Action::Create(Object::from(starting)));
+    }
+    harness.run(4, "client", HERE, &[0], None);
+    assert_eq!(harness.resolve("10.0.0.13", "db"), addresses(&[]));
+    harness.report(1, TaskState::Starting);
+    harness.report(2, TaskState::Starting);
+    let starting = addresses(&["10.0.0.10", "10.0.0.11"]);
+    assert_eq!(harness.resolve("10.0.0.13", "db"), starting);
+    assert_eq!(harness.resolve("10.0.0.11", "tasks.db"), starting);
+    assert_eq!(
+        harness.resolve("10.0.0.11", "db"),
+        addresses(&["10.0.0.11"])
+    );
+    harness.report(1, TaskState::Running);
+    assert_eq!(harness.resolve("10.0.0.13", "db"), addresses(&["10.0.0.2"]));
+}
+
+#[test]
+fn a_task_has_the_name_of_its_container_under_docker_compose() {
+    let mut harness = Harness::new();
+    harness.run_in(1, ("my_shop", "my_shop_web"), "");
+    harness.run_in(2, ("my_shop", "my_shop_web"), "");
+    let second = harness.resolve("10.0.0.10", "my_shop-web-2");
+    assert_eq!(second, addresses(&["10.0.0.11"]));
+    assert_eq!(harness.resolve("10.0.0.10", "my_shop-web-3"), None);
+}
+
+#[test]
 fn tasks_that_do_not_serve_are_found_by_their_own_names_only() {
     let mut harness = Harness::new();
     harness.run(1, "web", HERE, &[0], Some("10.0.0.2"));

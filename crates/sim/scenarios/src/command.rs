@@ -115,7 +115,7 @@ fn add_node(world: &mut World, name: &str, attributes: &[String]) -> Result<(), 
             }
         }
     }
-    let description = NodeDescription {
+    let mut description = NodeDescription {
         hostname: name.to_owned(),
         platform: Platform {
             architecture: "x86_64".to_owned(),
@@ -125,6 +125,8 @@ fn add_node(world: &mut World, name: &str, attributes: &[String]) -> Result<(), 
         engine: overlay_engine(),
         ..NodeDescription::default()
     };
+    let engine = run_options::EngineFacts::default();
+    run_options::Offer::default().describe(engine, &mut description);
     let node = Node {
         spec,
         ..ready_node(NodeId::random(&mut world.entropy), description)

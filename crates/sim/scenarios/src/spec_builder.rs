@@ -80,6 +80,11 @@ impl SpecBuilder {
                 let label = types::image_volume::LABEL.to_owned();
                 container.labels.insert(label, true.to_string());
             }
+            ("network-mode", text) => {
+                let container = self.spec.task.container_mut().ok_or("needs a container")?;
+                let label = types::shared_network::LABEL.to_owned();
+                container.labels.insert(label, text.to_owned());
+            }
             ("force", _) => self.spec.task.force_update += 1,
             ("replicas", n) => {
                 *mode = ServiceMode::Replicated {

@@ -12,7 +12,7 @@ use super::Principal;
 use super::mask::HIDDEN;
 
 /// The openings of errors that quote nothing hidden before their first colon and space.
-const KNOWN: [&str; 15] = [
+const KNOWN: [&str; 17] = [
     "task: non-zero exit (",
     "killed for using more memory",
     "its health check failed",
@@ -20,6 +20,8 @@ const KNOWN: [&str; 15] = [
     "ended by a restart of its engine or machine",
     "it is gone and its exit code is not known",
     "it was removed from its node",
+    "stopped with the task whose network namespace it shared",
+    "waits until service ",
     "cannot pull image",
     "cannot load the image",
     "cannot fetch the image",

@@ -11,6 +11,7 @@ mod project_data;
 mod quota;
 mod refusals;
 mod registry_logins;
+mod shared_networks;
 
 use cluster_state::{Action, Draft, Object};
 use types::container::{Mount, MountKind, SecretReference, TmpfsOptions, VolumeOptions};

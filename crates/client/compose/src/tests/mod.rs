@@ -2,6 +2,7 @@
 
 mod build;
 mod loader;
+mod network_modes;
 mod places;
 mod project;
 mod properties;

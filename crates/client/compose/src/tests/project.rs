@@ -254,3 +254,57 @@ fn the_manual_has_the_table_of_keys() {
         "UPDATE_EXPECT=1 writes the table"
     );
 }
+
+#[test]
+fn an_included_file_brings_its_own_variables_to_its_own_entries() {
+    let included = "
+services:
+  db.1: {image: a, environment: [PW, OUTER], env_file: more.env, secrets: [pw]}
+secrets: {pw: {environment: PW}}";
+    let main = "include: [db/compose.yaml]\nservices: {db.1.x: {image: a, environment: [PW]}}";
+    let dir = Dir::with(&[
+        ("compose.yaml", main),
+        ("db/compose.yaml", included),
+        ("db/.env", "PW=inner\nOUTER=inner"),
+        ("db/more.env", "COPY=${PW}"),
+    ]);
+    let stack = dir
+        .set("OUTER", "outer")
+        .stack(&Options::default())
+        .unwrap();
+    assert_eq!(
+        parts(&stack, 0).1.env,
+        ["COPY=inner", "OUTER=outer", "PW=inner"]
+    );
+    assert!(!parts(&stack, 1).1.env.contains(&"PW=inner".to_owned()));
+    assert_eq!(stack.files[0].data, b"inner");
+}
+
+#[test]
+fn a_schedule_makes_a_job_unless_the_file_names_another_mode() {
+    let spec = |deploy: &str| {
+        let service = format!("  web: {{image: a, deploy: {{x-schedule: '@daily', {deploy}}}}}");
+        stack(&Dir::with(&[]), &service).map(|stack| stack.services[0].spec.clone())
+    };
+    assert_eq!(spec("").unwrap(), spec("mode: replicated-job").unwrap());
+    let refusal = spec("mode: global").unwrap_err().to_string();
+    assert!(refusal.ends_with("write `mode: global-job`"), "{refusal}");
+}
+
+#[test]
+fn another_form_of_one_of_our_keys_gets_a_warning() {
+    for (key, meant) in [
+        ("x-copy", Some("x-copies")),
+        ("x-copys", Some("x-copies")),
+        ("x-pinned", Some("x-pin")),
+        ("x-pinning", Some("x-pin")),
+        ("x-copyright", None),
+        ("x-pinhole", None),
+    ] {
+        let file = format!("  web: {{image: a}}\nvolumes: {{v: {{{key}: 1}}}}");
+        let warnings = stack(&Dir::with(&[]), &file).unwrap().warnings;
+        let expected =
+            meant.map(|name| format!("volumes.v.{key}: unknown key; did you mean {name}?"));
+        assert_eq!(warnings, Vec::from_iter(expected));
+    }
+}

@@ -1,0 +1,149 @@
+//! Second deploys that Docker Compose accepts, and first ones that would do harm.
+
+use anyhow::Result;
+use integration::{Cluster, Output, Release, Role};
+
+use crate::advice::advice;
+use crate::commands::{assert_has, ctl};
+
+const QUICK: &str = "x-quick: &quick {image: a, deploy: {update_config: {monitor: 1ms}}}";
+
+fn manager() -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    Ok(cluster)
+}
+
+/// Deploys a project. `Q` in its services stands for an image that counts as stable at once.
+fn up(cluster: &Cluster, project: &str, services: &str, flags: &str) -> Result<Output> {
+    let file = cluster.dir().join("compose.yaml");
+    let services = services.replace('Q', "<<: *quick");
+    std::fs::write(&file, format!("{QUICK}\nservices:\n{services}"))?;
+    let file = file.display();
+    let line = format!("compose -p {project} -f {file} up -d --pull never --wait-timeout 90");
+    ctl(cluster, &format!("{line}{flags}"))
+}
+
+fn inspect(cluster: &Cluster, service: &str, path: &str) -> Result<String> {
+    let line = format!("service inspect --format {{{{json({path})}}}} {service}");
+    ctl(cluster, &line)?.ok()
+}
+
+#[test]
+fn a_port_moves_to_another_service_in_either_order_of_the_file() -> Result<()> {
+    let cluster = manager()?;
+    up(&cluster, "shop", "  web: {Q, ports: ['8090:80']}", "")?.ok()?;
+    let proxied = "  proxy: {Q, ports: ['8090:80'], depends_on: [web]}\n  web: {Q}";
+    up(&cluster, "shop", proxied, "")?.ok()?;
+    assert_has(inspect(&cluster, "shop_proxy", ".Endpoint.Ports")?, "8090");
+    let direct = "  proxy: {Q}\n  web: {Q, ports: ['8090:80']}";
+    up(&cluster, "shop", direct, "")?.ok()?;
+    assert_has(inspect(&cluster, "shop_web", ".Endpoint.Ports")?, "8090");
+    let twice = up(
+        &cluster,
+        "shop",
+        &direct.replace("{Q}", "{Q, ports: ['8090:80']}"),
+        "",
+    )?;
+    assert_has(twice.refused(1)?, "port 8090/tcp is published by service");
+    Ok(())
+}
+
+#[test]
+fn a_service_becomes_a_job_and_a_service_again() -> Result<()> {
+    let cluster = manager()?;
+    let started = "  app: {Q, depends_on: {migrate: {condition: service_started}}}
+  migrate: {image: a}";
+    let completed = started
+        .replace("started", "completed_successfully")
+        .replace("image: a", "image: a, labels: [sim.run-ms=100]");
+    up(&cluster, "shop", started, "")?.ok()?;
+    let preview = up(&cluster, "shop", &completed, " --dry-run")?.ok()?;
+    assert_has(preview, "- service shop_migrate (its mode changes)");
+    up(&cluster, "shop", &completed, "")?.ok()?;
+    let mode = || inspect(&cluster, "shop_migrate", ".Spec.Mode");
+    assert_has(mode()?, "ReplicatedJob");
+    up(&cluster, "shop", started, "")?.ok()?;
+    assert_has(mode()?, "\"Replicated\"");
+    Ok(())
+}
+
+#[test]
+fn a_project_does_not_take_over_the_service_of_another() -> Result<()> {
+    let cluster = manager()?;
+    up(&cluster, "shop", "  admin_db: {Q}", "")?.ok()?;
+    let before = inspect(&cluster, "shop_admin_db", ".Spec")?;
+    let refusal = up(&cluster, "shop_admin", "  db: {Q}", "")?.refused(1)?;
+    assert_has(refusal, "service shop_admin_db belongs to stack shop\n");
+    assert_eq!(inspect(&cluster, "shop_admin_db", ".Spec")?, before);
+    Ok(())
+}
+
+#[test]
+fn a_missing_external_network_is_named_with_its_line_and_remedy() -> Result<()> {
+    let mut cluster = manager()?;
+    let file = "  web: {Q, networks: [edge]}\nnetworks:\n  edge: {external: true, name: proxy}";
+    let refusal = up(&cluster, "shop", file, "")?.refused(1)?;
+    assert_has(
+        &refusal,
+        "compose.yaml:5: networks.edge: no such network: proxy",
+    );
+    let create = advice("with `swarmctl network create {network}`");
+    create.printed_in(&refusal)?.run(&mut cluster, 0)?;
+    up(&cluster, "shop", file, "")?.ok().map(drop)
+}
+
+const SIDECAR: &str = "  app: {Q, network_mode: 'service:vpn'}\n  vpn: {Q}";
+
+#[test]
+fn a_member_is_added_to_a_running_service_and_removed_again() -> Result<()> {
+    let cluster = manager()?;
+    let separate = "  app: {Q}\n  vpn: {Q}";
+    let labels = || {
+        inspect(
+            &cluster,
+            "shop_vpn",
+            ".Spec.TaskTemplate.ContainerSpec.Labels",
+        )
+    };
+    up(&cluster, "shop", separate, "")?.ok()?;
+    up(&cluster, "shop", SIDECAR, "")?.ok()?;
+    assert_has(labels()?, "shareable");
+    // Deploying the owner alone must not close its namespace.
+    assert_has(up(&cluster, "shop", SIDECAR, " vpn")?.ok()?, "unchanged");
+    let swapped = "  app: {Q}\n  vpn: {Q, network_mode: 'service:app'}";
+    up(&cluster, "shop", swapped, "")?.ok()?;
+    assert_has(labels()?, "service:shop_app");
+    up(&cluster, "shop", separate, "")?.ok()?;
+    assert!(!labels()?.contains("network-mode"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: needs the programs of a release"]
+fn release_0_3_0_never_runs_a_member() -> Result<()> {
+    let Some(old) = Release::V0_3_0.programs()? else {
+        return Ok(());
+    };
+    let mut cluster = manager()?;
+    cluster.install(&old);
+    let worker = cluster.join(0, Role::Worker, &[])?;
+    let worker = cluster.node(worker).name.clone();
+    cluster.install(&integration::Binaries::built()?);
+    let flags = format!("--detach --no-resolve-image --constraint node.hostname=={worker}");
+    let line = format!("service create {flags} --name vpn --network-mode shareable a");
+    ctl(&cluster, &line)?.ok()?;
+    let line = format!("service create {flags} --name app --network-mode service:vpn a");
+    ctl(&cluster, &line)?.ok()?;
+    for service in ["vpn", "app"] {
+        let limit = std::time::Duration::from_secs(60);
+        cluster.wait("the task to wait", limit, |cluster| {
+            let tasks = cluster.list_tasks(0, service)?;
+            let waits = |task: &integration::TaskRow| task.error.contains("no suitable node");
+            Ok(tasks.iter().any(waits).then_some(()))
+        })?;
+        let explained = ctl(&cluster, &format!("task explain {service}"))?.ok()?;
+        assert_has(explained, "needs swarmd 0.4.0 to share a network namespace");
+    }
+    Ok(())
+}
