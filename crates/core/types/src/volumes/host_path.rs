@@ -97,7 +97,7 @@ pub fn volume_name(path: &str) -> String {
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
     let mut slug = words.join("-");
     slug.truncate(SLUG_BYTES_MAX);
-    let hash = crate::hash::fnv1a(path);
+    let hash = crate::hash::fnv1a(&path);
     format!("{NAME_PREFIX}{slug}-{hash:08x}")
 }
 

@@ -102,7 +102,7 @@ fn suffix(target: &str) -> String {
         _ => '_',
     };
     let slug = path.chars().skip(1).take(SLUG_BYTES_MAX).map(readable);
-    let hash = crate::hash::fnv1a(path);
+    let hash = crate::hash::fnv1a(&path);
     format!("{}-{hash:08x}", slug.collect::<String>())
 }
 
