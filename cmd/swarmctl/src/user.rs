@@ -1,12 +1,14 @@
 //! `user` and `stack grant`.
 
+mod add;
+pub(crate) mod port;
+
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use types::Timestamp;
-use types::access::Role;
 use types::level::QUOTAS;
 use wire::swarm::v1 as pb;
 
@@ -20,17 +22,11 @@ use crate::parse::filter::Filters;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Add a user
+    ///
+    /// The first deployer of a stack gets what is deployed under that name, with its hosts and
+    /// ports, unless a service has settings that are for admins.
     #[command(alias = "create")]
-    Add {
-        /// viewer, deployer or admin
-        #[arg(long)]
-        role: Role,
-        /// A stack that the deployer works in (may be repeated)
-        #[arg(long = "stack", value_name = "STACK")]
-        stacks: Vec<String>,
-        /// Name of the user
-        name: String,
-    },
+    Add(add::AddArgs),
     /// List users and their credentials
     #[command(alias = "list")]
     Ls(ListArgs),
@@ -136,18 +132,18 @@ fn endpoint(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut users = client.users();
     match command {
-        Command::Add { role, stacks, name } => {
-            let (attempt, role) = (format!("add user {name}"), role.to_string());
-            let request = pb::AddUserRequest { name, role, stacks };
-            out::print(&call(&attempt, users.add(request)).await?.name)
-        }
+        Command::Add(args) => Box::pin(add::run(client, args)).await,
         Command::Ls(args) => ls(client, &args).await,
         Command::Rm { name } => {
             let request = pb::RemoveUserRequest { name: name.clone() };
             call(&format!("remove user {name}"), users.remove(request)).await?;
             out::print(&name)
         }
-        Command::Token(args) => out::print(&issue(client, args, false).await?.token),
+        Command::Token(args) => {
+            out::print(&issue(client, args, false).await?.token)?;
+            port::explain(client).await;
+            Ok(())
+        }
         Command::DockerContext { .. } if std::io::stdout().is_terminal() => Err(CliError::Usage(
             "the archive holds a private key; redirect the output to a file".to_owned(),
         )),

@@ -57,11 +57,15 @@ fn text(s: &StatusResponse) -> String {
         (id, None) => id.to_owned(),
     };
     let counts = s.counts.unwrap_or_default();
+    let users = match crate::user::port::urls(s).join(", ").as_str() {
+        "" => String::new(),
+        urls => format!("Users:     {}\n", out::escape::line(urls)),
+    };
     let mut text = format!(
         "Cluster:   {}\nAnswering: {} (version {})\nLeader:    {leader}, term {}\n\
          Quorum:    {}\nLog:       {} committed, {} applied\nTables:    {}\nDisk:      {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} secrets, {} configs\n\
-         Features:  {}\nMargin:    {}\n\n",
+         Features:  {}\nMargin:    {}\n{users}\n",
         s.cluster_id,
         s.node_id,
         s.version,
@@ -268,6 +272,7 @@ fn value(s: &StatusResponse) -> Value {
             "MatchIndex": Some(m.match_index).filter(|index| *index > 0),
             "Version": Some(&m.version).filter(|version| !version.is_empty()),
             "FeatureLevelMax": Some(m.feature_level_max).filter(|level| *level > 0),
+            "UserAddresses": m.user_addresses,
             "Problems": show::each(&m.problems, |p| json!({"Kind": p.kind, "Message": p.message})),
         })
     };

@@ -6,6 +6,7 @@ use clap::Args;
 use manager_client::root_ca;
 use types::level::{LevelPolicy, POLICY_LABEL};
 use types::options::ClusterOptions;
+use types::user_port::{self, UserPort};
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
     SetImagePolicyRequest, SetNodeRemovalRequest, SetVolumePolicyRequest, VolumePolicy,
@@ -78,6 +79,9 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "SWITCH", num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = ["true", "false", "force"])]
     encrypt_traffic: Option<String>,
+    /// Port on which every manager serves users with a token or a certificate: PORT, IP:PORT or off
+    #[arg(long, value_name = "PORT")]
+    user_port: Option<UserPort>,
     /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
     /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
@@ -92,6 +96,16 @@ pub(crate) struct UpdateArgs {
 /// # Errors
 /// Fails if a flag is invalid, or the cluster rejects the new settings.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
+    let Some(port @ UserPort::At(_)) = args.user_port else {
+        return Box::pin(apply(client, args)).await;
+    };
+    crate::user::port::require_level(client).await?;
+    Box::pin(apply(client, args)).await?;
+    crate::user::port::wait_until_open(client, port).await;
+    Ok(())
+}
+
+async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(LevelPolicy::UpTo(level)) = args.feature_level {
         check_level(client, level).await?;
     }
@@ -257,6 +271,9 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
             pki::expired_renewal::GRACE_LABEL.into(),
             grace.as_secs().to_string(),
         );
+    }
+    if let Some(port) = args.user_port {
+        labels.insert(user_port::LABEL.into(), port.to_string());
     }
     match args.feature_level {
         None => None,

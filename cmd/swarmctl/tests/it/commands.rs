@@ -914,7 +914,7 @@ async fn a_manager_that_cannot_be_reached_comes_with_a_hint() {
     let address = closed.local_addr().unwrap();
     drop(closed);
     let token = format!("SWMUSR-1-{}-{}", "0".repeat(64), "0".repeat(64));
-    for (scheme, hint) in [("https", "--api tcp://0.0.0.0:"), ("ssh", "with --host")] {
+    for (scheme, hint) in [("https", "--user-port"), ("ssh", "with --host")] {
         let output = tokio::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
             .args([&format!("--host={scheme}://{address}"), "node", "ls"])
             .env("SWARMCTL_TOKEN", &token)

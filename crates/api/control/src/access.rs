@@ -7,6 +7,7 @@
 //! - [`Principal`] authorizes the calls that neither write nor read the state, such as `exec`.
 //! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
 
+mod adoption;
 mod attempt;
 mod endpoints;
 mod errors;

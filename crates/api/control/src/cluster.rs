@@ -2,11 +2,13 @@
 
 pub mod lock;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
 use pki::JoinToken;
 use pki::expired_renewal::GRACE_LABEL;
+use types::user_port::{self, UserPort};
 use types::{Cluster, ClusterSpec, Entropy};
 use wire::api;
 
@@ -60,6 +62,7 @@ pub fn update(
         validate::cluster_limits(&cluster.spec, &spec)?;
         keep_ticks(&cluster.spec, &mut spec)?;
         check_supported(&cluster.spec, &spec)?;
+        check_user_port(draft.state(), &cluster.spec, &spec)?;
         cluster.spec = spec;
     }
     lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
@@ -118,6 +121,28 @@ fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
         return Err(ControlError::Argument(text));
     }
     Ok(())
+}
+
+fn check_user_port(state: &State, old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
+    let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(user_port::LABEL));
+    match new.filter(|_| old != new).map(|text| text.parse()) {
+        None | Some(Ok(UserPort::Off)) => Ok(()),
+        Some(Ok(UserPort::At(_))) => {
+            crud::require_level(state, types::level::USER_PORT, "--user-port")
+        }
+        Some(Err(why)) => Err(ControlError::Argument(format!(
+            "label {}: {why}",
+            user_port::LABEL
+        ))),
+    }
+}
+
+/// Returns the address on which the cluster's setting tells every manager to serve users.
+pub fn user_address(state: &State) -> Option<SocketAddr> {
+    let cluster = state.cluster()?;
+    let is_supported = cluster.feature_level >= types::level::USER_PORT;
+    let port = UserPort::of(&cluster.spec.annotations.labels).filter(|_| is_supported);
+    port?.address()
 }
 
 fn unsupported(field: &str, what: &str) -> ControlError {

@@ -3,6 +3,7 @@
 mod census;
 pub mod counters;
 pub mod events;
+pub mod observed;
 pub mod overview;
 pub mod problems;
 pub mod usage;

@@ -89,8 +89,8 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
     let tcp = TcpStream::connect(address).await;
     let tcp = tcp.map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionRefused => io::Error::other(format!(
-            "connection refused\nhint: the manager must be running, and must open its port for \
-             users with --api tcp://0.0.0.0:{port}"
+            "connection refused\nhint: the manager must be running; an admin opens its port for \
+             users with `swarmctl cluster update --user-port {port}`"
         )),
         _ => error,
     })?;

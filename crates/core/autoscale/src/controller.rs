@@ -11,6 +11,7 @@ use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
 use crate::error_rate::{ErrorRates, ResponseCounts};
+use crate::outage::FailingRoute;
 use crate::scaler::{Decision, Load, Sample, Scaler};
 use crate::traffic::{NodeTraffic, RouteResponses, Traffic, is_entry};
 
@@ -125,6 +126,11 @@ impl Controller {
         if update.is_some() || (is_over && !is_outdated) {
             rates.add(now, update.is_some() && !is_outdated, outcomes);
         }
+    }
+
+    /// Returns the routes that keep failing.
+    pub fn failing_routes(&self, now: Timestamp) -> Vec<FailingRoute> {
+        self.traffic.failing_routes(now)
     }
 
     fn scaler(&mut self, service: ServiceId, now: Timestamp) -> &mut Scaler {

@@ -6,6 +6,7 @@
 
 mod controller;
 mod error_rate;
+mod outage;
 mod scaler;
 #[cfg(test)]
 mod tests;
@@ -13,5 +14,6 @@ mod traffic;
 
 pub use controller::{ChangeKind, Controller, PERIOD, ServiceChange, is_watched};
 pub use error_rate::ResponseCounts;
+pub use outage::FailingRoute;
 pub use scaler::Decision;
 pub use traffic::{NodeTraffic, RouteResponses, RouteTraffic};

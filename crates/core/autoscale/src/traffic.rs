@@ -7,6 +7,7 @@ use cluster_state::State;
 use types::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::error_rate::{ResponseCounts, Series};
+use crate::outage::{FailingRoute, Outage};
 
 /// The age after which a node's report is ignored. Nodes report every two seconds.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
@@ -59,6 +60,7 @@ pub(crate) struct Traffic {
     routes: BTreeMap<(ServiceId, String), Series>,
     /// The latest cause of a failed request on each route, and when it was reported.
     causes: BTreeMap<(ServiceId, String), (Timestamp, String)>,
+    outages: BTreeMap<(ServiceId, String), Outage>,
 }
 
 /// The entry nodes that are up and have a proxy.
@@ -97,6 +99,7 @@ impl Traffic {
                     let key = (one.service, one.route.clone());
                     self.causes.insert(key, (now, one.cause.clone()));
                 }
+                self.follow_outage(one, now);
             }
         }
         self.causes
@@ -106,6 +109,33 @@ impl Traffic {
             .retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
         self.routes
             .retain(|(service, route), _| has_route(state, *service, route));
+        self.outages.retain(|key, _| self.routes.contains_key(key));
+    }
+
+    fn follow_outage(&mut self, report: &RouteTraffic, now: Timestamp) {
+        if report.outcomes.responses == 0 {
+            return;
+        }
+        let key = (report.service, report.route.clone());
+        let recent = self.of_route(report.service, &report.route, now);
+        let is_proxys = !report.cause.is_empty();
+        let cause = if is_proxys { &recent.cause[..] } else { "" };
+        let before = self.outages.remove(&key);
+        let after = Outage::after(before, now, (report.outcomes, cause), recent.counts);
+        self.outages.extend(after.map(|outage| (key, outage)));
+    }
+
+    pub(crate) fn failing_routes(&self, now: Timestamp) -> Vec<FailingRoute> {
+        let outages = self.outages.iter();
+        outages
+            .filter(|(_, outage)| outage.is_problem(now))
+            .map(|((service, route), outage)| FailingRoute {
+                service: *service,
+                route: route.clone(),
+                counts: outage.counts,
+                cause: outage.cause.clone(),
+            })
+            .collect()
     }
 
     fn fresh(&self, node: NodeId, now: Timestamp) -> Option<&BTreeMap<ServiceId, u64>> {

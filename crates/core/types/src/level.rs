@@ -122,6 +122,9 @@ pub const BACKUP_CHECKS: u32 = 4;
 /// A route may have middleware, a scheme and a rule, and Traefik's labels may become routes.
 pub const MIDDLEWARE: u32 = 4;
 
+/// A cluster setting may open the port for users on every manager.
+pub const USER_PORT: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

@@ -43,6 +43,7 @@ pub mod task_state;
 pub mod text;
 pub mod time;
 pub mod timers;
+pub mod user_port;
 mod volumes;
 pub mod waiting_labels;
 pub mod webhook;

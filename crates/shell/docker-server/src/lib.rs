@@ -34,6 +34,7 @@ mod socket;
 mod system;
 mod tls;
 mod user_port;
+mod user_port_setting;
 
 pub use context::MembershipRequest;
 pub use phase::Phase;

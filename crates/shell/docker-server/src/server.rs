@@ -1,5 +1,6 @@
 //! Accepting connections.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use executor_docker::EngineAddress;
@@ -19,7 +20,7 @@ use crate::read_barrier::Barrier;
 use crate::serve::serve_http;
 use crate::socket::{Access, Socket, SocketError};
 use crate::tls::Configs;
-use crate::user_port;
+use crate::{user_port, user_port_setting};
 
 /// The connection limit of a read-only socket. Its untrusted clients must not exhaust a manager's
 /// file descriptors or memory.
@@ -30,6 +31,8 @@ pub struct Server {
     shared: Arc<Shared>,
     listeners: JoinSet<()>,
     closers: Vec<Closer>,
+    /// The ports for users that [`Self::listen`] has opened.
+    user_addresses: watch::Sender<Vec<SocketAddr>>,
 }
 
 impl Server {
@@ -47,9 +50,13 @@ impl Server {
             membership_requests: OnceLock::new(),
             membership_lock: Semaphore::new(1),
         };
+        let (shared, mut listeners) = (Arc::new(shared), JoinSet::new());
+        let (user_addresses, flagged) = watch::channel(Vec::new());
+        listeners.spawn(Box::pin(user_port_setting::follow(shared.clone(), flagged)));
         Self {
-            shared: Arc::new(shared),
-            listeners: JoinSet::new(),
+            shared,
+            listeners,
+            user_addresses,
             closers: Vec::new(),
         }
     }
@@ -68,6 +75,7 @@ impl Server {
                 configs: Configs::new(socket.names.clone()),
             };
             self.listeners.spawn(user_port::accept(listener, port));
+            self.user_addresses.send_modify(|all| all.push(addr));
             tracing::info!(%addr, "serving users");
             return Ok(());
         }

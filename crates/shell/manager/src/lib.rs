@@ -37,5 +37,5 @@ pub use replicated_store::{
 };
 pub use services::{
     alerts, ca, cluster_api, control_api, dispatch, exec, images, logs, membership, networks,
-    scaling, usage, view, watch,
+    observations, scaling, usage, view, watch,
 };

@@ -43,6 +43,7 @@ use crate::services::logs::LogBroker;
 use crate::services::membership::MembershipApi;
 use crate::services::networks::{self, NetworksApi};
 use crate::services::node_loss::NodeLossApi;
+use crate::services::observations::Observations;
 use crate::services::overview::OverviewApi;
 use crate::services::usage::{UsageApi, UsageTable};
 use crate::services::view::{View, track_access_changes, track_leader};
@@ -120,8 +121,10 @@ impl Services {
             config.credentials.clone(),
         );
         let root_pem = config.root_pem.clone().into();
+        let scaling = Arc::<crate::services::scaling::Scaling>::default();
+        let observed = Arc::new(Observations::new(store.clone(), scaling.clone(), own));
         Self {
-            alerts: Alerts::new(store.clone(), quorum.clone(), own),
+            alerts: Alerts::new(store.clone(), quorum.clone(), observed.clone(), own),
             ca: CaApi::new(
                 authority,
                 root_pem,
@@ -130,7 +133,7 @@ impl Services {
             ),
             networks: NetworksApi::new(registry, store.clone(), control.clone()),
             control,
-            cluster: ClusterApi::new(store.clone(), quorum.clone(), own),
+            cluster: ClusterApi::new(store.clone(), quorum.clone(), observed, own),
             dispatch: dispatch_api(&config.origin),
             logs: LogBroker::new(store.clone()),
             raft: raft.with_forks(forks.clone()),
@@ -140,7 +143,7 @@ impl Services {
             images,
             usage: UsageTable::default(),
             watch: WatchApi::new(store.clone()),
-            scaling: Arc::default(),
+            scaling,
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod logs;
 pub mod membership;
 pub mod networks;
 pub(crate) mod node_loss;
+pub mod observations;
 pub(crate) mod overview;
 pub mod scaling;
 pub(crate) mod unlock_key;

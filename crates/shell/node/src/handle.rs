@@ -1,6 +1,7 @@
 //! Access to a running node for other servers in the same process.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -124,6 +125,23 @@ impl LocalManager {
         while self.console_host().is_none() {
             let changed =
                 cursor.next_where(|change| matches!(change, cluster_state::Change::Ingress(_)));
+            if changed.await.is_none() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// The address on which the cluster's setting tells every manager to serve users.
+    pub fn user_address(&self) -> Option<SocketAddr> {
+        control::cluster::user_address(&self.store.state())
+    }
+
+    /// Waits until [`Self::user_address`] differs from `known`.
+    pub async fn user_address_changed(&self, known: Option<SocketAddr>) {
+        let (_, mut cursor) = self.store.subscribe();
+        while self.user_address() == known {
+            let changed =
+                cursor.next_where(|change| matches!(change, cluster_state::Change::Cluster(_)));
             if changed.await.is_none() {
                 return std::future::pending().await;
             }

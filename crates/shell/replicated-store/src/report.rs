@@ -17,6 +17,10 @@ pub struct ManagerReport {
     pub disk: Option<pb::DiskStatus>,
     /// Its health problems.
     pub problems: Vec<pb::ManagerProblem>,
+    /// The addresses on which it serves users.
+    pub user_addresses: Vec<String>,
+    /// The problems of the cluster that only it knows of.
+    pub observed: Vec<pb::Problem>,
 }
 
 /// The reports of the members that answer, by raft id.
@@ -30,6 +34,7 @@ impl ManagerReport {
             level_max: types::level::NEWEST,
             disk: Some(health::disk(problems)),
             problems: problems.iter().map(Into::into).collect(),
+            ..Self::default()
         }
     }
 
@@ -44,6 +49,8 @@ impl ManagerReport {
             level_max: own.feature_level_max.max(types::level::OLDEST),
             disk: status.disk,
             problems: own.problems,
+            user_addresses: own.user_addresses,
+            observed: own.observed,
         })
     }
 }

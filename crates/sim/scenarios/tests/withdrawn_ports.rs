@@ -51,6 +51,7 @@ fn published(publish_mode: PublishMode) -> World {
         name: "ci".into(),
         role: "deployer".into(),
         stacks: vec!["shop".into()],
+        ..<_>::default()
     };
     world.write(|d, e| users::add(d, &user, e)).unwrap();
     let request = pb::GrantRequest {

@@ -20,12 +20,12 @@ use crate::error::ControlError;
 /// The default ports of SSH and of the daemon.
 const NODE_PORTS: [u32; 6] = [22, 2376, 2377, 2378, 4789, 4790];
 
-fn hosts(spec: &ServiceSpec) -> BTreeSet<&str> {
+pub(super) fn hosts(spec: &ServiceSpec) -> BTreeSet<&str> {
     let routes = spec.options.routes.values();
     routes.map(|route| route.host.as_str()).collect()
 }
 
-fn ports(spec: &ServiceSpec) -> BTreeSet<u32> {
+pub(super) fn ports(spec: &ServiceSpec) -> BTreeSet<u32> {
     let all = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     all.map(|port| port.published_port).collect()
 }
@@ -36,7 +36,7 @@ fn new_hosts<'a>(old: Option<&Service>, new: &'a ServiceSpec) -> Vec<&'a str> {
     all.filter(|host| !had.contains(host)).collect()
 }
 
-fn has_host(stack: &Stack, host: &str) -> bool {
+pub(super) fn has_host(stack: &Stack, host: &str) -> bool {
     stack.hosts.iter().any(|granted| covers(granted, host))
 }
 

@@ -114,6 +114,7 @@ impl World {
                 name: stack.to_owned(),
                 role: "deployer".to_owned(),
                 stacks: vec![stack.to_owned()],
+                ..<_>::default()
             };
             world
                 .edit(&Principal::Unrestricted, |d, e| users::add(d, &user, e))
@@ -713,6 +714,7 @@ fn a_token_is_valid_until_it_expires_or_its_user_is_removed() {
         name: "shop".into(),
         role: "admin".into(),
         stacks: Vec::new(),
+        ..<_>::default()
     };
     world.edit(&admin, |d, e| users::add(d, &again, e)).unwrap();
     forbidden(Principal::of(&world.state, login, now), "not valid");
@@ -726,6 +728,7 @@ fn stacks_with_similar_names_stay_apart() {
             name: stack.into(),
             role: "deployer".into(),
             stacks: vec![stack.into()],
+            ..<_>::default()
         };
         assert_eq!(
             world.edit(&admin, |d, e| users::add(d, &user, e)).is_ok(),

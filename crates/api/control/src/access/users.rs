@@ -14,12 +14,10 @@ use types::route::{ANY_HOST, Route};
 use types::{Annotations, Entropy, Meta, SecretBytes};
 use wire::swarm::v1 as pb;
 
-use super::escalation::privileged_users;
+use super::adoption::{self, repositories};
 use super::files::{self, File};
-use super::images::{self, image_of};
-use super::ownership::{plain_volumes, record};
 use super::spec::covers;
-use super::{Result, endpoints, is_within, label_of, logins, owner, quota};
+use super::{Result, endpoints, images, is_within, label_of, logins, quota};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -69,6 +67,7 @@ pub fn summary(user: &User) -> pb::UserSummary {
         role: user.role.to_string(),
         stacks: user.stacks.iter().cloned().collect(),
         credentials: user.credentials.iter().map(credential_summary).collect(),
+        grants: Vec::new(),
     }
 }
 
@@ -91,9 +90,13 @@ pub fn add(
             "the cluster has {USERS_MAX} users, which is the limit"
         ));
     }
-    for stack in &request.stacks {
-        ensure_stack(draft, stack, entropy)?;
+    if request.stacks.len() != 1 && !(request.hosts.is_empty() && request.ports.is_empty()) {
+        return invalid("hosts and ports can be granted only to a deployer of one stack".into());
     }
+    let stacks: BTreeSet<_> = request.stacks.iter().cloned().collect();
+    let grants = stacks.iter();
+    let grants = grants.map(|stack| open_stack(draft, stack, request, entropy));
+    let grants = grants.collect::<Result<_>>()?;
     if draft.state().user_authority().is_none() {
         let created = ca::generate(draft.state().time()).map_err(unavailable)?;
         let authority = UserAuthority {
@@ -109,10 +112,41 @@ pub fn add(
         meta: Meta::default(),
         annotations: Annotations::named(&request.name),
         role,
-        stacks: request.stacks.iter().cloned().collect(),
+        stacks,
         credentials: Vec::new(),
     };
-    crud::create(draft, user, State::users).map(|user| summary(&user))
+    let user = crud::create(draft, user, State::users)?;
+    Ok(pb::UserSummary {
+        grants,
+        ..summary(&user)
+    })
+}
+
+/// Prepares a stack for a new deployer, and returns its grants.
+fn open_stack(
+    draft: &mut Draft,
+    name: &str,
+    request: &pb::AddUserRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::StackGrants> {
+    // Adopting for a later deployer would also widen the access of the earlier ones.
+    let is_first = draft.state().stack(name).is_none();
+    ensure_stack(draft, name, entropy)?;
+    let asked = pb::GrantRequest {
+        stack: name.to_owned(),
+        add_hosts: request.hosts.clone(),
+        add_ports: request.ports.clone(),
+        ..<_>::default()
+    };
+    let mut warnings = change_grants(draft, &asked)?;
+    if request.adopt && is_first {
+        warnings.extend(adoption::adopt_if_safe(draft, name)?);
+    }
+    let state = draft.state();
+    warnings.extend(adoption::obstacles(state, name));
+    let missing = || ControlError::not_found(Kind::Stack, name);
+    let stack = state.stack(name).ok_or_else(missing)?;
+    Ok(grants(state, stack, warnings))
 }
 
 fn unavailable(error: ca::Error) -> ControlError {
@@ -245,6 +279,18 @@ pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Resul
 
 /// Changes the grants of a stack, and returns them. An empty request only reads them.
 pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGrants> {
+    let mut warnings = change_grants(draft, request)?;
+    if request.adopt {
+        warnings.extend(adoption::obstacles(draft.state(), &request.stack));
+    }
+    let state = draft.state();
+    let missing = || ControlError::not_found(Kind::Stack, &request.stack);
+    let stack = state.stack(&request.stack).ok_or_else(missing)?;
+    Ok(grants(state, stack, warnings))
+}
+
+/// Makes the changes of a request, and returns warnings.
+pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Result<Vec<String>> {
     let state = draft.state().clone();
     let Some(old) = state.stack(&request.stack) else {
         return invalid(format!(
@@ -260,20 +306,14 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
         crud::run(draft, Action::Update(stack.into()))?;
     }
     if request.adopt {
-        record(draft, &request.stack, |owned| {
-            adopt(&state, &request.stack, owned)
-        })?;
-        // Which services are privileged depends on what the stack has just adopted.
-        let state = draft.state();
-        let images = adoptable_images(state, state.stack(&request.stack).unwrap_or(old));
-        record(draft, &request.stack, |owned| owned.images.extend(images))?;
+        adoption::adopt(draft, &request.stack)?;
     }
     let state = draft.state();
     let stack = state.stack(&request.stack).unwrap_or(old);
     if let Some(text) = quota::violation(state, stack).filter(|_| stack.quota != old.quota) {
         warnings.push(format!("stack {} {text}", stack.name()));
     }
-    Ok(grants(state, stack, warnings))
+    Ok(warnings)
 }
 
 /// Returns a stack with the hosts, ports and quota of a request.
@@ -326,76 +366,6 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
         crud::require_level(state, types::level::QUOTAS, "a quota")?;
     }
     Ok(stack)
-}
-
-/// Adopts the unowned objects with the stack's label, and the volumes that only the stack uses.
-fn adopt(state: &State, stack: &str, owned: &mut Owned) {
-    fn free<T: Record>(
-        state: &State,
-        stack: &str,
-        table: &Table<T>,
-        ids: fn(&Owned) -> &BTreeSet<T::Id>,
-    ) -> Vec<T::Id> {
-        let labelled = table.iter().filter(|row| label_of(&***row) == Some(stack));
-        let all = labelled.map(|row| row.id());
-        all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none())
-            .collect()
-    }
-    fn free_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
-        let mut ids = free(state, stack, table, T::ids);
-        ids.retain(|id| {
-            table
-                .get(*id)
-                .is_some_and(|file| files::shared_with(state, &**file).is_none())
-        });
-        ids
-    }
-    owned
-        .services
-        .extend(free(state, stack, state.services(), |o| &o.services));
-    owned
-        .networks
-        .extend(free(state, stack, state.networks(), |o| &o.networks));
-    owned
-        .secrets
-        .extend(free_files(state, stack, state.secrets()));
-    owned
-        .configs
-        .extend(free_files(state, stack, state.configs()));
-    let (own, others): (Vec<_>, Vec<_>) = state
-        .services()
-        .iter()
-        .partition(|s| owned.services.contains(&s.id));
-    for service in own {
-        for name in plain_volumes(&service.spec) {
-            let mut mounts = others
-                .iter()
-                .flat_map(|s| volume_claims::named_volumes(&s.spec));
-            let is_shared = mounts.any(|mount| mount.source == *name);
-            if !is_shared && owner(state, |o| o.volumes.contains(name)).is_none() {
-                owned.volumes.insert(name.clone());
-            }
-        }
-    }
-}
-
-/// Returns the repositories of the stored images that the services of a stack run.
-fn repositories<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a str> {
-    let ids = stack.owned.services.iter();
-    ids.filter_map(|id| state.services().get(*id))
-        .map(|service| types::image::repository(image_of(&service.spec)))
-        .filter(|name| types::image::is_stored(name))
-}
-
-/// Returns the repositories without an owner that only unprivileged services of the stack use.
-fn adoptable_images(state: &State, stack: &Stack) -> Vec<String> {
-    let names: BTreeSet<_> = repositories(state, stack).collect();
-    let adoptable = names.into_iter().filter(|name| {
-        images::recorded_in(state, name).is_none()
-            && !images::is_used_outside(state, stack, name)
-            && privileged_users(state, stack, name).next().is_none()
-    });
-    adoptable.map(str::to_owned).collect()
 }
 
 fn file_names<T: File>(state: &State, stack: &Stack, table: &Table<T>) -> Vec<String> {

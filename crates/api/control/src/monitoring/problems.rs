@@ -32,6 +32,8 @@ pub struct Managers {
     pub has_quorum: bool,
     /// The problems that managers report about themselves.
     pub problems: Vec<(NodeId, pb::ManagerProblem)>,
+    /// The problems that managers have [observed](super::observed).
+    pub observed: Vec<Problem>,
 }
 
 impl Managers {
@@ -51,7 +53,12 @@ pub fn key(problem: &Problem) -> String {
     )
 }
 
-fn problem(kind: &str, critical: bool, (object_kind, name): (&str, &str), text: &str) -> Problem {
+pub(super) fn problem(
+    kind: &str,
+    critical: bool,
+    (object_kind, name): (&str, &str),
+    text: &str,
+) -> Problem {
     let (message, hint) = text.split_once("\nhint: ").unwrap_or((text, ""));
     Problem {
         kind: kind.to_owned(),
@@ -66,6 +73,7 @@ fn problem(kind: &str, critical: bool, (object_kind, name): (&str, &str), text: 
 /// All problems, the critical ones first. None quotes a task's output, so viewers may see them.
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
     let mut all = of_managers(state, managers);
+    all.extend(managers.observed.iter().cloned());
     all.extend(of_nodes(state));
     all.extend(of_encryption(state));
     all.extend(of_secrets(state));

@@ -1780,6 +1780,12 @@ pub struct Member {
     pub version: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "16")]
     pub problems: ::prost::alloc::vec::Vec<ManagerProblem>,
+    /// The addresses on which it serves users, as IP:PORT. Managers of 0.3.0 report none.
+    #[prost(string, repeated, tag = "360")]
+    pub user_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Problems that the cluster state does not show, so that only this member knows of them.
+    #[prost(message, repeated, tag = "361")]
+    pub observed: ::prost::alloc::vec::Vec<Problem>,
 }
 /// Nested message and enum types in `Member`.
 pub mod member {
@@ -4838,6 +4844,15 @@ pub struct AddUserRequest {
     pub role: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Hands each stack that gets its first deployer its deployed objects, hosts and ports, unless one
+    /// of its services is privileged.
+    #[prost(bool, tag = "360")]
+    pub adopt: bool,
+    /// More hosts and ports for the stack. There must be exactly one stack.
+    #[prost(string, repeated, tag = "361")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, repeated, tag = "362")]
+    pub ports: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveUserRequest {
@@ -4865,6 +4880,9 @@ pub struct UserSummary {
     pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "4")]
     pub credentials: ::prost::alloc::vec::Vec<CredentialSummary>,
+    /// One for each stack, only in the answer to Add. Managers of 0.3.0 send none.
+    #[prost(message, repeated, tag = "360")]
+    pub grants: ::prost::alloc::vec::Vec<StackGrants>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CredentialSummary {

@@ -381,6 +381,14 @@ pub static SETTINGS: &[Setting] = &[
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
+    // Parsed by `user_port::UserPort`.
+    Setting {
+        key: crate::user_port::LABEL,
+        carrier: Carrier::ClusterLabel,
+        level: Level::Custom(level::USER_PORT),
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
     Setting {
         key: waiting_labels::PREFIX,
         carrier: Carrier::ClusterLabel,

@@ -26,6 +26,7 @@ use wire::swarm::v1 as pb;
 use self::webhook_url::{Url, unanswered};
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrStatus;
+use crate::services::observations::Observations;
 
 /// How often the leader checks for problems and for retries that are due.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -44,6 +45,7 @@ pub struct Alerts {
     control: ControlApi,
     store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
+    observations: Arc<Observations>,
     own: NodeId,
     /// The webhooks whose last delivery failed.
     failures: Arc<Mutex<BTreeMap<WebhookId, Failures>>>,
@@ -51,16 +53,27 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub(crate) fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
+    pub(crate) fn new(
+        store: Arc<ReplicatedStore>,
+        quorum: Arc<dyn Quorum>,
+        observations: Arc<Observations>,
+        own: NodeId,
+    ) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             control,
             store,
             quorum,
+            observations,
             own,
             failures: Arc::default(),
             counters: Arc::default(),
         }
+    }
+
+    /// Returns what this manager knows beside the cluster state.
+    pub fn observations(&self) -> &Observations {
+        &self.observations
     }
 
     /// Returns the managers' reachability, quorum and problems, as seen by this manager.
@@ -76,7 +89,10 @@ impl Alerts {
             let own = report.iter().flat_map(|report| &report.problems);
             problems.extend(own.map(|problem| (member.node_id, problem.clone())));
         }
+        let mut observed = self.observations.problems();
+        observed.extend(reports.into_values().flat_map(|report| report.observed));
         Managers {
+            observed,
             members,
             has_quorum,
             problems,

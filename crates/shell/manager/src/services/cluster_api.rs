@@ -22,6 +22,7 @@ use wire::{api, swarm::v1 as pb};
 use crate::services::control_api::status::{OrStatus, write_status};
 use crate::services::control_api::{ControlApi, access};
 use crate::services::dry_runs::{self, DryRuns};
+use crate::services::observations::Observations;
 use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
@@ -51,18 +52,25 @@ pub struct ClusterApi {
     quorum: Arc<dyn Quorum>,
     control: ControlApi,
     dry_runs: DryRuns,
+    observations: Arc<Observations>,
     node_id: NodeId,
 }
 
 impl ClusterApi {
     /// Creates the service for the manager on `node_id`.
-    pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
+    pub fn new(
+        store: Arc<ReplicatedStore>,
+        quorum: Arc<dyn Quorum>,
+        observations: Arc<Observations>,
+        node_id: NodeId,
+    ) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             store,
             quorum,
             control,
             dry_runs: DryRuns::default(),
+            observations,
             node_id,
         }
     }
@@ -94,6 +102,8 @@ fn member(member: &Member, report: ManagerReport, state: &State, by_leader: bool
         disk: report.disk,
         version: report.version,
         problems: report.problems,
+        user_addresses: report.user_addresses,
+        observed: report.observed,
         ..Default::default()
     }
 }
@@ -191,6 +201,8 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let own = reports.entry(raft_status.raft_id).or_default();
         let differ = self.store.diverged_since().map(Problem::StateDiverged);
         own.problems.extend(differ.as_ref().map(Into::into));
+        own.user_addresses = self.observations.user_addresses();
+        own.observed = self.observations.problems();
         let disk = own.disk.clone();
         let shown = |m: &Member| {
             member(

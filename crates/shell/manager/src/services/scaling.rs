@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use autoscale::{Controller, RouteResponses, ServiceChange};
+use autoscale::{Controller, FailingRoute, RouteResponses, ServiceChange};
 use cluster_state::State;
 use replicated_store::ReplicatedStore;
 use replicated_store::clock::{self, MonotonicClock};
@@ -49,6 +49,12 @@ impl Scaling {
     pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> RouteResponses {
         let inner = self.inner();
         inner.controller.of_route(service, route, inner.clock.now())
+    }
+
+    /// The routes that keep failing.
+    pub(crate) fn failing_routes(&self) -> Vec<FailingRoute> {
+        let inner = self.inner();
+        inner.controller.failing_routes(inner.clock.now())
     }
 
     /// Resets the statistics for a new leadership. `clock` must be the clock of task statuses.

@@ -154,6 +154,7 @@ fn a_deployer_who_is_added_later_does_not_get_the_image() {
         name: "crm".into(),
         role: "deployer".into(),
         stacks: vec!["crm".into()],
+        ..<_>::default()
     };
     world.edit(&ADMIN, |d, e| users::add(d, &user, e)).unwrap();
     assert_eq!(world.adopt("crm"), ["service crm_agent"]);

@@ -1,0 +1,126 @@
+//! `user add`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use types::access::Role;
+use wire::swarm::v1 as pb;
+
+use super::{IssueArgs, issue, lifetime, port};
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::out;
+
+/// Flags of `user add`.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// viewer, deployer or admin
+    #[arg(long)]
+    role: Role,
+    /// A stack that the deployer works in (may be repeated)
+    #[arg(long = "stack", value_name = "STACK")]
+    stacks: Vec<String>,
+    /// Allow the stack routes for a host, or for all hosts below *.DOMAIN (may be repeated)
+    #[arg(
+        long = "host",
+        id = "granted_host",
+        value_name = "HOST",
+        requires = "stacks"
+    )]
+    hosts: Vec<String>,
+    /// Allow the stack a published port (may be repeated)
+    #[arg(long = "port", value_name = "PORT", requires = "stacks")]
+    ports: Vec<u32>,
+    /// Do not hand over what is already deployed under the stack's name
+    #[arg(long)]
+    no_adopt: bool,
+    /// Print a new token instead of the name, and open the port for users if no manager has one
+    #[arg(long)]
+    token: bool,
+    /// How long the token is valid, such as 12h or 90d
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
+    #[arg(requires = "token")]
+    expires: Duration,
+    /// Name of the user
+    name: String,
+}
+
+pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
+    let request = pb::AddUserRequest {
+        name: args.name.clone(),
+        role: args.role.to_string(),
+        stacks: args.stacks.clone(),
+        adopt: !args.no_adopt,
+        hosts: args.hosts.clone(),
+        ports: args.ports.clone(),
+    };
+    let attempt = format!("add user {}", args.name);
+    let user = call(&attempt, client.users().add(request)).await?;
+    let grants = match user.grants.is_empty() {
+        true => grant_separately(client, &args).await?,
+        false => user.grants,
+    };
+    for stack in &grants {
+        out::note(&describe(stack));
+    }
+    for warning in grants.iter().flat_map(|stack| &stack.warnings) {
+        out::note_with_hints(&format!("warning: {warning}"));
+    }
+    if !args.token {
+        return out::print(&user.name);
+    }
+    let (name, expires) = (user.name, args.expires);
+    out::print(
+        &issue(client, IssueArgs { expires, name }, false)
+            .await?
+            .token,
+    )?;
+    Box::pin(port::ensure_open(client)).await;
+    Ok(())
+}
+
+/// Grants the hosts and ports with a 0.3.0 leader, which has ignored them. That leader cannot tell
+/// whether adoption is safe, so it is left to the admin.
+async fn grant_separately(client: &Client, args: &AddArgs) -> Result<Vec<pb::StackGrants>> {
+    let mut all = Vec::new();
+    for stack in &args.stacks {
+        let request = pb::GrantRequest {
+            stack: stack.clone(),
+            add_hosts: args.hosts.clone(),
+            add_ports: args.ports.clone(),
+            ..<_>::default()
+        };
+        let attempt = format!("change the grants of stack {stack} for the new user");
+        let mut grants = call(&attempt, client.users().grant(request)).await?;
+        let is_owned = (grants.objects.iter()).any(|object| object.starts_with("service "));
+        if !is_owned && !deploy::services(client, Some(stack)).await?.is_empty() {
+            grants.warnings.push(format!(
+                "stack {stack} does not own its services, and the leader is too old to hand them \
+                 over by itself\nhint: use --adopt and --host of the command stack grant"
+            ));
+        }
+        all.push(grants);
+    }
+    Ok(all)
+}
+
+/// Summarizes what the deployers of a stack may use.
+fn describe(grants: &pb::StackGrants) -> String {
+    let mut kinds = BTreeMap::<&str, usize>::new();
+    for object in &grants.objects {
+        let kind = object.split(' ').next().unwrap_or_default();
+        *kinds.entry(kind).or_default() += 1;
+    }
+    let objects = kinds.into_iter().map(|(kind, count)| match count {
+        1 => format!("1 {kind}"),
+        _ => format!("{count} {kind}s"),
+    });
+    let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
+    let ports = grants.ports.iter().map(|port| format!("port {port}"));
+    let all: Vec<_> = objects.chain(hosts).chain(ports).collect();
+    match all.is_empty() {
+        true => format!("stack {} has no objects, hosts or ports", grants.stack),
+        false => format!("stack {} has {}", grants.stack, all.join(", ")),
+    }
+}

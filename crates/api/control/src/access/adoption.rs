@@ -1,0 +1,234 @@
+//! Hands a stack the objects that admins deployed under its name before it had deployers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::{Draft, Record, State, Table};
+use types::access::{Owned, Stack};
+use types::{Service, ServiceSpec};
+use wire::swarm::v1 as pb;
+
+use super::escalation::{privilege, privileged_users};
+use super::files::{self, File};
+use super::images::{self, image_of};
+use super::ownership::{plain_volumes, record};
+use super::users::change_grants;
+use super::{Result, endpoints, label_of, owner, runs_host_processes, services_of, spec};
+
+/// Gives a stack its objects, but no hosts or ports.
+pub(super) fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
+    let before = draft.state().clone();
+    record(draft, name, |owned| take_objects(&before, name, owned))?;
+    // Which services are privileged depends on what the stack has just adopted.
+    let state = draft.state();
+    let images = state.stack(name).map(|s| adoptable_images(state, s));
+    record(draft, name, |owned| {
+        owned.images.extend(images.into_iter().flatten());
+    })
+}
+
+/// Gives a stack its objects, and the hosts and ports that its services use. Returns warnings.
+///
+/// Nothing is adopted if a service is privileged: its volumes, secrets and networks could give a
+/// deployer its privileges, so an admin must decide that.
+pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>> {
+    let mut trial = Draft::new(draft.state(), draft.state().time());
+    adopt(&mut trial, name)?;
+    let adopted = trial.state();
+    let Some(stack) = adopted.stack(name) else {
+        return Ok(Vec::new());
+    };
+    for service in services_of(adopted, stack) {
+        if let Some(why) = running_specs(service).find_map(|s| privilege(adopted, stack, s)) {
+            return Ok(vec![format!(
+                "stack {name} was not handed over, because service {} has settings that are for \
+                 admins: {why}",
+                service.name()
+            )]);
+        }
+    }
+    adopt(draft, name)?;
+    let mut warnings = used_outside(adopted, stack);
+    // One request each, so that a host that is shared with another service blocks only itself.
+    let (hosts, ports) = ungranted(stack, services_of(adopted, stack));
+    let hosts = hosts.into_iter().map(|host| (vec![host], Vec::new()));
+    let ports = ports.into_iter().map(|port| (Vec::new(), vec![port]));
+    for (add_hosts, add_ports) in hosts.chain(ports) {
+        let request = pb::GrantRequest {
+            stack: name.to_owned(),
+            add_hosts,
+            add_ports,
+            ..<_>::default()
+        };
+        warnings.extend(change_grants(draft, &request).unwrap_or_else(|why| vec![why.to_string()]));
+    }
+    Ok(warnings)
+}
+
+/// Returns the specs that the tasks of a service may run without a further request.
+fn running_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let is_settled = service.update_status.iter().all(|s| s.state.is_over());
+    let previous = service.previous_spec.as_deref().filter(|_| !is_settled);
+    std::iter::once(&*service.spec).chain(previous)
+}
+
+/// Returns the hosts and ports that services use although the stack has no grant for them.
+fn ungranted<'a>(
+    stack: &Stack,
+    services: impl Iterator<Item = &'a Arc<Service>>,
+) -> (BTreeSet<String>, BTreeSet<u32>) {
+    let (mut hosts, mut ports) = (BTreeSet::new(), BTreeSet::new());
+    for service in services {
+        let used = endpoints::hosts(&service.spec).into_iter();
+        let missing = used.filter(|host| !endpoints::has_host(stack, host));
+        hosts.extend(missing.map(str::to_owned));
+        ports.extend(endpoints::ports(&service.spec));
+    }
+    ports.retain(|port| *port != 0 && !stack.ports.contains(port));
+    (hosts, ports)
+}
+
+/// Warns of the services outside a stack that use its networks or secrets.
+fn used_outside(state: &State, stack: &Stack) -> Vec<String> {
+    let (owned, mut warnings) = (&stack.owned, Vec::new());
+    let others = state.services().iter();
+    for service in others.filter(|service| !owned.services.contains(&service.id)) {
+        let spec = &service.spec;
+        let networks = (spec.networks.iter().chain(&spec.task.networks))
+            .filter_map(|attachment| state.attached_network(&attachment.target))
+            .filter(|network| owned.networks.contains(&network.id))
+            .map(|network| format!("network {}", network.spec.annotations.name));
+        let secrets = (spec.task.container().into_iter().flat_map(|c| &c.secrets))
+            .filter(|secret| owned.secrets.contains(&secret.secret_id))
+            .map(|secret| format!("secret {}", secret.secret_name));
+        warnings.extend(networks.chain(secrets).map(|object| {
+            format!(
+                "the deployers of stack {} can use {object}, which service {} also uses",
+                stack.name(),
+                service.name()
+            )
+        }));
+    }
+    warnings
+}
+
+/// Describes everything that would keep a deployer from updating the services of a stack, so that
+/// an admin does not learn of one refusal after another.
+pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
+    let Some(stack) = state.stack(name) else {
+        return Vec::new();
+    };
+    let is_unowned = |service: &&Arc<Service>| {
+        label_of(&***service) == Some(name)
+            && owner(state, |owned| owned.services.contains(&service.id)).is_none()
+    };
+    let unowned: Vec<_> = state.services().iter().filter(is_unowned).collect();
+    let all = services_of(state, stack).chain(unowned.iter().copied());
+    let (hosts, ports) = ungranted(stack, all);
+    let mut flags = String::from(if unowned.is_empty() { "" } else { " --adopt" });
+    flags.extend(hosts.iter().map(|host| match host.starts_with('*') {
+        true => format!(" --host '{host}'"),
+        false => format!(" --host {host}"),
+    }));
+    flags.extend(ports.iter().map(|port| format!(" --port {port}")));
+    let mut found = Vec::new();
+    if !flags.is_empty() {
+        let what = match unowned.is_empty() {
+            true => "may not use all hosts and ports of its services",
+            false => "does not own all of its services",
+        };
+        found.push(format!(
+            "stack {name} {what}, so deployers cannot update them\n\
+             hint: to allow that, run `swarmctl stack grant {name}{flags}`"
+        ));
+    }
+    let mut granted = Stack::clone(stack);
+    granted.hosts.extend(hosts);
+    granted.ports.extend(ports);
+    found.extend(services_of(state, stack).filter_map(|service| {
+        let why = spec::service(state, &granted, &service.spec).err()?;
+        Some(format!(
+            "deployers cannot update service {}: {why}",
+            service.name()
+        ))
+    }));
+    let node = state.nodes().iter().find(|node| runs_host_processes(node));
+    found.extend(node.map(|node| {
+        let node = state.node_name(node.id);
+        format!("node {node} runs tasks as host processes, so only an admin may deploy")
+    }));
+    found
+}
+
+/// Adopts the unowned objects with the stack's label, and the volumes that only the stack uses.
+fn take_objects(state: &State, stack: &str, owned: &mut Owned) {
+    fn free<T: Record>(
+        state: &State,
+        stack: &str,
+        table: &Table<T>,
+        ids: fn(&Owned) -> &BTreeSet<T::Id>,
+    ) -> Vec<T::Id> {
+        let labelled = table.iter().filter(|row| label_of(&***row) == Some(stack));
+        let all = labelled.map(|row| row.id());
+        all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none())
+            .collect()
+    }
+    fn free_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
+        let mut ids = free(state, stack, table, T::ids);
+        ids.retain(|id| {
+            table
+                .get(*id)
+                .is_some_and(|file| files::shared_with(state, &**file).is_none())
+        });
+        ids
+    }
+    owned
+        .services
+        .extend(free(state, stack, state.services(), |o| &o.services));
+    owned
+        .networks
+        .extend(free(state, stack, state.networks(), |o| &o.networks));
+    owned
+        .secrets
+        .extend(free_files(state, stack, state.secrets()));
+    owned
+        .configs
+        .extend(free_files(state, stack, state.configs()));
+    let (own, others): (Vec<_>, Vec<_>) = state
+        .services()
+        .iter()
+        .partition(|s| owned.services.contains(&s.id));
+    for service in own {
+        for name in plain_volumes(&service.spec) {
+            let mut mounts = others
+                .iter()
+                .flat_map(|s| volume_claims::named_volumes(&s.spec));
+            let is_shared = mounts.any(|mount| mount.source == *name);
+            if !is_shared && owner(state, |o| o.volumes.contains(name)).is_none() {
+                owned.volumes.insert(name.clone());
+            }
+        }
+    }
+}
+
+/// Returns the repositories of the stored images that the services of a stack run.
+pub(super) fn repositories<'a>(
+    state: &'a State,
+    stack: &'a Stack,
+) -> impl Iterator<Item = &'a str> {
+    let ids = stack.owned.services.iter();
+    ids.filter_map(|id| state.services().get(*id))
+        .map(|service| types::image::repository(image_of(&service.spec)))
+        .filter(|name| types::image::is_stored(name))
+}
+
+/// Returns the repositories without an owner that only unprivileged services of the stack use.
+fn adoptable_images(state: &State, stack: &Stack) -> Vec<String> {
+    let names: BTreeSet<_> = repositories(state, stack).collect();
+    let adoptable = names.into_iter().filter(|name| {
+        images::recorded_in(state, name).is_none()
+            && !images::is_used_outside(state, stack, name)
+            && privileged_users(state, stack, name).next().is_none()
+    });
+    adoptable.map(str::to_owned).collect()
+}

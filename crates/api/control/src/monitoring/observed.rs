@@ -1,0 +1,42 @@
+//! The problems that one manager observes, and that the cluster state does not show.
+
+use std::net::SocketAddr;
+
+use autoscale::FailingRoute;
+use cluster_state::State;
+use ingress_routes::Cause;
+use types::NodeId;
+use wire::swarm::v1::Problem;
+
+use super::problems::problem;
+
+/// The kind of the problem of a manager that cannot open the port for users.
+pub const USER_PORT: &str = "user-port-closed";
+
+/// Describes a manager that cannot listen on the address of the cluster's setting.
+pub fn user_port(state: &State, manager: NodeId, address: SocketAddr, why: &str) -> Problem {
+    let name = state.node_name(manager);
+    let text = format!(
+        "manager {name} cannot serve users on {address}: {why}\n\
+         hint: free the port on {name}, or choose a different one with --user-port"
+    );
+    problem(USER_PORT, false, ("node", &name), &text)
+}
+
+/// Describes a route that keeps failing, unless the route or the ingress is gone.
+pub fn route(state: &State, failing: &FailingRoute) -> Option<Problem> {
+    let FailingRoute { route, cause, .. } = failing;
+    let spec = &state.services().get(failing.service)?.spec;
+    let mut routes = spec.options.routes.values();
+    if state.enabled_ingress().is_none() || !routes.any(|own| own.address() == *route) {
+        return None;
+    }
+    let service = &spec.annotations.name;
+    let why = Cause::from_code(cause).map_or("it answers with server errors", Cause::describe);
+    let text = format!(
+        "route {route} keeps failing: {} of {} requests to service {service} failed: {why}\n\
+         hint: `swarmctl service logs --tail 20 {service}` shows the output of the service",
+        failing.counts.errors, failing.counts.responses
+    );
+    Some(problem("route-failing", true, ("route", route), &text))
+}

@@ -1,0 +1,68 @@
+//! What a manager knows beside the cluster state. The others learn it when they poll its status.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use control::monitoring::observed;
+use replicated_store::ReplicatedStore;
+use types::NodeId;
+use wire::swarm::v1 as pb;
+
+use crate::services::scaling::Scaling;
+
+/// The most routes that one status response reports.
+const ROUTES_MAX: usize = 100;
+
+/// The state of a manager's ports for users.
+#[derive(Debug, Clone, Default)]
+pub struct UserPorts {
+    /// The addresses that it listens on.
+    pub open: Vec<SocketAddr>,
+    /// The address of the cluster's setting, and why the manager cannot listen on it.
+    pub failed: Option<(SocketAddr, String)>,
+}
+
+/// The observations of one manager.
+pub struct Observations {
+    store: Arc<ReplicatedStore>,
+    scaling: Arc<Scaling>,
+    own: NodeId,
+    user_ports: Mutex<UserPorts>,
+}
+
+impl Observations {
+    pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, own: NodeId) -> Self {
+        Self {
+            store,
+            scaling,
+            own,
+            user_ports: Mutex::default(),
+        }
+    }
+
+    fn user_ports(&self) -> MutexGuard<'_, UserPorts> {
+        (self.user_ports.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the state of the ports for users.
+    pub fn set_user_ports(&self, ports: UserPorts) {
+        *self.user_ports() = ports;
+    }
+
+    pub(crate) fn user_addresses(&self) -> Vec<String> {
+        let ports = self.user_ports();
+        ports.open.iter().map(ToString::to_string).collect()
+    }
+
+    pub(crate) fn problems(&self) -> Vec<pb::Problem> {
+        let (state, failed) = (self.store.state(), self.user_ports().failed.clone());
+        let port = failed.map(|(at, why)| observed::user_port(&state, self.own, at, &why));
+        // A former leader still has the statistics of its leadership.
+        let routes = match self.store.leadership() {
+            Some(_) => self.scaling.failing_routes(),
+            None => Vec::new(),
+        };
+        let routes = (routes.iter()).filter_map(|route| observed::route(&state, route));
+        port.into_iter().chain(routes.take(ROUTES_MAX)).collect()
+    }
+}
