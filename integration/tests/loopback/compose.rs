@@ -97,13 +97,13 @@ fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
     for line in [
         "- service shop_db\n+ config shop_site-conf-",
         "~ service shop_web\n",
-        "    + Env: PW=(hidden)\n",
-        "Replicas: 2\n",
+        "    ~ environment.PW: (hidden)\n",
+        "    ~ deploy.replicas: 1 -> 2\n",
     ] {
         assert_has(&diff, line);
     }
     assert!(
-        !diff.contains("second") && !diff.contains("Image"),
+        !diff.contains("second") && !diff.contains("image"),
         "{diff}"
     );
     let changed = shop.run(UP)?;

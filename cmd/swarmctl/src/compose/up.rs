@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
-use deploy::{Options, Plan, TakeOver};
+use deploy::{Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
 use super::build::{self, Builds};
@@ -25,9 +25,9 @@ pub(super) struct UpArgs {
     /// The same as --detach, which also waits until the services are healthy
     #[arg(long)]
     wait: bool,
-    /// Stop waiting after this long, with exit code 3
-    #[arg(long, value_name = "SECONDS")]
-    wait_timeout: Option<u32>,
+    /// Stop waiting after these seconds, or a duration such as 5m, with exit code 3
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    wait_timeout: Option<Duration>,
     /// Return as soon as the cluster has accepted all changes
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
@@ -66,6 +66,15 @@ pub(super) struct UpArgs {
     services: Vec<String>,
 }
 
+fn seconds(text: &str) -> Result<Duration, &'static str> {
+    let whole = text
+        .parse::<u32>()
+        .ok()
+        .map(|s| Duration::from_secs(s.into()));
+    let either = whole.or_else(|| crate::parse::scalar::duration(text).ok());
+    either.ok_or("expected a whole number such as 300, or a duration such as 5m")
+}
+
 fn scale(text: &str) -> Result<(String, u64), &'static str> {
     let pair = text.split_once('=');
     let pair = pair.and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
@@ -95,6 +104,7 @@ pub(super) async fn run(
     args: &UpArgs,
     dry_run: bool,
 ) -> Result<()> {
+    let report = Report::begin(args.quiet_pull || dry_run);
     let (project, mut stack) = Box::pin(read(client.as_ref().ok(), project, args, dry_run)).await?;
     let client = match client {
         Err(error) if args.take_over || !dry_run => return Err(error),
@@ -125,19 +135,12 @@ pub(super) async fn run(
     warn_of_orphans(&plan, args);
     let wait = WaitArgs {
         detach: args.no_wait,
-        timeout: args
-            .wait_timeout
-            .filter(|s| *s > 0)
-            .map(|s| Duration::from_secs(s.into())),
+        timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
         quiet: args.quiet_pull,
     };
-    match take_over {
-        Some(take_over) => Box::pin(take_over.run(plan, &wait)).await?,
-        None => {
-            plan.warn_of_docker_compose(client).await;
-            Box::pin(plan.apply(client, &wait)).await?;
-        }
-    }
+    let subject = Box::pin(plan.subject(client)).await;
+    let change = apply(client, plan, take_over, &wait);
+    Box::pin(report.follow(client, subject, &wait, change)).await?;
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
     }
@@ -150,6 +153,22 @@ pub(super) async fn run(
         ended = Box::pin(logs.run(client, ids)) => ended,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
+}
+
+async fn apply(
+    client: &Client,
+    plan: Plan,
+    take_over: Option<TakeOver<'_>>,
+    wait: &WaitArgs,
+) -> Result<Option<u64>> {
+    match take_over {
+        Some(take_over) => Box::pin(take_over.run(plan, wait)).await?,
+        None => {
+            plan.warn_of_docker_compose(client).await;
+            Box::pin(plan.apply(client, wait)).await?;
+        }
+    }
+    Ok(None)
 }
 
 async fn read(

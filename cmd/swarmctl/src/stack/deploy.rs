@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
-use deploy::Plan;
+use deploy::{Plan, Report};
 
 use crate::client::Client;
 use crate::compose::report;
@@ -100,8 +100,11 @@ impl DeployArgs {
 /// # Errors
 /// Fails if a file is invalid, an object is rejected, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
+    let report = Report::begin(args.wait.quiet);
     let plan = Plan::prepare(client, read(args)?, args.options()).await?;
-    plan.apply(client, &args.wait).await
+    let subject = Box::pin(plan.subject(client)).await;
+    let change = async { plan.apply(client, &args.wait).await.map(|()| None) };
+    Box::pin(report.follow(client, subject, &args.wait, change)).await
 }
 
 /// Reads and validates the files before anything is created.

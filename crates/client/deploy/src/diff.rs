@@ -1,21 +1,21 @@
 //! A plan as text: `+` is created, `~` is updated, `-` is removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod keys;
 
-use docker_cli::out::pretty;
-use docker_cli::show;
+use std::collections::BTreeSet;
+
 use docker_cli::spec::build::container_mut;
 use manager_client::client::Client;
 use manager_client::error::Result;
 use manager_client::resolve::Named;
-use serde_json::{Value, json};
 use wire::api::ServiceSpec;
 
+use self::keys::Keys;
 use crate::plan::{Action, PLACEHOLDER_ID, Plan};
 use crate::preserve::normalized;
 
-/// The lines of a spec, as the values at each path.
-type Lines = BTreeMap<String, Vec<String>>;
+/// The digits of an image's digest that are shown, as in `docker images`.
+const DIGEST_DIGITS: usize = 12;
 
 impl Plan {
     /// Lists the changes of the plan. The values of variables, secrets and credentials are never
@@ -45,24 +45,23 @@ impl Plan {
                     let old = before
                         .and_then(|service| service.spec.clone())
                         .unwrap_or_default();
-                    let changes = changes(self.lines(old)?, self.lines(spec)?);
+                    let changes = spec_changes(&self.comparable(old)?, &self.comparable(spec)?);
                     let again = if changes.is_empty() {
                         " (started again)"
                     } else {
                         ""
                     };
                     lines.push(format!("~ service {name}{again}"));
-                    lines.extend(changes);
+                    lines.extend(changes.iter().map(|change| format!("    {change}")));
                 }
             }
         }
         Ok(lines)
     }
 
-    fn lines(&self, mut spec: ServiceSpec) -> Result<Lines> {
-        let task = spec.task.get_or_insert_default();
-        task.force_update = 0;
-        let container = container_mut(task)?;
+    /// Returns a spec with the cluster's defaults, and with names instead of IDs.
+    fn comparable(&self, mut spec: ServiceSpec) -> Result<ServiceSpec> {
+        let container = container_mut(spec.task.get_or_insert_default())?;
         container.pull_options = None;
         let secrets = container
             .secrets
@@ -84,59 +83,108 @@ impl Plan {
                 attachment.target.clone_from(name);
             }
         }
-        let mut lines = Lines::new();
-        flatten(&show::service::spec(&spec), ("", ""), &mut lines);
-        Ok(lines)
+        Ok(spec)
     }
 }
 
-fn flatten(value: &Value, (path, key): (&str, &str), lines: &mut Lines) {
-    let mut add = |text: String| lines.entry(path.to_owned()).or_default().push(text);
-    match value {
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                let inner = match key.as_str() {
-                    "TaskTemplate" | "ContainerSpec" => path.to_owned(),
-                    _ if path.is_empty() => key.clone(),
-                    _ => format!("{path}.{key}"),
-                };
-                flatten(value, (&inner, key), lines);
-            }
-        }
-        Value::Array(_) if matches!(key, "Args" | "Command" | "Test") => add(value.to_string()),
-        Value::Array(items) => items.iter().map(item).for_each(add),
-        Value::String(text) => add(text.clone()),
-        // The layout of `inspect --pretty` knows which numbers are durations.
-        value => {
-            let shown = pretty::layout(&json!({key: value}));
-            add(shown
-                .split_once(':')
-                .map_or(value.to_string(), |(_, text)| text.trim().to_owned()));
-        }
-    }
+/// Lists the differences between two specs in the keys of a compose file, such as
+/// `~ deploy.replicas: 1 -> 3`. The values of variables and passwords are hidden.
+pub fn spec_changes(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let [old, new] =
+        [old, new].map(|spec| keys::of(&docker_json::show::service::spec(spec).done()));
+    changes(&old, &new)
 }
 
-fn item(value: &Value) -> String {
-    let mut value = value.clone();
-    if let Some(fields) = value.as_object_mut() {
-        fields.retain(|key, _| !key.ends_with("ID"));
-    }
-    value.as_str().map_or(value.to_string(), str::to_owned)
-}
-
-fn changes(old: Lines, new: Lines) -> Vec<String> {
+fn changes(old: &Keys, new: &Keys) -> Vec<String> {
     let mut lines = Vec::new();
-    for path in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-        let values = |lines: &Lines| lines.get(path).cloned().unwrap_or_default();
-        let (old, new) = (values(&old), values(&new));
-        for (sign, these, others) in [('-', &old, &new), ('+', &new, &old)] {
-            for value in these.iter().filter(|value| !others.contains(value)) {
-                lines.push(match value.split_once('=').filter(|_| path == "Env") {
-                    Some((name, _)) => format!("    {sign} {path}: {name}=(hidden)"),
-                    None => format!("    {sign} {path}: {value}"),
+    for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] = [old, new].map(|keys| keys.get(key).map_or(&[][..], Vec::as_slice));
+        match (old, new) {
+            ([old], [new]) if old != new => {
+                lines.push(match [shown(key, old), shown(key, new)] {
+                    [old, new] if old == new => format!("~ {key}: {new}"),
+                    [old, new] => format!("~ {key}: {old} -> {new}"),
                 });
             }
+            _ => {
+                for (sign, these, others) in [('-', old, new), ('+', new, old)] {
+                    let own = these.iter().filter(|value| !others.contains(value));
+                    lines.extend(own.map(|value| format!("{sign} {key}: {}", shown(key, value))));
+                }
+            }
         }
     }
+    // The label repeats the image, unless only the file's name for the image has changed.
+    if old.get("image") != new.get("image") {
+        lines.retain(|line| !line[2..].starts_with("deploy.labels.com.docker.stack.image:"));
+    }
     lines
+}
+
+fn shown(key: &str, value: &str) -> String {
+    let is_option = key.starts_with("logging.options.") || key.contains(".driver_opts.");
+    let text = format!("{key} {value}").to_lowercase();
+    let names_secret = ["pass", "token", "secret", "key"].map(|word| text.contains(word));
+    match value.split_once("@sha256:").filter(|_| key == "image") {
+        _ if key.starts_with("environment.") => "(hidden)".to_owned(),
+        _ if is_option && names_secret.contains(&true) => "(hidden)".to_owned(),
+        Some((name, digest)) => {
+            let name = name.trim_start_matches(types::image::PREFIX);
+            format!("{name} ({digest:.DIGEST_DIGITS$})")
+        }
+        None if value.is_empty() => "\"\"".to_owned(),
+        None => value.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn between(old: &Value, new: &Value) -> Vec<String> {
+        let of = |container: &Value| {
+            keys::of(&json!({
+                "Labels": {"com.docker.stack.namespace": "notes"},
+                "TaskTemplate": {"ContainerSpec": container},
+            }))
+        };
+        changes(&of(old), &of(new))
+    }
+
+    #[test]
+    fn a_key_of_a_volume_is_one_short_line() {
+        let with = |labels: Value| {
+            json!({"Mounts": [{
+                "Type": "volume", "Source": "notes_uploads", "Target": "/data",
+                "\u{0}ReadOnly": false, "VolumeOptions": {"Labels": labels},
+            }]})
+        };
+        let pinned = with(json!({"swarm.volume.pin": "true", "\u{0}": null}));
+        let lines = between(&with(json!({})), &pinned);
+        assert_eq!(lines, ["+ volumes.uploads.x-pin: true"]);
+    }
+
+    #[test]
+    fn variables_and_passwords_are_hidden_and_digests_are_short() {
+        let version = |digit: &str, variables: Value| {
+            let driver = json!({"Options": {"o": format!("password={digit}")}});
+            json!({
+                "Image": format!("swarmd.internal/app:1@sha256:{}", digit.repeat(64)),
+                "Env": variables,
+                "Mounts": [{"Source": "a", "VolumeOptions": {"DriverConfig": driver}}],
+            })
+        };
+        let old = version("1", json!(["A=old", "B=old", "SAME=1"]));
+        let expected = [
+            "~ environment.A: (hidden)",
+            "- environment.B: (hidden)",
+            "+ environment.C: (hidden)",
+            "~ image: app:1 (111111111111) -> app:1 (222222222222)",
+            "~ volumes.a.driver_opts.o: (hidden)",
+        ];
+        let new = version("2", json!(["A=new", "C=a=b", "SAME=1"]));
+        assert_eq!(between(&old, &new), expected);
+    }
 }

@@ -1,7 +1,7 @@
 //! Deploys a [`compose::Stack`] to a cluster, for both `stack deploy` and `compose up`.
 //!
 //! [`Plan::prepare`] compares the stack with the cluster and validates the changes. [`Plan::diff`]
-//! shows them, and [`Plan::apply`] applies them.
+//! shows them, and [`Plan::apply`] applies them. A [`Report`] shows the progress and the outcome.
 
 mod adoption;
 mod apply;
@@ -17,12 +17,15 @@ mod plan;
 mod preserve;
 mod remove;
 mod replace;
+mod report;
 mod seeds;
 mod sequence;
 mod take_over;
 mod volumes;
 
+pub use diff::spec_changes;
 pub use plan::{Options, Plan};
 pub use remove::{remove, remove_in_order, services, stop_order};
+pub use report::{Report, Subject};
 pub use take_over::TakeOver;
 pub use volumes::feature_level;

@@ -1,6 +1,7 @@
 //! How results are written to standard output.
 
 pub mod inspect;
+pub mod overlay;
 mod spool;
 
 use std::io::{IsTerminal, Write};
@@ -36,6 +37,17 @@ pub fn list(listing: &Listing, args: &ListArgs) -> Result<()> {
 /// # Errors
 /// If the output is closed.
 pub fn print_rendered(text: &str) -> Result<()> {
+    match overlay::current() {
+        Some(overlay) => overlay.print(text),
+        None => write_out(text),
+    }
+}
+
+/// Like [`print_rendered`], but bypasses the overlay.
+///
+/// # Errors
+/// If the output is closed.
+pub fn write_out(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())?;
     if !text.is_empty() && !text.ends_with('\n') {
@@ -77,5 +89,14 @@ pub fn note_with_hints(text: &str) {
 
 /// Writes one line to standard error, ignoring write errors.
 pub fn note(text: &str) {
-    let _closed = writeln!(std::io::stderr(), "{}", escape::line(text));
+    let line = escape::line(text);
+    match overlay::current() {
+        Some(overlay) => overlay.note(&line),
+        None => write_err(&line),
+    }
+}
+
+/// Writes a line that is escaped already to standard error, and bypasses the overlay.
+pub fn write_err(line: &str) {
+    let _closed = writeln!(std::io::stderr(), "{line}");
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use wire::api::service_spec::Mode;
 
-pub use watch::converge;
+pub use view::canary;
+pub use watch::{ProgressReport, converge, read as watch_service};
 
 use docker_cli::parse::scalar;
 

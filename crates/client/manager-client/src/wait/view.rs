@@ -30,11 +30,7 @@ pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
     let (name, progress) = (&watched.target.name, &watched.progress);
     let counts = counts(watched);
     let rest = match (&watched.verdict, watched.stable_at()) {
-        (Some(Verdict::Converged), _) if progress.canary_held => format!(
-            "the canary runs on {} of {} tasks; `swarmctl service promote {name}` continues, \
-             `swarmctl service rollback {name}` goes back",
-            progress.tasks_up_to_date, progress.tasks_desired
-        ),
+        (Some(Verdict::Converged), _) if progress.canary_held => canary(name, progress),
         // Only a job with a schedule converges before it has run.
         (Some(Verdict::Converged), _)
             if watched.target.job && progress.tasks_completed < progress.tasks_desired =>
@@ -57,6 +53,15 @@ pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
         (None, None) => unfinished(progress, &counts),
     };
     format!("{name}: {rest}")
+}
+
+/// Describes an update that waits for its promotion.
+pub fn canary(name: &str, progress: &ServiceProgress) -> String {
+    format!(
+        "the canary runs on {} of {} tasks; `swarmctl service promote {name}` continues, \
+         `swarmctl service rollback {name}` goes back",
+        progress.tasks_up_to_date, progress.tasks_desired
+    )
 }
 
 /// Describes an unconverged service's progress and what blocks it.

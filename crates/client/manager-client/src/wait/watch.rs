@@ -28,7 +28,8 @@ const RETRY: Duration = Duration::from_millis(500);
 /// How long the manager may be unavailable, for example during an election, before the wait fails.
 pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-type ProgressReport = (usize, Result<ServiceProgress>);
+/// The position of a service, and its progress or the error that ended its watch.
+pub type ProgressReport = (usize, Result<ServiceProgress>);
 
 /// Waits until all services have converged, unless `--detach` is set.
 ///
@@ -122,7 +123,7 @@ fn interrupted(all: &[Convergence]) -> CliError {
 }
 
 /// Forwards the progress of one service, reconnecting as needed.
-async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
+pub async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
     let mut contact = Instant::now();
     loop {
         let error = match read_once(&client, &id, at, &updates, &mut contact).await {
@@ -191,7 +192,7 @@ enum Screen {
 
 impl Screen {
     fn new(quiet: bool) -> Self {
-        if quiet {
+        if quiet || out::overlay::current().is_some_and(|overlay| overlay.shows_progress()) {
             Self::Quiet
         } else if std::io::stderr().is_terminal() {
             Self::Live {

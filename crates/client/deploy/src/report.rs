@@ -1,0 +1,143 @@
+//! What a deploy shows: a line for each service, and then the URLs and warnings, or why it failed.
+//!
+//! The report watches the cluster by itself and decides nothing, so it works around any way of
+//! applying a change. It writes only to standard error.
+
+mod failure;
+mod layout;
+mod observer;
+mod row;
+mod screen;
+mod summary;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use docker_cli::spec::options;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::out::overlay;
+use manager_client::wait::WaitArgs;
+use tokio::time::timeout;
+use types::options::DependencyCondition;
+
+use self::observer::Observer;
+use self::row::Row;
+use self::screen::Screen;
+use crate::plan::Plan;
+
+/// The limit for each lookup that only adds to the report. The outcome must not wait for a cluster
+/// that has stopped answering.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The services that a report is about.
+pub struct Subject {
+    stack: String,
+    /// `None` for all services that the stack has or gets.
+    rows: Option<Vec<Row>>,
+}
+
+impl Subject {
+    /// Returns the subject for a change of a stack whose services are not known in advance.
+    pub fn stack(name: &str) -> Self {
+        Self {
+            stack: name.to_owned(),
+            rows: None,
+        }
+    }
+}
+
+impl Plan {
+    /// Returns the services of the plan, for [`Report::follow`].
+    pub async fn subject(&self, client: &Client) -> Subject {
+        let mut rows = Vec::new();
+        for (at, service) in self.stack.services.iter().enumerate() {
+            let before = self.services.get(&service.name);
+            let decided = Box::pin(self.decide(Some(client), at, before)).await;
+            let mut row = Row::new(&self.stack.name, &service.name, before);
+            row.planned = decided.ok().map(|(action, _)| action);
+            let all = options::read(&service.spec).0.depends_on.into_iter();
+            let awaited = all.filter(|one| one.condition != DependencyCondition::Started);
+            row.awaits = awaited.map(|one| one.service).collect();
+            rows.push(row);
+        }
+        Subject {
+            stack: self.stack.name.clone(),
+            rows: Some(rows),
+        }
+    }
+}
+
+/// The output of one deploy. Until it is dropped, all output of the process goes through it.
+pub struct Report {
+    screen: Arc<Screen>,
+    is_quiet: bool,
+}
+
+impl Report {
+    /// Begins to collect warnings. A quiet report shows only why a deploy has failed.
+    pub fn begin(is_quiet: bool) -> Self {
+        let screen = Arc::new(Screen::new(is_quiet));
+        overlay::set(Some(screen.clone()));
+        Self { screen, is_quiet }
+    }
+
+    /// Shows the progress of the services while `change` runs, and then its outcome. `change`
+    /// returns the number of its release, if it has made one.
+    ///
+    /// # Errors
+    /// Returns the error of `change` as it is.
+    pub async fn follow(
+        self,
+        client: &Client,
+        subject: Subject,
+        wait: &WaitArgs,
+        change: impl Future<Output = Result<Option<u64>>>,
+    ) -> Result<()> {
+        let (screen, stack) = (&*self.screen, subject.stack.clone());
+        let mut observer = Box::pin(Observer::begin(client, subject)).await;
+        let is_shown = !self.is_quiet && !wait.detach;
+        match is_shown {
+            true => screen.open(observer.names()),
+            false => screen.stop_holding(),
+        }
+        let mut change = Box::pin(change);
+        let outcome = tokio::select! {
+            outcome = &mut change => outcome,
+            never = Box::pin(observer.run(screen)) => match never {},
+        };
+        let is_interrupted = matches!(&outcome, Err(CliError::NotConverged(why))
+            if why.starts_with("interrupted"));
+        if !is_interrupted && (is_shown || outcome.is_err()) {
+            let _stale = timeout(LOOKUP_TIMEOUT, Box::pin(observer.refresh())).await;
+        }
+        screen.close(&observer.final_statuses(outcome.is_ok()));
+        match &outcome {
+            Ok(release) if is_shown => {
+                let found = timeout(LOOKUP_TIMEOUT, Box::pin(observer.addresses())).await;
+                screen.addresses(&found.unwrap_or_default());
+                screen.warnings();
+                screen.conclusion(&observer.conclusion(*release));
+            }
+            Ok(Some(release)) if !self.is_quiet => {
+                screen.conclusion(&format!("Release {release} of {stack} has started."));
+            }
+            Ok(_) => {}
+            Err(_) if is_interrupted => screen.warnings(),
+            Err(error) => {
+                screen.warnings();
+                for failure in Box::pin(observer.failures(&error.to_string())).await {
+                    screen.failure(&failure);
+                }
+            }
+        }
+        outcome.map(drop)
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        overlay::set(None);
+        self.screen.stop_holding();
+    }
+}

@@ -1,0 +1,235 @@
+//! Follows the services of a deploy in the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use manager_client::client::{Client, call};
+use manager_client::out::human;
+use manager_client::resolve::Named;
+use manager_client::wait::{self, ProgressReport};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use wire::api;
+use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
+
+use super::failure::{self, Failure};
+use super::row::{Mark, Row, Status};
+use super::screen::Screen;
+use super::summary::{self, Address};
+use super::{LOOKUP_TIMEOUT, Subject};
+use crate::remove::services;
+
+const REDRAW_PERIOD: Duration = Duration::from_millis(100);
+/// The pause between two searches for services that the deploy has yet to create.
+const SEARCH_PAUSE: Duration = Duration::from_millis(300);
+const QUEUE: usize = 16;
+/// The most tasks whose output is shown. One cause often fails several services.
+const FAILURES_MAX: usize = 3;
+
+pub(super) struct Observer<'a> {
+    client: &'a Client,
+    stack: String,
+    rows: Vec<Row>,
+    /// Whether the rows are those of a plan, so that other services of the stack are left out.
+    has_plan: bool,
+    began: Instant,
+    /// The tasks that had ended before the deploy.
+    ended: BTreeSet<String>,
+    /// A failed task of each row. A rollback may remove the task, so it is read at once.
+    failures: BTreeMap<usize, Failure>,
+}
+
+impl<'a> Observer<'a> {
+    pub(super) async fn begin(client: &'a Client, subject: Subject) -> Self {
+        let Subject { stack, rows } = subject;
+        let has_plan = rows.is_some();
+        let rows = match rows {
+            Some(rows) => rows,
+            None => {
+                let all = services(client, Some(&stack)).await.unwrap_or_default();
+                let row = |service| Row::new(&stack, Named::name(service), Some(service));
+                all.iter().map(row).collect()
+            }
+        };
+        let ids = rows.iter().filter_map(|row| row.before.as_ref());
+        let ended = failure::ended_tasks(client, ids.map(|s| s.id.clone()).collect()).await;
+        Self {
+            client,
+            stack,
+            rows,
+            has_plan,
+            began: Instant::now(),
+            ended,
+            failures: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn names(&self) -> BTreeSet<String> {
+        self.rows.iter().map(|row| row.name.clone()).collect()
+    }
+
+    /// Keeps the rows and the screen up to date until it is dropped.
+    pub(super) async fn run(&mut self, screen: &Screen) -> Infallible {
+        let (sender, mut reports) = mpsc::channel::<ProgressReport>(QUEUE);
+        let (mut watchers, mut watched) = (JoinSet::new(), BTreeSet::new());
+        let (mut lookups, mut looked_up) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut search, mut redraw) = (self.search(), interval(REDRAW_PERIOD));
+        redraw.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        loop {
+            for (at, row) in self.rows.iter().enumerate() {
+                if let Some(service) = row.service.as_ref().filter(|_| watched.insert(at)) {
+                    let (client, id) = (self.client.clone(), service.id.clone());
+                    watchers.spawn(wait::watch_service(client, id, at, sender.clone()));
+                }
+            }
+            let is_incomplete = !self.has_plan || watched.len() < self.rows.len();
+            tokio::select! {
+                // The change itself reports a cluster that does not answer.
+                Some((at, report)) = reports.recv() => if let Ok(progress) = report {
+                    self.rows[at].take(progress, self.began.elapsed());
+                    if self.rows[at].shows_failure() && looked_up.insert(at) {
+                        lookups.push(self.look_up(at));
+                    }
+                },
+                Some((at, found)) = lookups.next() => match found {
+                    Some(failure) => self.record(at, failure),
+                    None => _ = looked_up.remove(&at),
+                },
+                found = &mut search, if is_incomplete => {
+                    self.adopt(found);
+                    search = self.search();
+                }
+                _ = redraw.tick() => {
+                    let now = self.began.elapsed();
+                    let all = self.rows.iter().map(|row| row.status(&self.rows, now));
+                    screen.show(&self.stack, &all.collect::<Vec<_>>(), now);
+                }
+            }
+        }
+    }
+
+    fn search(&self) -> LocalBoxFuture<'a, Vec<api::Service>> {
+        let (client, stack) = (self.client, self.stack.clone());
+        Box::pin(async move {
+            sleep(SEARCH_PAUSE).await;
+            services(client, Some(&stack)).await.unwrap_or_default()
+        })
+    }
+
+    fn adopt(&mut self, found: Vec<api::Service>) {
+        for service in found {
+            match self.rows.iter_mut().find(|row| row.name == service.name()) {
+                Some(row) => row.service = Some(service),
+                None if self.has_plan => {}
+                None => {
+                    let mut row = Row::new(&self.stack, service.name(), None);
+                    row.service = Some(service);
+                    self.rows.push(row);
+                }
+            }
+        }
+    }
+
+    fn look_up(&self, at: usize) -> LocalBoxFuture<'a, (usize, Option<Failure>)> {
+        let (client, ended) = (self.client, self.ended.clone());
+        let service = self.rows[at].service.clone();
+        let found = async move {
+            let service = service?;
+            let found = Box::pin(failure::find(client, &service, &ended));
+            timeout(LOOKUP_TIMEOUT, found).await.ok()?
+        };
+        Box::pin(found.map(move |found| (at, found)))
+    }
+
+    fn record(&mut self, at: usize, failure: Failure) {
+        if failure.has_ended {
+            self.rows[at].note_failure();
+        }
+        let known = self.failures.get(&at);
+        if known.is_none_or(|known| failure.tells_as_much_as(known)) {
+            self.failures.insert(at, failure);
+        }
+    }
+
+    /// Reads all services once more, because the change may have ended before their last reports.
+    pub(super) async fn refresh(&mut self) {
+        let found = services(self.client, Some(&self.stack)).await;
+        self.adopt(found.unwrap_or_default());
+        let client = self.client;
+        let reports = (self.rows.iter()).map(|row| current_progress(client, row.service.as_ref()));
+        let reports = join_all(reports).await;
+        for (row, progress) in self.rows.iter_mut().zip(reports) {
+            if let Some(progress) = progress {
+                row.take(progress, self.began.elapsed());
+            }
+        }
+    }
+
+    pub(super) fn final_statuses(&self, has_succeeded: bool) -> Vec<Status> {
+        let rows = self.rows.iter();
+        rows.map(|row| row.final_status(&self.rows, has_succeeded))
+            .collect()
+    }
+
+    pub(super) async fn addresses(&self) -> Vec<Address> {
+        summary::addresses(self.client, &self.rows).await
+    }
+
+    /// Returns the last line of a deploy that has succeeded.
+    pub(super) fn conclusion(&self, release: Option<u64>) -> String {
+        let (stack, all) = (&self.stack, self.final_statuses(true));
+        let took = human::go_duration(Duration::from_secs(self.began.elapsed().as_secs().max(1)));
+        let outcome = match all.iter().any(|status| status.verb == "canary") {
+            true => "waits for the promotion of its canary",
+            false => "is running",
+        };
+        match release {
+            Some(number) => format!("Release {number} of {stack} {outcome} ({took})."),
+            None if all.iter().all(|status| status.verb == "unchanged") => {
+                format!("Stack {stack} is up to date.")
+            }
+            None => format!("Stack {stack} {outcome} ({took})."),
+        }
+    }
+
+    /// Returns the tasks that explain an error: those of the services that it names, or else those
+    /// of all services that are not well. Many programs fail once before their database is up.
+    pub(super) async fn failures(&mut self, error: &str) -> Vec<Failure> {
+        let in_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+        let words: BTreeSet<_> = error.split(|c| !in_name(c)).collect();
+        let statuses = self.final_statuses(false);
+        let is_suspect = |at: &usize| !matches!(statuses[*at].mark, Mark::Done | Mark::Waiting);
+        let suspects: Vec<_> = (0..statuses.len()).filter(is_suspect).collect();
+        for (at, found) in join_all(suspects.iter().map(|at| self.look_up(*at))).await {
+            if let Some(failure) = found {
+                self.record(at, failure);
+            }
+        }
+        let mut found = std::mem::take(&mut self.failures);
+        let is_named = |at: &usize| words.contains(statuses[*at].name.as_str());
+        match found.keys().any(is_named) {
+            true => found.retain(|at, _| is_named(at)),
+            false => found.retain(|at, _| is_suspect(at)),
+        }
+        found.into_values().take(FAILURES_MAX).collect()
+    }
+}
+
+async fn current_progress(
+    client: &Client,
+    service: Option<&api::Service>,
+) -> Option<ServiceProgress> {
+    let request = WatchServiceRequest {
+        service_id: service?.id.clone(),
+        tasks_max: 1,
+        until_settled: true,
+    };
+    let mut cluster = client.cluster();
+    let reports = call("watch the service", cluster.watch_service(request)).await;
+    reports.ok()?.message().await.ok()?
+}

@@ -1,0 +1,130 @@
+use super::super::layout::logged;
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn version(index: u64) -> Option<api::Version> {
+    Some(api::Version { index })
+}
+
+fn row(short: &str, planned: Action) -> Row {
+    let before = (planned != Action::Create).then(|| api::Service {
+        spec_version: version(1),
+        ..<_>::default()
+    });
+    Row {
+        planned: Some(planned),
+        ..Row::new("shop", &format!("shop_{short}"), before.as_ref())
+    }
+}
+
+fn report(phase: Phase, spec_version: u64) -> ServiceProgress {
+    ServiceProgress {
+        phase: phase.into(),
+        converged: phase == Phase::Converged,
+        spec_version: version(spec_version),
+        tasks_desired: 2,
+        tasks_running: if phase == Phase::Converged { 2 } else { 1 },
+        monitor_ns: 5_000_000_000,
+        ..<_>::default()
+    }
+}
+
+fn line(all: &[Row], at: usize, seconds: u32) -> String {
+    logged(&all[at].status(all, SECOND * seconds)).unwrap_or_default()
+}
+
+#[test]
+fn a_new_service_is_done_only_after_its_monitor_period() {
+    let mut all = [row("web", Action::Create)];
+    assert_eq!(line(&all, 0, 0), "");
+    all[0].take(report(Phase::Converging, 1), SECOND);
+    assert_eq!(line(&all, 0, 1), "shop_web: starting, 1/2 running");
+    all[0].take(report(Phase::Converged, 1), SECOND * 2);
+    assert_eq!(line(&all, 0, 6), "shop_web: verifying, 2/2 running");
+    assert_eq!(line(&all, 0, 7), "shop_web: converged, 2/2 running");
+}
+
+#[test]
+fn a_service_whose_update_is_not_sent_yet_is_never_shown_as_done() {
+    let mut all = [row("migrate", Action::Update), row("web", Action::Update)];
+    all[1].awaits = vec!["shop_migrate".into()];
+    for row in &mut all {
+        row.take(report(Phase::Converged, 1), SECOND);
+    }
+    assert_eq!(line(&all, 1, 60), "shop_web: waiting for migrate");
+    all[0].take(report(Phase::Failed, 2), SECOND);
+    let outcome = |at: usize| all[at].final_status(&all, false).verb;
+    assert_eq!([outcome(0), outcome(1)], ["failed", "not deployed"]);
+}
+
+#[test]
+fn a_chain_of_dependencies_is_shortened_to_its_first_link() {
+    let mut all = [row("migrate", Action::Create), row("web", Action::Create)];
+    let mut shown = |reason: &str| {
+        let blocked_by = reason.to_owned();
+        let progress = report(Phase::Converging, 1);
+        all[1].take(
+            ServiceProgress {
+                blocked_by,
+                ..progress
+            },
+            SECOND,
+        );
+        line(&all, 1, 1)
+    };
+    for reason in [
+        "waits for service shop_migrate, which does not exist",
+        "waits for service shop_migrate to be completed: 0 of 1 tasks are, shop_migrate.0 is new: \
+         waits for service shop_db, which does not exist",
+    ] {
+        assert_eq!(shown(reason), "shop_web: waiting for migrate");
+    }
+    for lasting in [
+        "waits for service other, which does not exist",
+        "waits for service shop_migrate to be healthy, but it is a job",
+        "no suitable node",
+    ] {
+        assert!(shown(lasting).ends_with(lasting), "{lasting}");
+    }
+    let retry = shown("trying again after a failure: task: non-zero exit (3)");
+    assert!(retry.ends_with("retrying after exit code 3"), "{retry}");
+}
+
+#[test]
+fn a_rollback_tells_the_service_that_failed_from_the_others() {
+    let mut all = [row("web", Action::Update), row("worker", Action::Update)];
+    for (row, phase) in all.iter_mut().zip([Phase::Paused, Phase::Converged]) {
+        row.take(report(phase, 2), SECOND);
+        row.take(report(Phase::Updating, 3), SECOND);
+    }
+    assert_eq!(line(&all, 0, 1), "shop_web: rolling back, 0/2 up to date");
+    for row in &mut all {
+        row.take(report(Phase::Converged, 3), SECOND);
+    }
+    let outcome = |at: usize| {
+        let status = all[at].final_status(&all, false);
+        (status.mark, status.verb)
+    };
+    assert_eq!(outcome(0), (Mark::Failed, "rolled back"));
+    assert_eq!(outcome(1), (Mark::Undone, "rolled back"));
+}
+
+#[test]
+fn an_earlier_rollback_is_not_taken_for_one_of_this_deploy() {
+    let earlier = Some(api::UpdateStatus {
+        state: UpdateState::RollbackCompleted.into(),
+        started_at: Some(<_>::default()),
+        ..<_>::default()
+    });
+    let mut all = [row("web", Action::Keep)];
+    if let Some(before) = &mut all[0].before {
+        before.update_status.clone_from(&earlier);
+    }
+    let progress = ServiceProgress {
+        update_status: earlier,
+        ..report(Phase::Converged, 1)
+    };
+    all[0].take(progress, SECOND);
+    assert_eq!(all[0].final_status(&all, true).verb, "unchanged");
+}
