@@ -48,7 +48,8 @@ fn a_stopped_node_is_not_down_while_its_tasks_run() -> anyhow::Result<()> {
     for task in cluster.list_tasks(0, SERVICE)? {
         let is_unknown = task.error.contains("its node is down");
         ensure!(
-            is_unknown == (task.node == cluster.node(2).name),
+            is_unknown == (task.node == cluster.node(2).name)
+                && is_unknown == (task.state == "lost"),
             "{task:?}"
         );
     }

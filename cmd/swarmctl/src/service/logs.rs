@@ -2,7 +2,9 @@
 
 mod end;
 mod names;
+mod replaced;
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -60,6 +62,9 @@ pub(crate) struct LogsArgs {
     /// Omits the prefixes, but unlike `raw` still escapes control characters.
     #[arg(skip)]
     no_prefix: bool,
+    /// The tasks whose lines are left out.
+    #[arg(skip)]
+    hidden: BTreeSet<String>,
     /// Omit task IDs
     #[arg(long)]
     no_task_ids: bool,
@@ -175,8 +180,13 @@ impl ProjectLogsArgs {
 
     /// Prints the logs of the services with these IDs.
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
+        let hidden = match self.common.tail {
+            Tail::All => BTreeSet::new(),
+            Tail::Last(_) => Box::pin(replaced::tasks(client, &service_ids)).await?,
+        };
         let args = LogsArgs {
             common: self.common,
+            hidden,
             raw: false,
             no_prefix: self.no_log_prefix,
             no_task_ids: true,
@@ -390,6 +400,9 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     async fn take(&mut self, line: Line) -> Result<()> {
+        if self.args.hidden.contains(&line.context.task_id) {
+            return Ok(());
+        }
         self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
         self.held.push(line);
         if self.args.common.follow || self.held_bytes > HELD_BYTES_MAX {

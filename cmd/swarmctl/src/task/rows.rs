@@ -20,6 +20,7 @@ pub(super) struct Rows<'a> {
     /// The name prefixes to match. An empty list matches all tasks.
     names: &'a [String],
     by_ids: bool,
+    is_quiet: bool,
     view: TaskFormatter,
     down_nodes: BTreeSet<String>,
     /// The IDs of services and nodes that no longer exist.
@@ -37,6 +38,7 @@ impl<'a> Rows<'a> {
             client,
             names,
             by_ids: args.list.quiet || args.no_resolve,
+            is_quiet: args.list.quiet,
             view: TaskFormatter {
                 services: BTreeMap::new(),
                 nodes: BTreeMap::new(),
@@ -109,6 +111,12 @@ impl<'a> Rows<'a> {
             tasks.retain(|task| begins(self.view.name(task)));
         }
         self.view.now = human::now();
+        if !self.is_quiet {
+            self.load_nodes(&tasks).await?;
+            let is_on_down_node = |task: &&mut ListedTask| self.down_nodes.contains(&task.node_id);
+            let unsure = tasks.iter_mut().filter(is_on_down_node);
+            unsure.for_each(ListedTask::note_node_down);
+        }
         if self.by_ids {
             let nameless = TaskFormatter {
                 services: BTreeMap::new(),
@@ -117,10 +125,6 @@ impl<'a> Rows<'a> {
             };
             return Ok(nameless.show(&tasks, &mut self.printer)?);
         }
-        self.load_nodes(&tasks).await?;
-        let is_on_down_node = |task: &&mut ListedTask| self.down_nodes.contains(&task.node_id);
-        let unsure = tasks.iter_mut().filter(is_on_down_node);
-        unsure.for_each(ListedTask::note_node_down);
         Ok(self.view.show(&tasks, &mut self.printer)?)
     }
 

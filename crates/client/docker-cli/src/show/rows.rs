@@ -101,6 +101,7 @@ pub struct ListedTask {
     image: String,
     desired: TaskState,
     state: TaskState,
+    is_lost: bool,
     since: Timestamp,
     err: String,
     ports: String,
@@ -113,8 +114,9 @@ impl ListedTask {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
 
-    /// Notes that the task's node is down, unless the task has ended or already has an error.
+    /// Notes that the task's node is down, so that its last report is stale unless it has ended.
     pub fn note_node_down(&mut self) {
+        self.is_lost = (TaskState::Assigned..=TaskState::Running).contains(&self.state);
         if self.state <= TaskState::Running && self.err.is_empty() {
             "its node is down".clone_into(&mut self.err);
         }
@@ -140,6 +142,7 @@ impl From<Task> for ListedTask {
             },
             desired,
             state: status.state(),
+            is_lost: false,
             since: human::to_timestamp(status.timestamp.as_ref()),
             ports: ports.map(port::shown).collect::<Vec<_>>().join(","),
             err: status.err,
@@ -246,6 +249,8 @@ impl TaskFormatter {
 
     fn current(&self, task: &ListedTask) -> String {
         match human::ago(task.since, self.now) {
+            // The time is that of the last report, not that of the loss.
+            _ if task.is_lost => "Lost".to_owned(),
             since if since.is_empty() => state(task.state),
             since => state(task.state) + " " + &since.to_ascii_lowercase(),
         }
