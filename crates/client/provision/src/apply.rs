@@ -140,8 +140,8 @@ impl Machine {
             }
         };
         out::note_with_hints(&format!(
-            "warning: {}: {problem}\nhint: put restic into the directory that --from names, and \
-             upgrade the machine",
+            "warning: {}: {problem}\nhint: install restic 0.17 or newer as /usr/local/bin/restic \
+             on the machine, or put it beside swarmd in a directory and upgrade with --from DIR",
             self.login
         ));
         Ok(())

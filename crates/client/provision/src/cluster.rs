@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::{CliError, Result};
+use manager_client::list;
 use manager_client::resolve::{self, Named};
 use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
@@ -51,11 +52,28 @@ pub(crate) fn access(config: &Config, node: &Node) -> Result<Access> {
     })
 }
 
+/// Finds a node by its name or ID, or else by the host of the login that it was added with.
+pub(crate) async fn find(client: &Client, name: &str) -> Result<Node> {
+    let unknown = match resolve::node(client, name).await {
+        Err(unknown @ CliError::NoSuch { .. }) => unknown,
+        found => return found,
+    };
+    let machines = Config::load()?.machines;
+    let mut nodes = list::nodes(client, Vec::new()).await?;
+    nodes.retain(|node| {
+        machines
+            .get(&node.id)
+            .is_some_and(|m| m.login.host() == name)
+    });
+    // Several machines may share a host and differ in their ports.
+    nodes.pop().filter(|_| nodes.is_empty()).ok_or(unknown)
+}
+
 /// Resolves node names and removes duplicates. Fails if any name is unknown.
 pub(crate) async fn named(client: &Client, names: &[String]) -> Result<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
-        let node = resolve::node(client, name).await?;
+        let node = find(client, name).await?;
         if nodes.iter().all(|other| other.id != node.id) {
             nodes.push(node);
         }

@@ -197,6 +197,13 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     }
     let role = docker_cli::show::node::role(node.role());
     machine.report(format_args!("node {} is ready as a {role}", node.name()));
+    if !machine.facts.has_systemd {
+        out::note_with_hints(&format!(
+            "warning: {} has no systemd, so the node does not start at boot\n\
+             hint: have its init system run swarmd with the arguments run --detach",
+            machine.login
+        ));
+    }
     Ok(node)
 }
 

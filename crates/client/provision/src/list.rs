@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use docker_cli::parse::filter::Filters;
 use manager_client::error::Result;
 use manager_client::out::listing::{ListArgs, Listing, Row};
-use manager_client::resolve::{self, Named};
+use manager_client::resolve::Named;
 use manager_client::{list, out};
 use wire::api::Node;
 use wire::api::node_status::State;
@@ -20,7 +20,7 @@ pub struct SshArgs {
     /// Allocate a terminal for the command
     #[arg(short, long)]
     tty: bool,
-    /// Host name or ID
+    /// Host name or ID of the node, or the host of its login
     node: String,
     /// Command to run; the machine's shell interprets it, as with ssh
     #[arg(trailing_var_arg = true)]
@@ -74,7 +74,7 @@ fn row(node: &Node, config: &Config) -> Row {
 
 /// Replaces this process with `ssh`.
 pub(crate) async fn ssh(selection: &Selection, args: &SshArgs) -> Result<()> {
-    let node = resolve::node(&selection.connect().await?, &args.node).await?;
+    let node = cluster::find(&selection.connect().await?, &args.node).await?;
     let login = cluster::access(&Config::load()?, &node)?.login;
     let mut ssh = std::process::Command::new("ssh");
     ssh.args(args.tty.then_some("-t")).args(login.arguments());
