@@ -59,10 +59,10 @@ pub(crate) struct Cli {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Manage services
+    /// Create, scale, update and roll back single services
     #[command(subcommand)]
     Service(service::Command),
-    /// Manage nodes
+    /// List, label, drain, promote and recover nodes
     #[command(subcommand)]
     Node(node::Command),
     /// Set up, upgrade and remove machines over SSH
@@ -78,16 +78,20 @@ pub(crate) enum Command {
     Exec(exec::ExecArgs),
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
-    /// Serve the web console on this machine and print a one-time link, or publish it
+    /// Open the web console, or publish it
+    ///
+    /// Without a subcommand, this serves the console on this machine and prints a one-time link.
     Console(crate::console::ConsoleArgs),
-    /// Show what happened to tasks, services, nodes, volumes and certificates, and why
+    /// Show what happened in the cluster, and why
     Events(crate::events::EventsArgs),
-    /// Show a live table of nodes and tasks with their CPU, memory and restarts
+    /// Show the live CPU, memory and restarts of nodes and tasks
     Top(crate::top::TopArgs),
     /// Manage the cluster: status, settings, backups and autolock
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Check ports, MTU, clocks, certificates, disks, engines and the quorum, and suggest fixes
+    /// Check the machines and the cluster, and suggest fixes
+    ///
+    /// It checks ports, MTU, clocks, certificates, disks, engines and the quorum.
     ///
     /// On a manager with a quorum, this examines all nodes. On a worker or without a quorum, it
     /// examines the local node. It exits with 1 if a check reports an error.
@@ -96,7 +100,7 @@ pub(crate) enum Command {
     JoinToken(join_token::JoinTokenArgs),
     /// Leave the cluster, stopping the local daemon and its tasks
     Leave(leave::LeaveArgs),
-    /// Show or rotate the root CA certificate
+    /// Show or rotate the root CA of the nodes
     Ca(ca::CaArgs),
     /// Manage secrets
     #[command(subcommand)]
@@ -104,9 +108,9 @@ pub(crate) enum Command {
     /// Manage configs
     #[command(subcommand)]
     Config(secret_config::Command),
-    /// Run the application of a compose file, as docker compose does
+    /// Deploy and run a compose file, as docker compose does
     Compose(compose::ComposeArgs),
-    /// Deploy compose files, list and remove what they declare
+    /// Deploy, list and remove stacks, as docker stack does
     #[command(subcommand)]
     Stack(stack::Command),
     /// Manage images that the cluster stores itself
@@ -124,7 +128,7 @@ pub(crate) enum Command {
     /// Manage volumes and the nodes that hold their data
     #[command(subcommand)]
     Volume(crate::volume::Command),
-    /// Manage backup targets, and list backups of volumes and the cluster state
+    /// Back up and restore volumes, and manage backup targets
     #[command(subcommand)]
     Backup(crate::volume::backup::Command),
     /// Manage users, their roles and their credentials
@@ -133,7 +137,9 @@ pub(crate) enum Command {
     /// List the problems of the cluster, and manage webhooks
     #[command(subcommand)]
     Alert(crate::alert::Command),
-    /// Import services, networks, secrets, configs and node labels from a running Docker swarm
+    /// Import the objects of a running Docker swarm
+    ///
+    /// This copies its services, networks, secrets, configs and node labels.
     Import(swarm_import::ImportArgs),
     /// Show the versions of swarmctl and the manager
     Version(version::VersionArgs),
@@ -205,7 +211,7 @@ fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::
 impl Cli {
     /// The definition of all commands, with their examples.
     pub(crate) fn documented() -> clap::Command {
-        help::with_examples(Self::command())
+        help::complete(Self::command())
     }
 
     /// Reads a command line that begins with the name of the program.
@@ -284,7 +290,13 @@ impl Cli {
             Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
                 Box::pin(args.preview(connect().await)).await
             }
-            command => command.run_with(connect().await?).await,
+            command => {
+                let client = connect().await?;
+                match Box::pin(command.run_with(client.clone())).await {
+                    Err(error) => Err(Box::pin(hints::with_full_name(&client, error)).await),
+                    done => done,
+                }
+            }
         }
     }
 }

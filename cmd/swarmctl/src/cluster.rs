@@ -32,6 +32,8 @@ pub(crate) enum Command {
     Rebalance(rebalance::RebalanceArgs),
     /// Back up the cluster state, including keys and secrets, for `swarmd restore`
     Backup(state_backup::BackupArgs),
+    /// Show or rotate the root CA of the nodes; the same as the top-level ca
+    Ca(crate::ca::CaArgs),
     /// Unlock a manager with the key from the terminal or standard input
     Unlock,
     /// Show or rotate the key that unlocks managers
@@ -56,6 +58,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Update(args) => update::run(client, &args).await,
         Command::Rebalance(args) => rebalance::run(client, &args).await,
         Command::Backup(args) => state_backup::run(client, args).await,
+        Command::Ca(args) => Box::pin(crate::ca::run(client, &args)).await,
         Command::Unlock => autolock::unlock(client).await,
         Command::UnlockKey(args) => autolock::unlock_key(client, &args).await,
         Command::RotateTrafficKeys => encryption::rotate(client).await,

@@ -1,4 +1,7 @@
-//! Adds examples to the help texts and the manual pages.
+//! Adds examples, groups and aliases to the help texts and the manual pages.
+
+mod aliases;
+mod groups;
 
 use clap::{Arg, Command};
 
@@ -38,6 +41,8 @@ stack deploy --dry-run --prune shop
 image push shop/web:1.4
 image push --file web.tar.gz
 ingress enable --acme-email ops@example.com
+user add ci --role deployer --stack shop --token
+user add eve --role viewer
 secret create password ./password.txt
 config create site ./nginx.conf
 network create --subnet 10.1.0.0/24 backend
@@ -47,9 +52,10 @@ ca --rotate
 ca --rotate --ca-cert root.pem --ca-key root-key.pem
 join-token --rotate worker";
 
-/// Adds the examples to all commands.
-pub(crate) fn with_examples(root: Command) -> Command {
-    root.mut_subcommands(|command| add_examples(command, ""))
+/// Completes the definition of all commands.
+pub(crate) fn complete(root: Command) -> Command {
+    let root = root.mut_subcommands(|command| add_examples(command, ""));
+    groups::apply(aliases::apply(root))
 }
 
 fn add_examples(mut command: Command, parents: &str) -> Command {

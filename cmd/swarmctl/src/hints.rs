@@ -6,8 +6,12 @@ use std::ffi::OsStr;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::client::Client;
 use crate::error::CliError;
 use crate::help;
+use crate::resolve::Named;
+
+const SUGGESTIONS_MAX: usize = 5;
 
 /// Docker's commands and their equivalents. The first match wins.
 const COMMANDS: [(&[&str], &str); 14] = [
@@ -24,7 +28,7 @@ const COMMANDS: [(&[&str], &str); 14] = [
     (&["rm"], "swarmctl service rm"),
     (&["inspect"], "swarmctl service inspect"),
     (&["restart"], "swarmctl service update --force"),
-    (&["deploy", "up"], "swarmctl stack deploy"),
+    (&["deploy", "up"], "swarmctl compose up"),
 ];
 
 const STACK_CONFIG: &str =
@@ -152,6 +156,32 @@ pub(crate) fn with_flags(mut error: CliError) -> CliError {
         }
     }
     error
+}
+
+/// Suggests `shop_web` if `web` was not found, because a compose file has the short name.
+pub(crate) async fn with_full_name(client: &Client, error: CliError) -> CliError {
+    let CliError::NoSuch {
+        kind: "service" | "service or task",
+        wanted,
+    } = &error
+    else {
+        return error;
+    };
+    let (short, slot) = wanted.split_at(wanted.find('.').unwrap_or(wanted.len()));
+    let suffix = format!("_{short}");
+    let all = deploy::services(client, None).await.unwrap_or_default();
+    let names = all.iter().map(Named::name);
+    let names = names.filter(|name| name.ends_with(&suffix));
+    let mut names: Vec<_> = names.map(|name| format!("{name}{slot}")).collect();
+    names.sort();
+    names.truncate(SUGGESTIONS_MAX);
+    match names.is_empty() {
+        true => error,
+        false => CliError::Failed(format!(
+            "{error}\nhint: did you mean {}?",
+            names.join(" or ")
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ const WARNINGS_MAX: usize = 10;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Serve routes over HTTP and HTTPS, or change the settings; omitted settings are kept
+    #[command(visible_alias = "update")]
     Enable(Box<EnableArgs>),
     /// Stop serving routes; settings and certificates are kept
     Disable,
@@ -43,6 +44,8 @@ pub(crate) enum Command {
     Status(ListArgs),
     /// Print the certificate of the local CA, which signs private names and addresses
     Ca,
+    /// List routes with their tasks and certificates; the same as route ls
+    Routes(ListArgs),
 }
 
 /// Commands for routes.
@@ -148,6 +151,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             call("disable the ingress", client.ingress().disable(request)).await?;
             out::print("the ingress is disabled")
         }
+        Command::Routes(list) => Box::pin(run_route(client, RouteCommand::Ls(list))).await,
         Command::Status(list) => show(&status(client).await?, &list),
         Command::Ca => match status(client).await?.local_ca.trim_end() {
             "" => Err(CliError::Failed(

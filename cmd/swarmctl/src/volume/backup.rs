@@ -19,6 +19,10 @@ use crate::out::listing::ListArgs;
 /// Commands for backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Back up a volume now; the same as volume backup
+    Create(create::BackupArgs),
+    /// Replace the data of a volume with a backup; the same as volume restore
+    Restore(restore::RestoreArgs),
     /// Manage the places that hold backups
     #[command(subcommand)]
     Target(target::Command),
@@ -38,6 +42,7 @@ pub(crate) enum Command {
     /// Test a backup of a volume, or of the cluster state, with a trial restore
     Verify(verify::VerifyArgs),
     /// List the backups, checks, restores and moves that are running or have ended lately
+    #[command(visible_alias = "operations")]
     Ps(ListArgs),
     /// Cancel a backup, a restore or a move
     Cancel {
@@ -74,6 +79,8 @@ impl RepositoryArgs {
 /// Runs a `backup` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
+        Command::Create(args) => Box::pin(create::run(client, args)).await,
+        Command::Restore(args) => Box::pin(restore::run(client, args)).await,
         Command::Target(command) => Box::pin(target::run(client, command)).await,
         Command::Status(list) => show::status(client, &list).await,
         Command::Ls {

@@ -40,7 +40,8 @@ fn section(command: &Command, path: &str, parts: &mut Vec<String>) {
     let rows = subcommands.iter().map(|inner| {
         let name = inner.get_name();
         let anchor = format!("{path} {name}").replace(' ', "-");
-        let about = inner.get_about().map(sentence).unwrap_or_default();
+        let mut about = inner.get_about().map(sentence).unwrap_or_default();
+        about.extend((inner.get_visible_aliases()).map(|alias| format!(" Alias: `{alias}`.")));
         (format!("[`{name}`](#{anchor})"), about)
     });
     parts.extend(table("Command", rows));
@@ -108,6 +109,8 @@ fn description(arg: &Arg) -> String {
             sentences.extend(defaults.map(|value| format!("Default: `{}`.", value.display())));
         }
     }
+    let aliases = arg.get_visible_aliases().into_iter().flatten();
+    sentences.extend(aliases.map(|alias| format!("Alias: `--{alias}`.")));
     sentences.extend(
         arg.get_env()
             .map(|name| format!("Environment: `{}`.", name.display())),

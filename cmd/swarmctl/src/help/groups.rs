@@ -1,0 +1,97 @@
+//! Groups the top-level commands in `swarmctl --help`.
+
+use clap::Command;
+
+/// The headings and their commands, in order. Each command is in exactly one group.
+const GROUPS: [(&str, &str); 7] = [
+    ("Get started", "machine ingress compose logs console doctor"),
+    (
+        "Run applications",
+        "service stack exec port-forward route image secret config network",
+    ),
+    ("Keep data", "volume backup"),
+    ("Watch and troubleshoot", "alert events top task"),
+    ("Manage the cluster", "cluster node join-token leave import"),
+    ("Manage access", "user context ca"),
+    ("Other commands", "version completion"),
+];
+
+/// The way from a bare machine to a running site.
+const FIRST_STEPS: [(&str, &str); 4] = [
+    ("machine init root@m1", "Set up a machine"),
+    (
+        "ingress enable --acme-email me@example.com",
+        "Turn on HTTPS",
+    ),
+    ("compose up -d --build", "Deploy compose.yaml"),
+    ("compose logs -f", "Follow its output"),
+];
+
+/// Replaces the program's list of commands with the groups.
+pub(super) fn apply(root: Command) -> Command {
+    let styles = root.get_styles();
+    let (header, literal) = (*styles.get_header(), *styles.get_literal());
+    let shown = root.get_subcommands().filter(|inner| !inner.is_hide_set());
+    let width = shown.map(|inner| inner.get_name().len()).max();
+    let width = width.unwrap_or_default();
+    let mut list = String::new();
+    for (heading, names) in GROUPS {
+        list += &format!("{header}{heading}:{header:#}\n");
+        for command in names
+            .split(' ')
+            .filter_map(|name| root.find_subcommand(name))
+        {
+            let about = command.get_about().map(ToString::to_string);
+            let (name, about) = (command.get_name(), about.unwrap_or_default());
+            list += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
+        }
+        list.push('\n');
+    }
+    let mut steps = format!("{header}First steps:{header:#}\n");
+    let width = FIRST_STEPS.iter().map(|(line, _)| line.len()).max();
+    let width = width.unwrap_or_default();
+    for (line, purpose) in FIRST_STEPS {
+        steps += &format!("  swarmctl {line:width$}  # {purpose}\n");
+    }
+    root.help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{steps}\n{list}\
+         {header}Options:{header:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn every_top_level_command_is_in_exactly_one_help_group() {
+        let root = Cli::documented();
+        let shown = root.get_subcommands().filter(|inner| !inner.is_hide_set());
+        let mut commands: Vec<_> = shown.map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, all)| all.split(' ')).collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands, "GROUPS must list each command once");
+    }
+
+    #[test]
+    fn the_help_begins_with_steps_that_work_and_lists_each_command_within_80_columns() {
+        let help = Cli::documented().render_help().to_string();
+        for (line, _) in FIRST_STEPS {
+            let words: Vec<_> = std::iter::once("swarmctl").chain(line.split(' ')).collect();
+            assert!(Cli::read(&words).is_ok(), "{line}");
+        }
+        let (commands, _) = help.split_once("\nOptions:\n").unwrap();
+        assert!(commands.contains("\nGet started:\n  machine "), "{help}");
+        for name in GROUPS.iter().flat_map(|(_, all)| all.split(' ')) {
+            assert!(commands.contains(&format!("\n  {name} ")), "{name}");
+        }
+        for line in commands.lines() {
+            assert!(
+                line.len() <= 80,
+                "shorten the first line of the help: {line}"
+            );
+        }
+    }
+}
