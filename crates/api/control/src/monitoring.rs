@@ -1,5 +1,6 @@
 //! Monitoring: the overview, events, resource usage, problems and webhooks.
 
+mod causes;
 mod census;
 pub mod counters;
 pub mod events;

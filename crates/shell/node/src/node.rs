@@ -456,7 +456,7 @@ impl Node {
             (supervisor.store_watch(), agent.facts(), agent.processes());
         let volume_runner = VolumeRunner::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
-        let usage = usage::run(config.executor.clone(), processes.clone(), agent.channel());
+        let usage = usage::run(config.clone(), processes.clone(), agent.channel());
         let report = data_path::report(config.plane.clone(), data_path, agent.channel());
         let supervised = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
         let work = with_background(volume_runner.during(supervised), Box::pin(report));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster_state::State;
 use types::naming::STACK_LABEL;
 use types::service::UpdateState;
-use types::{Node, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskSpec, TaskState};
+use types::{Node, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskSpec, TaskState, Timestamp};
 use wire::swarm::v1 as pb;
 
 use super::census::{Census, NodeTasks, ServiceTasks};
@@ -16,7 +16,7 @@ use super::census::{Census, NodeTasks, ServiceTasks};
 const TASKS_MAX: usize = 10_000;
 
 /// Answers `Overview.Get`.
-pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOverview {
+pub fn get(state: &State, request: &pb::GetOverviewRequest, now: Timestamp) -> pb::ClusterOverview {
     let census = Census::of(state);
     let with_tasks = |one: &Arc<Node>| {
         let tasks = census.nodes.get(&one.id).copied();
@@ -25,7 +25,7 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOvervi
     let mut nodes: Vec<_> = state.nodes().iter().map(with_tasks).collect();
     nodes.sort_by(|a, b| (&a.role, &a.name).cmp(&(&b.role, &b.name)));
     let services = census.services.values();
-    let mut services: Vec<_> = services.map(|tasks| service(state, tasks)).collect();
+    let mut services: Vec<_> = services.map(|tasks| service(state, tasks, now)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     let mut selected = select(state, request);
     let limit = TASKS_MAX.min(request.tasks_max as usize);
@@ -136,7 +136,7 @@ fn node(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
     summary
 }
 
-fn service(state: &State, tasks: &ServiceTasks<'_>) -> pb::ServiceSummary {
+fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::ServiceSummary {
     let (service, counts) = (tasks.service, tasks.counts);
     let spec = &service.spec;
     let update = match service.update_status.as_ref().map(|status| status.state) {
@@ -149,7 +149,14 @@ fn service(state: &State, tasks: &ServiceTasks<'_>) -> pb::ServiceSummary {
     let networks = spec.attachments().iter();
     let networks = networks.filter_map(|one| state.attached_network(&one.target));
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let run = service.job_status.map(|job| job.iteration);
+    let is_of_run = |task: &&&Task| run.is_some() && task.job_iteration == run;
+    let schedule = spec.options.schedule.as_ref();
+    let schedule = schedule.map(|one| format!("{} {}", one.cron, one.time_zone));
     pb::ServiceSummary {
+        schedule: schedule.unwrap_or_default().trim_end().to_owned(),
+        next_run_ns: orchestrator::next_run(service, now).map_or(0, |at| at.0),
+        failed: tasks.failed.iter().filter(is_of_run).count() as u64,
         id: service.id.to_string(),
         version: service.meta.version,
         name: spec.annotations.name.clone(),

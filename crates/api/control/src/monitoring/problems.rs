@@ -67,6 +67,7 @@ pub(super) fn problem(
         object_name: name.to_owned(),
         message: message.to_owned(),
         hint: hint.to_owned(),
+        cause: String::new(),
     }
 }
 
@@ -87,6 +88,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     all.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
     all.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
     all.dedup_by_key(|problem| key(problem));
+    super::causes::link(state, &mut all);
     all
 }
 

@@ -1,4 +1,4 @@
-//! CPU and memory in use, as the leader knows them from the reports of nodes.
+//! CPU, memory and disk space in use, as the leader knows them from the reports of nodes.
 //!
 //! Times are durations on a monotonic clock.
 
@@ -57,6 +57,7 @@ impl Reading {
 struct NodeUsage {
     at: Option<Duration>,
     machine: Option<Reading>,
+    disk: Option<pb::DiskUsage>,
     tasks: BTreeMap<TaskId, (Option<ServiceId>, Reading)>,
     history: History,
 }
@@ -89,6 +90,11 @@ impl Usage {
         let wants_history = !known.is_current(now) && report.history.is_empty();
         known.at = Some(now);
         known.machine = report.machine.as_ref().map(Reading::read);
+        known.disk = report.disk.as_ref().map(|disk| pb::DiskUsage {
+            node_id: node.to_string(),
+            total_bytes: disk.total_bytes,
+            free_bytes: disk.free_bytes,
+        });
         if let Some(reading) = known.machine {
             known.history.add_machine(now, reading);
         }
@@ -120,6 +126,7 @@ impl Usage {
         let (mut services, mut tasks) = (BTreeMap::<_, Reading>::new(), Vec::new());
         for (node, known) in self.nodes.iter().filter(|(_, n)| n.is_current(now)) {
             answer.nodes.extend(known.machine.map(|m| m.of(node)));
+            answer.disks.extend(known.disk.clone());
             for (&task, &(service, reading)) in &known.tasks {
                 if let Some(sum) = service.map(|id| services.entry(id).or_default()) {
                     sum.nano_cpus = sum.nano_cpus.saturating_add(reading.nano_cpus);
@@ -238,10 +245,14 @@ mod tests {
         let (mut leader, secs) = (Usage::default(), Duration::from_secs);
         let report = pb::UsageReport {
             machine: Some(cores(1).of(&"")),
+            disk: Some(<_>::default()),
             ..<_>::default()
         };
         leader.report(&State::default(), secs(0), NodeId::MIN, &report);
         let nodes = |at| leader.get(secs(at), &<_>::default()).nodes.len();
         assert_eq!((nodes(15), nodes(16)), (1, 0));
+        let disks = |at| leader.get(secs(at), &<_>::default()).disks;
+        assert_eq!(disks(15)[0].node_id, NodeId::MIN.to_string());
+        assert_eq!(disks(16), []);
     }
 }

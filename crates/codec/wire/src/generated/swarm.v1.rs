@@ -25,6 +25,10 @@ pub struct Problem {
     pub message: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub hint: ::prost::alloc::string::String,
+    /// The problem that this one follows from, as `KIND OBJECT_KIND OBJECT_NAME`. That problem has no
+    /// cause itself. Empty if there is none.
+    #[prost(string, tag = "380")]
+    pub cause: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWebhookRequest {
@@ -4364,6 +4368,14 @@ pub struct ServiceSummary {
     /// Its canaries run, and the update waits to be promoted.
     #[prost(bool, tag = "161")]
     pub canary_waits: bool,
+    /// Of a scheduled job: its cron expression with the time zone, and when its next run is due.
+    #[prost(string, tag = "380")]
+    pub schedule: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "381")]
+    pub next_run_ns: u64,
+    /// Of a job: how many tasks of its current run have failed.
+    #[prost(uint64, tag = "382")]
+    pub failed: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskSummary {
@@ -4780,6 +4792,19 @@ pub struct UsageReport {
     /// The last hour, if the leader has asked for it.
     #[prost(message, repeated, tag = "3")]
     pub history: ::prost::alloc::vec::Vec<UsageSeries>,
+    #[prost(message, optional, tag = "380")]
+    pub disk: ::core::option::Option<DiskUsage>,
+}
+/// The file system that holds a node's images and volumes, or its state if it has no engine.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskUsage {
+    /// Empty in a report.
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub free_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportUsageResponse {
@@ -4834,6 +4859,8 @@ pub struct GetUsageResponse {
     /// Of the object that was asked for, oldest first.
     #[prost(message, repeated, tag = "4")]
     pub history: ::prost::alloc::vec::Vec<UsagePoint>,
+    #[prost(message, repeated, tag = "380")]
+    pub disks: ::prost::alloc::vec::Vec<DiskUsage>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddUserRequest {

@@ -21,7 +21,8 @@ impl rpc::v1::overview_server::Overview for OverviewApi {
         let state = self.0.state();
         let state = self.1.visible(state.clone(), principal(&state)?);
         let rows = state.tasks().len() + state.services().len();
-        let read = || control::monitoring::overview::get(&state, request.get_ref());
+        let read =
+            || control::monitoring::overview::get(&state, request.get_ref(), crate::clock::now());
         Ok(Response::new(blocking_if_large(rows, read)))
     }
 }

@@ -28,6 +28,19 @@ const TARGETS_MAX: usize = 64;
 /// How long each measurement may take. They run at the same time.
 const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
 
+/// Measures the disk that holds images and volumes, or the node's state if it has no engine.
+pub(super) async fn data_disk(config: &NodeConfig) -> Option<pb::DiskUsage> {
+    let disk = match config.executor.engine().is_some() {
+        true => engine::facts(config.executor.as_ref()).await?.disk?,
+        false => machine::file_system(&config.state_dir).await?,
+    };
+    Some(pb::DiskUsage {
+        node_id: String::new(),
+        total_bytes: disk.total_bytes,
+        free_bytes: disk.free_bytes,
+    })
+}
+
 /// Serves `swarm.v1.Doctor`, and the same examination through the agent's session.
 #[derive(Clone)]
 pub(crate) struct Doctor {

@@ -1,5 +1,5 @@
 //! Samples the CPU and memory usage of this machine and its tasks, keeps an hour of history, and
-//! reports the usage to the leader.
+//! reports the usage and the free disk space to the leader.
 
 mod kernel;
 
@@ -11,21 +11,26 @@ use std::time::{Duration, Instant};
 
 use agent::Processes;
 use control::monitoring::usage::{History, PERIOD, Reading, SERIES_MAX};
-use executor::Executor;
 use rpc::v1::usage_client::UsageClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use types::{Task, TaskId};
 use wire::swarm::v1::UsageReport;
 
+use super::doctor;
+use crate::config::NodeConfig;
 use kernel::{Cgroup, Counters};
+
+/// The time between two measurements of the disk, each of which asks the engine for its directory.
+const DISK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Samples and reports until the future is dropped. Sampling continues while there is no session.
 pub(crate) async fn run(
-    executor: Arc<dyn Executor>,
+    config: Arc<NodeConfig>,
     processes: Processes,
     session: watch::Receiver<Option<Channel>>,
 ) -> Infallible {
+    let executor = &config.executor;
     // The processes of a remote engine or a simulation are not on this machine.
     if !executor.is_local() {
         return std::future::pending().await;
@@ -37,13 +42,19 @@ pub(crate) async fn run(
     let (start, mut wants_history) = (Instant::now(), false);
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut disk, mut disk_due) = (None, start);
     loop {
         ticks.tick().await;
+        if disk_due <= Instant::now() {
+            disk = Box::pin(doctor::data_disk(&config)).await;
+            disk_due = Instant::now() + DISK_PERIOD;
+        }
         let tasks = processes.list().await;
         let mut report = manager::blocking(|| sampler.sample(start.elapsed(), &tasks));
         let Some(channel) = session.borrow().clone() else {
             continue;
         };
+        report.disk.clone_from(&disk);
         if wants_history {
             report.history = sampler.history.export(start.elapsed());
         }

@@ -4,7 +4,10 @@ use cluster_state::{Change, Diff, State};
 use types::ingress::HostCertificate;
 use types::operation::{OperationKind, Phase};
 use types::service::UpdateState;
-use types::{Claim, Node, NodeState, Operation, Service, ServiceMode, Task, TaskState};
+use types::{
+    Claim, ContainerSpec, Node, NodeState, Operation, Service, ServiceMode, ServiceSpec, Task,
+    TaskState,
+};
 use wire::swarm::v1::Event;
 
 use crate::monitoring::overview::{image, stack, task_name};
@@ -128,8 +131,38 @@ fn service_change(old: &Service, new: &Service) -> Option<Event> {
         {
             info("scaled", format!("from {a} to {b} replicas"))
         }
-        _ => info("updated", "its specification changed"),
+        _ => info("updated", changed_parts(&old.spec, &new.spec)),
     })
+}
+
+/// Names the parts of a spec that differ. It gives no values, because viewers may not read them.
+fn changed_parts(old: &ServiceSpec, new: &ServiceSpec) -> String {
+    let (before, after) = (&old.task, &new.task);
+    let containers = before.container().zip(after.container());
+    let differs = |test: fn(&ContainerSpec, &ContainerSpec) -> bool| {
+        containers.is_some_and(|(a, b)| test(a, b))
+    };
+    let command = differs(|a, b| a.command != b.command || a.args != b.args);
+    let parts = [
+        ("image", differs(|a, b| a.image != b.image)),
+        ("command", command),
+        ("environment", differs(|a, b| a.env != b.env)),
+        ("mounts", differs(|a, b| a.mounts != b.mounts)),
+        ("secrets", differs(|a, b| a.secrets != b.secrets)),
+        ("configs", differs(|a, b| a.configs != b.configs)),
+        ("resources", before.resources != after.resources),
+        ("placement", before.placement != after.placement),
+        ("networks", old.attachments() != new.attachments()),
+        ("ports", old.endpoint != new.endpoint),
+        ("routes", old.options.routes != new.options.routes),
+        ("schedule", old.options.schedule != new.options.schedule),
+    ];
+    let changed: Vec<_> = parts.iter().filter(|p| p.1).map(|p| p.0).collect();
+    match changed.is_empty() {
+        false => format!("its {} changed", changed.join(", ")),
+        true if before.force_update != after.force_update => "a restart was requested".into(),
+        true => "its specification changed".into(),
+    }
 }
 
 fn node(diff: &Diff<Node>) -> Option<Event> {

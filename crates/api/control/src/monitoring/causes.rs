@@ -1,0 +1,150 @@
+//! Links each problem to its root cause, so that clients can show one problem with its
+//! consequences.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_state::State;
+use types::{NodeId, Service, TaskState};
+use wire::swarm::v1::Problem;
+
+use super::problems::key;
+
+/// The longest chain of causes that is followed. It also ends a cycle of dependencies.
+const CHAIN_MAX: usize = 16;
+
+/// Sets the `cause` of each problem that follows from another one in the list.
+pub(super) fn link(state: &State, problems: &mut [Problem]) {
+    let listed: BTreeSet<String> = problems.iter().map(key).collect();
+    let is_outage = |one: &&Problem| one.kind == "replicas-missing" && one.critical;
+    let outages = problems.iter().filter(is_outage);
+    let outages: BTreeSet<&str> = outages.map(|one| one.object_name.as_str()).collect();
+    let direct_cause = |problem: &Problem| {
+        let own = key(problem);
+        let mut found = candidates(state, problem, &outages).into_iter();
+        let cause = found.find(|cause| *cause != own && listed.contains(cause))?;
+        Some((own, cause))
+    };
+    let direct: BTreeMap<String, String> = problems.iter().filter_map(direct_cause).collect();
+    for problem in problems {
+        let chain = std::iter::successors(direct.get(&key(problem)), |cause| direct.get(*cause));
+        let root = chain.take(CHAIN_MAX).find(|one| !direct.contains_key(*one));
+        problem.cause = root.cloned().unwrap_or_default();
+    }
+}
+
+/// Returns the keys of the problems that would explain this one, the most direct first.
+fn candidates(state: &State, problem: &Problem, outages: &BTreeSet<&str>) -> Vec<String> {
+    let name = problem.object_name.as_str();
+    let holders = |volume: &str| -> Vec<String> {
+        let pinned = state.claims_of(volume).filter(|claim| claim.pinned);
+        pinned.map(|claim| node_down(state, claim.node)).collect()
+    };
+    match (problem.object_kind.as_str(), problem.kind.as_str()) {
+        ("node", "manager-unreachable") => {
+            vec![
+                format!("node-down node {name}"),
+                "no-quorum cluster ".into(),
+            ]
+        }
+        ("node", "node-unencrypted" | "proxy-failing") => vec![format!("node-down node {name}")],
+        ("volume", "volume-waiting") => holders(name),
+        ("backup", "backup-overdue") => holders(name.split_once('/').map_or("", |(_, rest)| rest)),
+        ("service", kind @ ("replicas-missing" | "crash-loop")) => {
+            let Some(service) = state.services().by_name(name).next() else {
+                return Vec::new();
+            };
+            let mut all = match kind {
+                "replicas-missing" => of_waiting_tasks(state, service),
+                _ => Vec::new(),
+            };
+            all.extend(["update-paused", "crash-loop"].map(|own| format!("{own} service {name}")));
+            let needed = service.spec.options.depends_on.iter();
+            let down = needed.filter(|one| outages.contains(one.service.as_str()));
+            all.extend(down.map(|one| format!("replicas-missing service {}", one.service)));
+            all
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn node_down(state: &State, node: NodeId) -> String {
+    format!("node-down node {}", state.node_name(node))
+}
+
+/// Returns the volumes and the lost nodes that a service's tasks wait for. A lost node explains
+/// nothing once its tasks have been placed elsewhere.
+fn of_waiting_tasks(state: &State, service: &Service) -> Vec<String> {
+    let tasks = || state.tasks().of_service(service.id);
+    let (mut all, mut waits) = (Vec::new(), false);
+    for task in tasks().filter(|task| task.is_runnable()) {
+        if task.status.state == TaskState::Pending || state.is_stranded(task) {
+            waits = true;
+            let binding = scheduler::pinning::binding(state, task).ok();
+            let required = binding.and_then(|binding| binding.required);
+            all.extend(required.map(|one| format!("volume-waiting volume {}", one.volume)));
+        }
+    }
+    let nodes = tasks().filter(|task| waits && task.is_active());
+    let lost = nodes.filter_map(|task| task.node_id.filter(|node| state.is_node_lost(*node)));
+    all.extend(lost.map(|node| node_down(state, node)));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use types::options::Dependency;
+    use types::{ServiceId, ServiceSpec, Timestamp};
+
+    use super::*;
+
+    /// Links problems that are given as keys. Only those of `db` are critical.
+    fn causes(state: &State, keys: &[&str]) -> Vec<String> {
+        let problem = |key: &&str| {
+            let words: Vec<_> = key.split(' ').collect();
+            Problem {
+                kind: words[0].into(),
+                object_kind: words[1].into(),
+                object_name: words[2].into(),
+                critical: words[2] == "db",
+                ..<_>::default()
+            }
+        };
+        let mut problems: Vec<_> = keys.iter().map(problem).collect();
+        link(state, &mut problems);
+        problems.into_iter().map(|one| one.cause).collect()
+    }
+
+    #[test]
+    fn an_unreachable_manager_belongs_to_its_own_node_or_to_the_lost_quorum() {
+        let keys = [
+            "no-quorum cluster ",
+            "manager-unreachable node m2",
+            "manager-unreachable node m3",
+            "node-down node m2",
+            "node-disk-full node m2",
+        ];
+        let expected = ["", "node-down node m2", "no-quorum cluster ", "", ""];
+        assert_eq!(causes(&State::default(), &keys), expected);
+    }
+
+    #[test]
+    fn a_chain_of_problems_has_one_root() {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.name = "web".into();
+        spec.options.depends_on = vec![Dependency {
+            service: "db".into(),
+            condition: <_>::default(),
+        }];
+        let cluster = types::Cluster {
+            feature_level: types::level::NEWEST,
+            ..types::Cluster::new(types::ClusterId::MIN, <_>::default())
+        };
+        let objects = [cluster.into(), Service::new(ServiceId::MIN, spec).into()];
+        let state = crate::testing::state_with(Timestamp::ZERO, objects);
+        let (missing, crashes) = ("replicas-missing service web", "crash-loop service web");
+        assert_eq!(causes(&state, &[missing, crashes]), [crashes, ""]);
+        let (db, other) = ("replicas-missing service db", "node-down node w1");
+        let found = causes(&state, &[missing, crashes, db, other]);
+        assert_eq!(found, [db, db, "", ""]);
+    }
+}
