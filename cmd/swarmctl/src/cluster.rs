@@ -7,7 +7,7 @@ mod state_backup;
 pub(crate) mod status;
 mod unlock_key_change;
 mod update;
-pub(crate) mod what_if;
+mod what_if;
 
 use clap::Subcommand;
 

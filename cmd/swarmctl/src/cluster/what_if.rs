@@ -1,6 +1,7 @@
 //! `cluster what-if`: what the loss of each node would mean.
 
 use clap::Args;
+use manager_client::recovery::newest_backup;
 use serde_json::{Value, json};
 use types::Timestamp;
 use wire::swarm::v1::node_impact::Quorum;
@@ -84,16 +85,6 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
         text += &format!("  hint: {}\n", escape::line(&node.remedy));
     }
     text
-}
-
-/// Describes the age of a volume's newest backup.
-pub(crate) fn newest_backup(volume: &HeldVolume, now: Timestamp) -> String {
-    let Some(backup) = &volume.backup else {
-        return "none".to_owned();
-    };
-    let kind = if backup.dump { "a dump in " } else { "" };
-    let age = human::ago(Timestamp(backup.time_ns), now).to_lowercase();
-    format!("{age} ({kind}{})", backup.target)
 }
 
 fn route_effect(route: &RouteFailure) -> String {

@@ -2,7 +2,7 @@
 
 mod ls;
 pub(crate) mod problems;
-pub(crate) mod recover;
+mod recover;
 mod update;
 
 use clap::Subcommand;

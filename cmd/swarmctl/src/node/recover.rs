@@ -1,14 +1,12 @@
 //! `node recover`: restores the volumes of a lost node on other nodes.
 
-mod search;
 mod show;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use manager_client::recovery::{self, abandon, advance};
 use types::NodeId;
-use wire::swarm::v1::{
-    AbandonNodeRequest, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest,
-};
+use wire::swarm::v1::{OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
@@ -45,7 +43,12 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     }
     let attempt = format!("recover node {}", args.node);
     let mut plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
-    request.found_backups = search::unrecorded_backups(client, &plan).await;
+    let search = recovery::unrecorded_backups(client, &plan).await;
+    for (target, error) in &search.failures {
+        out::note_with_hints(&format!("warning: {error}"));
+        out::note(&format!("warning: target {target} may hold more backups"));
+    }
+    request.found_backups = search.found;
     if !request.found_backups.is_empty() {
         plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
     }
@@ -96,17 +99,6 @@ fn confirm(plan: &RecoveryPlan) -> Result<()> {
     }
 }
 
-/// Ends the leader's wait for a node that the user has declared to be off.
-pub(crate) async fn abandon(client: &Client, node_id: &str) -> Result<()> {
-    let request = AbandonNodeRequest {
-        node_id: node_id.to_owned(),
-    };
-    match call("mark the node as down", client.node_loss().abandon(request)).await {
-        Err(error) if error.is_not_found() => Ok(()),
-        answer => answer.map(drop),
-    }
-}
-
 /// Starts all groups, and then follows one after another. A failure of one does not affect the
 /// others. Returns those that have been recovered.
 async fn recover_all<'a>(
@@ -118,7 +110,7 @@ async fn recover_all<'a>(
     for group in groups {
         let request = RecoveryRequest {
             destination_id: group.destination_id.clone(),
-            volumes: show::names(group),
+            volumes: recovery::names(group),
             ..request.clone()
         };
         let operations = advance(client, &request).await;
@@ -136,12 +128,6 @@ async fn recover_all<'a>(
         }
     }
     Ok(recovered)
-}
-
-async fn advance(client: &Client, request: &RecoveryRequest) -> Result<Vec<OperationStatus>> {
-    let attempt = format!("recover {}", request.volumes.join(", "));
-    let progress = call(&attempt, client.node_loss().recover(request.clone())).await?;
-    Ok(progress.operations)
 }
 
 async fn finish(

@@ -1,21 +1,13 @@
 //! Starts a backup, restore or move, and follows it until it ends.
 
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
-use wire::swarm::v1::{
-    ListOperationsRequest, OperationPhase, OperationStatus, StartOperationRequest,
-};
+use manager_client::operation;
+use wire::swarm::v1::{OperationPhase, OperationStatus, StartOperationRequest};
 
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
-use crate::listing::collect;
+use crate::error::Result;
 use crate::out::{self, human};
 
-const POLL_PERIOD: Duration = Duration::from_millis(250);
-
-/// How long the managers may be unavailable before a command stops waiting.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) use manager_client::operation::list as list_operations;
 
 /// Starts an operation, and waits until it has succeeded.
 pub(crate) async fn perform(
@@ -31,33 +23,15 @@ pub(crate) async fn perform(
 pub(crate) async fn follow(
     client: &Client,
     attempt: &str,
-    mut status: OperationStatus,
+    status: OperationStatus,
 ) -> Result<OperationStatus> {
-    let (mut last_line, mut last_contact) = (None::<String>, Instant::now());
-    loop {
-        if let Some(line) = step(&status).filter(|line| last_line.as_ref() != Some(line)) {
+    let mut last_line = None::<String>;
+    let report = |status: &OperationStatus| {
+        if let Some(line) = step(status).filter(|line| last_line.as_ref() != Some(line)) {
             out::note(last_line.insert(line));
         }
-        match status.phase() {
-            OperationPhase::Done => return Ok(status),
-            OperationPhase::Failed => {
-                let why = status.outcome.unwrap_or_default().message;
-                return Err(CliError::Failed(format!("cannot {attempt}: {why}")));
-            }
-            _ => sleep(POLL_PERIOD).await,
-        }
-        match list_operations(client, &status.id).await {
-            Ok(mut found) => {
-                (status, last_contact) = (found.pop().unwrap_or(status), Instant::now())
-            }
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
-            Err(error) if error.is_transient() => {
-                let text = format!("{error}; operation {} continues", status.id);
-                return Err(CliError::NotConverged(text));
-            }
-            Err(error) => return Err(error),
-        }
-    }
+    };
+    operation::follow(client, attempt, status, report).await
 }
 
 fn step(status: &OperationStatus) -> Option<String> {
@@ -80,13 +54,6 @@ fn step(status: &OperationStatus) -> Option<String> {
         (_, OperationPhase::Stopping) => Some("downloaded; stopping the volume's tasks".to_owned()),
         _ => None,
     }
-}
-
-/// Returns one operation, or all operations if `id` is empty.
-pub(super) async fn list_operations(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
-    let (mut backups, id) = (client.backups(), id.to_owned());
-    let opened = backups.list_operations(ListOperationsRequest { id });
-    call("list operations", collect(opened)).await
 }
 
 /// Describes the progress of a move's live copy.

@@ -1,6 +1,6 @@
 //! The manager client and the helpers that `swarmctl` commands share.
 //!
-//! - [`client`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
+//! - [`client`], [`endpoint`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
 //! - [`resolve`]: finding an object by name or ID. [`list`]: listing objects.
 //! - [`check`]: dry runs. [`wait`]: waiting for convergence.
 //! - [`input`], [`out`]: input files, standard output and standard error.
@@ -8,10 +8,12 @@
 //! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.
 //! - [`root_ca`]: CA rotation. [`leave`]: leaving the cluster.
 //! - [`node_engine`]: requests to the engine of a node.
+//! - [`operation`]: backups and restores. [`recovery`]: the volumes of a lost node.
 //! - [`worst_case`]: the worst effect of losing one node.
 
 pub mod check;
 pub mod client;
+pub mod endpoint;
 pub mod error;
 pub mod https;
 pub mod input;
@@ -21,8 +23,10 @@ pub mod link;
 pub mod list;
 pub mod network;
 pub mod node_engine;
+pub mod operation;
 pub mod out;
 pub mod pin;
+pub mod recovery;
 pub mod registry;
 pub mod resolve;
 pub mod root_ca;

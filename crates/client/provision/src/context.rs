@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
+use manager_client::endpoint::Endpoint;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::out::listing::{ListArgs, Listing, Row};
@@ -27,21 +28,6 @@ pub struct Selection {
     pub host: Option<Remote>,
     /// The context that the user named.
     pub context: Option<String>,
-}
-
-/// Where a manager is reached.
-pub(crate) enum Endpoint {
-    Local(PathBuf),
-    Remote(Remote),
-}
-
-impl Endpoint {
-    pub(crate) async fn connect(&self) -> Result<Client> {
-        match self {
-            Self::Local(socket) => Client::connect(socket).await,
-            Self::Remote(remote) => Client::connect_remote(remote.clone()).await,
-        }
-    }
 }
 
 impl Selection {
@@ -74,6 +60,21 @@ impl Selection {
             }
         }
         Err(error)
+    }
+
+    /// Returns the selected manager, and the other recorded managers of its context.
+    ///
+    /// # Errors
+    /// If the context is unknown.
+    pub fn managers(&self) -> Result<Vec<Endpoint>> {
+        let mut all = vec![self.endpoint()?];
+        let config = Config::load().unwrap_or_default();
+        if let Some(Context { host, .. }) = config.contexts.get(self.name(&config)) {
+            let others = config.peer_managers(host).into_iter();
+            let others = others.filter_map(|other| other.login.remote(other.sudo).ok());
+            all.extend(others.map(Endpoint::Remote));
+        }
+        Ok(all)
     }
 
     /// Whether the selected manager is on another machine.

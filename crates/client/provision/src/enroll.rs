@@ -2,6 +2,7 @@
 
 use docker_cli::parse::keyed;
 use manager_client::client::Client;
+use manager_client::endpoint::Endpoint;
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::{self, Named};
 use manager_client::{list, out};
@@ -10,7 +11,7 @@ use wire::swarm::v1::StatusResponse;
 
 use crate::apply::{Machine, Values};
 use crate::config::{Access, Config};
-use crate::context::{self, Endpoint, Selection};
+use crate::context::{self, Selection};
 use crate::facts::Facts;
 use crate::login::{Login, split_address};
 use crate::plan::{Goal, Step};

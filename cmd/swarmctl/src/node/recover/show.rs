@@ -1,21 +1,12 @@
 //! Prints the plan and the results of a recovery.
 
+use manager_client::recovery::{action, names, newest_backup, volumes};
 use wire::swarm::v1::recovered_volume::Source;
-use wire::swarm::v1::{HeldVolume, OperationStatus, RecoveryGroup, RecoveryPlan};
+use wire::swarm::v1::{OperationStatus, RecoveryGroup, RecoveryPlan};
 
-use crate::cluster::what_if::newest_backup;
 use crate::error::Result;
 use crate::listing;
 use crate::out::{self, human, table};
-
-fn volumes(group: &RecoveryGroup) -> impl Iterator<Item = (&HeldVolume, Source)> {
-    let all = group.volumes.iter();
-    all.filter_map(|one| Some((one.volume.as_ref()?, one.source())))
-}
-
-pub(super) fn names(group: &RecoveryGroup) -> Vec<String> {
-    volumes(group).map(|(one, _)| one.name.clone()).collect()
-}
 
 pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
     if plan.groups.is_empty() {
@@ -53,19 +44,6 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn action(group: &RecoveryGroup, volume: &HeldVolume, source: Source, allow_empty: bool) -> String {
-    let to = &group.destination;
-    match source {
-        _ if !group.problem.is_empty() => "keep waiting".to_owned(),
-        Source::Backup if group.is_active => format!("being restored on {to}"),
-        Source::Backup => format!("restore on {to}"),
-        Source::Restored => format!("use the restored copy on {to}"),
-        _ if group.is_active && !allow_empty => "keep waiting".to_owned(),
-        _ if volume.other_copies.contains(to) => format!("use the older copy on {to}"),
-        Source::Empty | Source::Unspecified => format!("start empty on {to}"),
-    }
 }
 
 pub(super) fn restored(done: &OperationStatus) {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use manager_client::recovery::abandon;
 use rpc::Refusal;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationStatus, StartOperationRequest};
@@ -9,7 +10,6 @@ use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::Result;
-use crate::node::recover::abandon;
 use crate::volume::moves::move_group;
 use crate::volume::operation::follow;
 use crate::{listing, out, resolve};

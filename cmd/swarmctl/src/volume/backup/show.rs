@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use manager_client::operation::origin;
 use serde_json::json;
 use types::Timestamp;
-use types::generation::is_same_claim;
 use wire::swarm::v1::{BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus};
 
 use crate::client::{Client, call};
@@ -39,16 +39,6 @@ fn subject(volume: &str, slot: u64) -> String {
 fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
     let length = if args.no_trunc { usize::MAX } else { length };
     id.chars().take(length).collect()
-}
-
-/// Says how a snapshot's data relates to the data that the volume has now, whose origin is `own`.
-fn origin(snapshot: &BackupSnapshot, own: &str) -> &'static str {
-    match snapshot.origin.as_str() {
-        origin if origin.is_empty() || own.is_empty() => "unknown",
-        origin if origin == own => "current",
-        origin if is_same_claim(origin, own) => "earlier copy",
-        _ => "other",
-    }
 }
 
 pub(super) fn snapshots(all: &[BackupSnapshot], own: &str, args: &ListArgs) -> Result<()> {

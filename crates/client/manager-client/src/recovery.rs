@@ -1,0 +1,144 @@
+//! The steps of recovering a lost node's volumes, and the words that describe its plan.
+
+use types::Timestamp;
+use wire::swarm::v1::recovered_volume::Source;
+use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::{
+    AbandonNodeRequest, HeldVolume, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest,
+    StartOperationRequest, VolumeBackup,
+};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::operation;
+use crate::out::human;
+
+/// Part of the error for a repository that does not exist.
+const NO_REPOSITORY: &str = "holds no backup of volume";
+
+/// The result of looking for backups in the targets.
+#[derive(Debug, Default)]
+pub struct Search {
+    /// The newest backup of each volume in each target.
+    pub found: Vec<VolumeBackup>,
+    /// The targets that could not be searched, each with the cause.
+    pub failures: Vec<(String, CliError)>,
+}
+
+/// Looks for backups of the volumes that the plan shows without one. A cluster state that was
+/// itself restored knows nothing about the backups that were taken after it.
+pub async fn unrecorded_backups(client: &Client, plan: &RecoveryPlan) -> Search {
+    let mut copies = Vec::new();
+    for (volume, _) in plan.groups.iter().flat_map(volumes) {
+        if volume.backup.is_none() {
+            copies.extend(volume.slots.iter().map(|slot| (volume.name.clone(), *slot)));
+        }
+    }
+    let mut search = Search::default();
+    for target in &plan.targets {
+        for (volume, slot) in &copies {
+            match newest(client, target, volume, *slot).await {
+                Ok(backup) => search.found.extend(backup),
+                Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
+                Err(error) => {
+                    // A target that is unreachable would delay the recovery for each volume.
+                    search.failures.push((target.clone(), error));
+                    break;
+                }
+            }
+        }
+    }
+    search
+}
+
+async fn newest(
+    client: &Client,
+    target: &str,
+    volume: &str,
+    slot: u64,
+) -> Result<Option<VolumeBackup>> {
+    let request = StartOperationRequest {
+        kind: Kind::List.into(),
+        volume: volume.to_owned(),
+        target: target.to_owned(),
+        slot,
+        ..<_>::default()
+    };
+    let attempt = format!("look for a backup of volume {volume} in target {target}");
+    let started = call(&attempt, client.backups().start(request)).await?;
+    let listed = operation::follow(client, &attempt, started, |_| {}).await?;
+    let newest = listed.outcome.unwrap_or_default().snapshots.pop();
+    Ok(newest.map(|snapshot| VolumeBackup {
+        volume: volume.to_owned(),
+        slot,
+        target: target.to_owned(),
+        time_ns: snapshot.time_ns,
+        dump: snapshot.dump,
+        snapshot: snapshot.id,
+    }))
+}
+
+/// Ends the leader's wait for a node that the user has declared to be off.
+///
+/// # Errors
+/// Fails if the leader rejects the call.
+pub async fn abandon(client: &Client, node_id: &str) -> Result<()> {
+    let request = AbandonNodeRequest {
+        node_id: node_id.to_owned(),
+    };
+    match call("mark the node as down", client.node_loss().abandon(request)).await {
+        Err(error) if error.is_not_found() => Ok(()),
+        answer => answer.map(drop),
+    }
+}
+
+/// Takes the next step for a group of volumes, and returns the restores to wait for. Repeat it
+/// after they have succeeded, until it returns none.
+///
+/// # Errors
+/// Fails if the group cannot be recovered.
+pub async fn advance(client: &Client, request: &RecoveryRequest) -> Result<Vec<OperationStatus>> {
+    let attempt = format!("recover {}", request.volumes.join(", "));
+    let progress = call(&attempt, client.node_loss().recover(request.clone())).await?;
+    Ok(progress.operations)
+}
+
+/// Returns the volumes of a group, each with the source of its data.
+pub fn volumes(group: &RecoveryGroup) -> impl Iterator<Item = (&HeldVolume, Source)> {
+    let all = group.volumes.iter();
+    all.filter_map(|one| Some((one.volume.as_ref()?, one.source())))
+}
+
+/// Returns the names of a group's volumes.
+pub fn names(group: &RecoveryGroup) -> Vec<String> {
+    volumes(group).map(|(one, _)| one.name.clone()).collect()
+}
+
+/// Describes the age and the target of a volume's newest backup.
+pub fn newest_backup(volume: &HeldVolume, now: Timestamp) -> String {
+    let Some(backup) = &volume.backup else {
+        return "none".to_owned();
+    };
+    let kind = if backup.dump { "a dump in " } else { "" };
+    let age = human::ago(Timestamp(backup.time_ns), now).to_lowercase();
+    format!("{age} ({kind}{})", backup.target)
+}
+
+/// Describes what a recovery does with a volume.
+pub fn action(
+    group: &RecoveryGroup,
+    volume: &HeldVolume,
+    source: Source,
+    allow_empty: bool,
+) -> String {
+    let to = &group.destination;
+    match source {
+        _ if !group.problem.is_empty() => "keep waiting".to_owned(),
+        Source::Backup if group.is_active => format!("being restored on {to}"),
+        Source::Backup => format!("restore on {to}"),
+        Source::Restored => format!("use the restored copy on {to}"),
+        _ if group.is_active && !allow_empty => "keep waiting".to_owned(),
+        _ if volume.other_copies.contains(to) => format!("use the older copy on {to}"),
+        Source::Empty | Source::Unspecified => format!("start empty on {to}"),
+    }
+}
