@@ -1,5 +1,7 @@
 //! `ingress …` and `route …`: HTTP and HTTPS on the nodes of the cluster.
 
+mod dns;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -46,6 +48,9 @@ pub(crate) enum Command {
     Ca,
     /// List routes with their tasks and certificates; the same as route ls
     Routes(ListArgs),
+    /// Manage the DNS zones for address records and DNS-01 challenges
+    #[command(subcommand)]
+    Dns(dns::Command),
 }
 
 /// Commands for routes.
@@ -68,6 +73,12 @@ pub(crate) struct EnableArgs {
     /// PEM file with the root certificate of a private ACME CA's HTTPS server
     #[arg(long, value_name = "FILE")]
     acme_ca: Option<PathBuf>,
+    /// Key ID for the ACME CA's external account binding ("" for none)
+    #[arg(long, value_name = "ID")]
+    acme_eab_kid: Option<String>,
+    /// Secret with the HMAC key of the external account binding
+    #[arg(long, value_name = "SECRET")]
+    acme_eab_key: Option<String>,
     /// Accept clients only on nodes that match, such as node.labels.edge==true ("" for all nodes)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Option<Vec<String>>,
@@ -113,7 +124,16 @@ impl EnableArgs {
             None if acme_directory == old.acme_directory => old.acme_roots,
             None => String::new(),
         };
+        // A binding belongs to one CA.
+        let is_dropped =
+            acme_directory != old.acme_directory || self.acme_eab_kid.as_deref() == Some("");
+        let binding = |given: Option<String>, old: String| {
+            let value = given.or((!is_dropped).then_some(old));
+            value.unwrap_or_default().trim().to_owned()
+        };
         Ok(IngressSettings {
+            acme_eab_key_id: binding(self.acme_eab_kid, old.acme_eab_key_id),
+            acme_eab_secret: binding(self.acme_eab_key, old.acme_eab_secret),
             http_port: self.http_port.map_or(old.http_port, u32::from),
             https_port: self.https_port.map_or(old.https_port, u32::from),
             constraints: self.constraint.map_or(old.constraints, list),
@@ -152,6 +172,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             out::print("the ingress is disabled")
         }
         Command::Routes(list) => Box::pin(run_route(client, RouteCommand::Ls(list))).await,
+        Command::Dns(command) => Box::pin(dns::run(client, command)).await,
         Command::Status(list) => show(&status(client).await?, &list),
         Command::Ca => match status(client).await?.local_ca.trim_end() {
             "" => Err(CliError::Failed(
@@ -171,7 +192,11 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
         )));
     }
     let settings = args.apply(status(client).await?.settings.unwrap_or_default())?;
+    if !settings.acme_eab_key_id.is_empty() {
+        dns::require_level(client, "external account binding").await?;
+    }
     let request = EnableIngressRequest {
+        states_external_account: true,
         settings: Some(settings.clone()),
         traefik_labels,
     };
@@ -240,6 +265,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     for (name, value) in [
         ("ACME directory", settings.acme_directory),
         ("ACME email", settings.acme_email),
+        ("ACME key ID", settings.acme_eab_key_id),
         ("Constraints", settings.constraints.join(", ")),
         ("Trusted proxies", settings.trusted_proxies.join(", ")),
         ("PROXY protocol", switch(settings.proxy_protocol)),
@@ -249,6 +275,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
             out::note(&format!("{name}: {value}"));
         }
     }
+    dns::summarize(status);
     Ok(())
 }
 
@@ -314,7 +341,13 @@ pub(crate) async fn warn(client: &Client) {
             .into_iter()
             .filter(|r| !r.problem.is_empty());
         let routes = routes.map(|route| format!("route {}: {}", route.route, route.problem));
-        Some(node_problems(&status).chain(routes).collect::<Vec<_>>())
+        let zones = dns::problems(&status);
+        Some(
+            node_problems(&status)
+                .chain(zones)
+                .chain(routes)
+                .collect::<Vec<_>>(),
+        )
     };
     let problems = timeout(WARNING_TIMEOUT, Box::pin(problems))
         .await

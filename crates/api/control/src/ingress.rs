@@ -2,6 +2,8 @@
 
 pub mod certificates;
 pub mod console;
+pub mod credentials;
+pub mod dns;
 pub mod status;
 pub mod table;
 #[cfg(test)]
@@ -14,9 +16,9 @@ use std::time::Duration;
 
 use cluster_state::{Action, Draft, State};
 use ingress_routes::certificate::{Validity, check_key, inspect};
-use types::ingress::{Attempts, HostCertificate, Ingress, IngressSettings, Proxy};
-use types::level::INGRESS;
-use types::route::Route;
+use types::ingress::{Ingress, IngressSettings, Proxy};
+use types::level::{DNS_ZONES, INGRESS};
+use types::route::{LOCAL_CERTIFICATE, Route};
 use types::service::Protocol;
 use types::{
     Entropy, IngressId, Meta, NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Timestamp,
@@ -55,11 +57,39 @@ fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
     let mut hosts = BTreeMap::new();
     for (_, route) in all_routes(state) {
         let secret: &mut Option<&str> = hosts.entry(route.host.as_str()).or_default();
-        *secret = secret.or(route.certificate.as_deref());
+        *secret = secret.or(secret_name(state, &route.certificate));
     }
     let console = console::published(state);
-    hosts.extend(console.map(|c| (c.host.as_str(), c.certificate.as_deref())));
+    hosts.extend(console.map(|c| (c.host.as_str(), secret_name(state, &c.certificate))));
     hosts
+}
+
+/// Returns whether the `certificate` of a route asks for the local CA. Before that was possible, it
+/// could name a secret `local`, so such a secret wins.
+pub(crate) fn names_local_ca(state: &State, certificate: &str) -> bool {
+    certificate.eq_ignore_ascii_case(LOCAL_CERTIFICATE)
+        && state.secrets().by_name(certificate).next().is_none()
+}
+
+fn secret_name<'a>(state: &State, certificate: &'a Option<String>) -> Option<&'a str> {
+    let name = certificate.as_deref();
+    name.filter(|name| !names_local_ca(state, name))
+}
+
+/// Refuses a new secret that would replace the local CA's certificates of running sites.
+pub(crate) fn check_new_secret(state: &State, name: &str) -> Result<()> {
+    if !names_local_ca(state, name) {
+        return Ok(());
+    }
+    let console = console::published(state).map(|console| &console.certificate);
+    let named = all_routes(state).map(|(_, route)| &route.certificate);
+    let mut named = named.chain(console).flatten();
+    match named.any(|named| named.eq_ignore_ascii_case(name)) {
+        true => Err(ControlError::Precondition(format!(
+            "a route has certificate={name}, which means the local CA; choose another name"
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Returns a secret's content and validity period, or why it is not a usable certificate for
@@ -78,15 +108,41 @@ fn secret_certificate<'a>(
     Ok((data, validity))
 }
 
-/// Refuses a secret that would take a site down if it replaced the host's certificate.
-fn check_replacement(state: &State, name: &str, host: &str) -> std::result::Result<(), String> {
+/// Why clients reject a certificate at the moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Untimely {
+    ExpiredAt(Timestamp),
+    NotBefore(Timestamp),
+}
+
+/// Returns when a secret's certificate expires and whether it is valid at `now`, or why a proxy
+/// cannot serve it for `host` at all.
+fn examine_secret(
+    state: &State,
+    (name, host): (&str, &str),
+    now: Timestamp,
+) -> std::result::Result<(Timestamp, Option<Untimely>), String> {
     let (data, validity) = secret_certificate(state, name, host)?;
     check_key(data.expose()).map_err(|why| format!("secret {name:?} {why}"))?;
     let [from, until] = [validity.not_before, validity.not_after].map(Timestamp::from_secs);
-    let (defect, at) = match state.time() {
-        now if until <= now => ("expired at", until),
-        now if from.since(now) > CLOCK_SKEW_MAX => ("is not valid before", from),
-        _ => return Ok(()),
+    let is_early = from.since(now) > CLOCK_SKEW_MAX;
+    let expired = (until <= now).then_some(Untimely::ExpiredAt(until));
+    Ok((
+        until,
+        expired.or(is_early.then_some(Untimely::NotBefore(from))),
+    ))
+}
+
+/// Refuses a secret that would take a site down if it replaced the host's certificate.
+fn check_replacement(state: &State, name: &str, host: &str) -> std::result::Result<(), String> {
+    if names_local_ca(state, name) {
+        let level = crud::require_level(state, DNS_ZONES, "certificate=local");
+        return level.map_err(|error| error.to_string());
+    }
+    let (defect, at) = match examine_secret(state, (name, host), state.time())?.1 {
+        Some(Untimely::ExpiredAt(at)) => ("expired at", at),
+        Some(Untimely::NotBefore(at)) => ("is not valid before", at),
+        None => return Ok(()),
     };
     Err(format!(
         "the certificate in secret {name:?} {defect} {:.19}Z",
@@ -154,6 +210,10 @@ fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     if !email.is_empty() && !is_email {
         return invalid(format!("{email:?} is not an email address"));
     }
+    let (key_id, secret) = (&settings.acme_eab_key_id, &settings.acme_eab_secret);
+    if key_id.is_empty() != secret.is_empty() || !is_word(key_id) {
+        return invalid("external account binding needs a key ID and a secret".to_owned());
+    }
     match settings.acme_roots.len() > ROOTS_BYTES_MAX {
         true => invalid("the root certificates of the ACME CA exceed 64 KiB".to_owned()),
         false => Ok(()),
@@ -169,6 +229,10 @@ pub fn enable(
     let state = draft.state().clone();
     crud::require_level(&state, INGRESS, "the ingress")?;
     check_settings(&state, &settings)?;
+    if !settings.acme_eab_secret.is_empty() {
+        crud::require_level(&state, DNS_ZONES, "external account binding")?;
+        credentials::reserve(draft, &settings.acme_eab_secret)?;
+    }
     let Some(old) = state.ingress() else {
         let ingress = Ingress {
             id: IngressId::random(entropy),
@@ -180,20 +244,17 @@ pub fn enable(
             local_ca: String::new(),
             local_ca_key: SecretBytes::default(),
             console: None,
+            dns_zones: Vec::new(),
         };
         return crud::run(draft, Action::Create(ingress.into()));
     };
+    // A binding is used once, so the account outlives its removal.
     let is_same_account = (&old.settings.acme_directory, &old.settings.acme_email)
-        == (&settings.acme_directory, &settings.acme_email);
-    for row in state.host_certificates().iter() {
-        let mut new = HostCertificate::clone(row);
-        new.attempts.next = <_>::default();
-        if !is_same_account {
-            new.attempts = Attempts::default();
-        }
-        if new != **row {
-            crud::run(draft, Action::Update(new.into()))?;
-        }
+        == (&settings.acme_directory, &settings.acme_email)
+        && ["", &old.settings.acme_eab_key_id].contains(&settings.acme_eab_key_id.as_str());
+    match is_same_account {
+        true => certificates::retry_now(draft)?,
+        false => certificates::edit_attempts(draft, |attempts| *attempts = <_>::default())?,
     }
     let mut ingress = Ingress::clone(old);
     (ingress.is_enabled, ingress.settings) = (true, settings);
@@ -201,6 +262,15 @@ pub fn enable(
         (ingress.account, ingress.thumbprint) = <_>::default();
     }
     crud::run(draft, Action::Update(ingress.into()))
+}
+
+/// Copies the stored external account binding into the settings of a client that knows none.
+pub fn keep_external_account(state: &State, settings: &mut IngressSettings) {
+    let old = state.ingress().map(|ingress| &ingress.settings);
+    if let Some(old) = old.filter(|old| old.acme_directory == settings.acme_directory) {
+        settings.acme_eab_key_id.clone_from(&old.acme_eab_key_id);
+        settings.acme_eab_secret.clone_from(&old.acme_eab_secret);
+    }
 }
 
 /// Disables the ingress. Its settings and certificates stay.
@@ -319,7 +389,8 @@ fn check_certificate(
         .iter()
         .flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
     let mut known = specs.flat_map(|spec| spec.options.routes.values());
-    match known.any(|r| r.host == route.host && r.certificate == route.certificate) {
+    let is_known = known.any(|r| r.host == route.host && r.certificate == route.certificate);
+    match is_known && !names_local_ca(state, name) {
         true => secret_certificate(state, name, &route.host).map(drop)?,
         false => check_replacement(state, name, &route.host)?,
     }

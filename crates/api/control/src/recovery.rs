@@ -106,6 +106,7 @@ pub fn restored(
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
     crate::volume::generations::begin_epoch(&mut draft)?;
+    crate::ingress::dns::pause(&mut draft)?;
     let action = match backup.nodes().get(manager.id) {
         Some(known) => Action::Update(merge_manager(known, manager).into()),
         None => Action::Create(manager.into()),

@@ -18,6 +18,7 @@ pub fn create(
 ) -> Result<Arc<Secret>> {
     validate::counts(&spec, None)?;
     validate::secret(&spec)?;
+    crate::ingress::check_new_secret(draft.state(), &spec.annotations.name)?;
     let id = SecretId::random(entropy);
     let id = crud::id_neighborhood(draft, State::secrets).map_or(id, |place| id.near(place));
     let secret = Secret {
@@ -65,5 +66,6 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let users = crud::names(crate::ingress::users(draft.state(), secret.name()));
     crud::check_unused("secret", secret.name(), &users)?;
     crate::ingress::console::check_removal(draft.state(), secret.name())?;
+    crate::ingress::credentials::check_removal(draft.state(), secret.name())?;
     crud::remove(draft, Key::Secret(secret.id))
 }

@@ -267,10 +267,22 @@ pub fn call<'a, T: 'a>(
     attempt: &'a str,
     response: impl Future<Output = Result<Response<T>, Status>> + 'a,
 ) -> impl Future<Output = Result<T>> + 'a {
+    call_within(CALL_TIMEOUT, attempt, response)
+}
+
+/// Like [`call`], for a call that waits for a server outside the cluster.
+///
+/// # Errors
+/// Fails if the call is rejected or takes longer than `limit`.
+pub fn call_within<'a, T: 'a>(
+    limit: Duration,
+    attempt: &'a str,
+    response: impl Future<Output = Result<Response<T>, Status>> + 'a,
+) -> impl Future<Output = Result<T>> + 'a {
     // Requests are large and travel inside the future; a box keeps the callers' futures small.
     let response = Box::pin(response);
     async move {
-        match tokio::time::timeout(CALL_TIMEOUT, response).await {
+        match tokio::time::timeout(limit, response).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) if is_broken(&status) => {
                 let text = format!(
@@ -282,7 +294,7 @@ pub fn call<'a, T: 'a>(
             Err(_) => {
                 let text = format!(
                     "no answer within {} seconds; what it changes may still be done",
-                    CALL_TIMEOUT.as_secs()
+                    limit.as_secs()
                 );
                 Err(CliError::call(attempt, &Status::unavailable(text)))
             }

@@ -151,6 +151,14 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Ingress(ingress) if ingress.settings.has_traefik_labels => {
             Some(types::level::MIDDLEWARE)
         }
+        Object::Ingress(ingress)
+            if !ingress.dns_zones.is_empty() || !ingress.settings.acme_eab_key_id.is_empty() =>
+        {
+            Some(types::level::DNS_ZONES)
+        }
+        Object::HostCertificate(row) if row.issued.iter().any(|i| i.advice != <_>::default()) => {
+            Some(types::level::DNS_ZONES)
+        }
         _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
     }

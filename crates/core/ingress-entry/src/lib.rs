@@ -4,3 +4,4 @@
 //! ways to send visitors to those nodes.
 
 pub mod eligibility;
+pub mod records;

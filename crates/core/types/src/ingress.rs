@@ -1,5 +1,6 @@
 //! The HTTP ingress of a cluster: its settings, its proxies and its certificates.
 
+pub mod dns;
 pub mod route;
 
 use std::net::SocketAddr;
@@ -57,6 +58,8 @@ pub struct Ingress {
     pub local_ca_key: SecretBytes,
     /// The web console, if it is published.
     pub console: Option<Console>,
+    /// The DNS zones in which the cluster may write records, ordered by name.
+    pub dns_zones: Vec<dns::Zone>,
 }
 
 /// Where the web console is published.
@@ -85,6 +88,10 @@ pub struct IngressSettings {
     pub acme_email: String,
     /// The roots for the CA's own HTTPS server, in PEM; empty for those of the machine.
     pub acme_roots: String,
+    /// The key ID for external account binding; empty if the CA needs none.
+    pub acme_eab_key_id: String,
+    /// The name of the secret with the HMAC key of that binding.
+    pub acme_eab_secret: String,
     /// Whether entry nodes write a line for each request.
     pub has_access_log: bool,
     /// Whether the connections of trusted proxies begin with a PROXY protocol header.
@@ -134,6 +141,17 @@ pub struct IssuedCertificate {
     pub at: Timestamp,
     /// When it expires.
     pub not_after: Timestamp,
+    /// What the CA has said about its renewal.
+    pub advice: RenewalAdvice,
+}
+
+/// A CA's renewal information (ARI, RFC 9773) for one certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RenewalAdvice {
+    /// The chosen time within the CA's window; zero if the CA has suggested none.
+    pub renew_at: Timestamp,
+    /// When to ask the CA again.
+    pub next_check: Timestamp,
 }
 
 /// The attempts to get a certificate.

@@ -125,6 +125,10 @@ pub const MIDDLEWARE: u32 = 4;
 /// A cluster setting may open the port for users on every manager.
 pub const USER_PORT: u32 = 4;
 
+/// The ingress stores DNS zones, an external account binding and renewal information. A route may
+/// choose its ACME challenge, or the local CA.
+pub const DNS_ZONES: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

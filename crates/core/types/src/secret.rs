@@ -60,7 +60,7 @@ pub struct Secret {
     pub meta: Meta,
     /// The user-defined part.
     pub spec: SecretSpec,
-    /// Whether the cluster created the secret. Such secrets are hidden from users.
+    /// Whether only the managers may read the secret. No service can refer to it.
     pub internal: bool,
 }
 

@@ -61,8 +61,13 @@ fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
         return;
     };
     for (at, wanted) in container.secrets.iter().enumerate() {
-        let have = view.secrets().get(wanted.secret_id).filter(|s| !s.internal);
+        let have = view.secrets().get(wanted.secret_id);
         let name = &wanted.secret_name;
+        check.require(
+            !have.is_some_and(|s| s.internal),
+            format_args!("task.container.secrets[{at}]"),
+            format_args!("secret {name} holds credentials that only managers may read"),
+        );
         check.require(
             have.is_some_and(|s| s.spec.annotations.name == *name),
             format_args!("task.container.secrets[{at}]"),

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::{
-    AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder,
-    OrderStatus,
+    AuthorizationStatus, ChallengeStatus, ChallengeType, ExternalAccountKey, Identifier,
+    NewAccount, NewOrder, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::renewal::certificate_id;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_MAX: usize = 60;
@@ -30,6 +33,29 @@ pub struct Order {
     pub key: String,
 }
 
+/// The account that a CA has given its customer, to which it binds the ACME account.
+pub struct ExternalAccount(ExternalAccountKey);
+
+impl ExternalAccount {
+    /// Reads an HMAC key in either alphabet of Base64. Returns `None` if it is neither.
+    pub fn new(key_id: &str, key: &str) -> Option<Self> {
+        let key = key
+            .trim_end_matches('=')
+            .replace('+', "-")
+            .replace('/', "_");
+        let key = URL_SAFE_NO_PAD.decode(key).ok()?;
+        Some(Self(ExternalAccountKey::new(key_id.to_owned(), &key)))
+    }
+}
+
+/// The answer to a DNS-01 challenge.
+pub struct DnsProof {
+    /// The value of the TXT record.
+    pub value: String,
+    /// Whether the CA still has to see it.
+    pub is_needed: bool,
+}
+
 /// An open account at an ACME CA.
 pub struct Account {
     inner: instant_acme::Account,
@@ -45,6 +71,7 @@ impl Account {
         directory: &str,
         roots: &str,
         email: &str,
+        external: Option<&ExternalAccount>,
     ) -> Result<Registration, Error> {
         let client = Client::new(roots)?;
         let contact = format!("mailto:{email}");
@@ -55,7 +82,8 @@ impl Account {
             only_return_existing: false,
         };
         let builder = instant_acme::Account::builder_with_http(Box::new(client.clone()));
-        let created = builder.create(&new, directory.to_owned(), None).await;
+        let external = external.map(|account| &account.0);
+        let created = builder.create(&new, directory.to_owned(), external).await;
         let (account, credentials) = created.map_err(|error| client.with_retry_after(error))?;
         Ok(Registration {
             credentials: serde_json::to_vec(&credentials).map_err(Error::fatal)?,
@@ -76,13 +104,24 @@ impl Account {
         Ok(Self { inner, client })
     }
 
-    /// Places an order. The CA issues nothing until it is completed.
+    /// Places an order. The CA issues nothing until it is completed. `replaces` is the chain of a
+    /// certificate that is renewed on the CA's advice, which exempts the order from rate limits.
     ///
     /// # Errors
     /// If the CA cannot be reached or refuses.
-    pub async fn order(&self, host: &str) -> Result<Order, Error> {
+    pub async fn order(&self, host: &str, replaces: Option<&[u8]>) -> Result<Order, Error> {
         let names = [Identifier::Dns(host.to_owned())];
-        let placed = self.inner.new_order(&NewOrder::new(&names)).await;
+        let mut placed = None;
+        if let Some(id) = replaces.and_then(certificate_id) {
+            // The CA refuses this if an earlier order has named the certificate, or if another
+            // account has ordered it.
+            let order = NewOrder::new(&names).replaces(id);
+            placed = self.inner.new_order(&order).await.ok();
+        }
+        let placed = match placed {
+            Some(placed) => Ok(placed),
+            None => self.inner.new_order(&NewOrder::new(&names)).await,
+        };
         let placed = placed.map_err(|error| self.client.with_retry_after(error))?;
         Ok(Order {
             url: placed.url().to_owned(),
@@ -90,22 +129,49 @@ impl Account {
         })
     }
 
-    /// Continues an order from whichever step it has reached. Returns the chain and its key.
+    /// Returns the answer to the DNS-01 challenge of an order. There is none if the CA has
+    /// already validated the host in another way.
+    ///
+    /// # Errors
+    /// If the CA cannot be reached or refuses.
+    pub async fn dns_proof(&self, stored: &Order) -> Result<Option<DnsProof>, Error> {
+        let find = async {
+            let mut order = self.inner.order(stored.url.clone()).await?;
+            let mut authorizations = order.authorizations();
+            let Some(mut authorization) = authorizations.next().await.transpose()? else {
+                return Ok(None);
+            };
+            let is_needed = authorization.status == AuthorizationStatus::Pending;
+            let challenge = authorization.challenge(ChallengeType::Dns01);
+            let value = challenge.map(|challenge| challenge.key_authorization().dns_value());
+            Ok::<_, Error>(value.map(|value| DnsProof { value, is_needed }))
+        };
+        let found = Box::pin(find).await;
+        found.map_err(|error| self.client.with_retry_after(error))
+    }
+
+    /// Continues an order from whichever step it has reached. Returns the chain and its key. With
+    /// `uses_dns`, the caller has published the [`DnsProof`].
     ///
     /// # Errors
     /// If the CA cannot be reached, refuses, or cannot validate the host.
-    pub async fn complete(&self, host: &str, order: &Order) -> Result<String, Error> {
-        let chain = Box::pin(self.advance(host, order)).await;
+    pub async fn complete(
+        &self,
+        host: &str,
+        order: &Order,
+        uses_dns: bool,
+    ) -> Result<String, Error> {
+        let chain = Box::pin(self.advance(host, order, uses_dns)).await;
         let chain = chain.map_err(|error| self.client.with_retry_after(error))?;
         Ok(format!("{}\n{}", chain.trim_end(), order.key))
     }
 
-    async fn advance(&self, host: &str, stored: &Order) -> Result<String, Error> {
+    async fn advance(&self, host: &str, stored: &Order, uses_dns: bool) -> Result<String, Error> {
         for _ in 0..POLLS_MAX {
             let mut order = self.inner.order(stored.url.clone()).await?;
             let status = order.state().status;
             match status {
-                OrderStatus::Pending => answer_challenges(&mut order).await?,
+                OrderStatus::Pending => answer_challenges(&mut order, uses_dns).await?,
                 OrderStatus::Ready => order.finalize_csr(&request(host, &stored.key)?).await?,
                 OrderStatus::Processing => {}
                 OrderStatus::Valid => {
@@ -121,18 +187,22 @@ impl Account {
     }
 }
 
-/// Tells the CA that the pending HTTP-01 challenges are ready. They need no preparation, because a
+/// Tells the CA that the pending challenges are ready. HTTP-01 needs no preparation, because a
 /// proxy computes the response to any token from the account's thumbprint.
-async fn answer_challenges(order: &mut instant_acme::Order) -> Result<(), Error> {
+async fn answer_challenges(order: &mut instant_acme::Order, uses_dns: bool) -> Result<(), Error> {
+    let (kind, name) = match uses_dns {
+        true => (ChallengeType::Dns01, "DNS-01"),
+        false => (ChallengeType::Http01, "HTTP-01"),
+    };
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status != AuthorizationStatus::Pending {
             continue;
         }
-        let challenge = authorization.challenge(ChallengeType::Http01);
+        let challenge = authorization.challenge(kind.clone());
         let mut challenge =
-            challenge.ok_or_else(|| Error::fatal("the CA offers no HTTP-01 challenge"))?;
+            challenge.ok_or_else(|| Error::fatal(format!("the CA offers no {name} challenge")))?;
         if challenge.status == ChallengeStatus::Pending {
             challenge.set_ready().await?;
         }
@@ -144,8 +214,15 @@ async fn invalid_order_error(order: &mut instant_acme::Order) -> Error {
     let mut problem = order.state().error.clone();
     let mut authorizations = order.authorizations();
     while let Some(Ok(authorization)) = authorizations.next().await {
-        let mut challenges = authorization.challenges.iter();
-        problem = challenges.find_map(|c| c.error.clone()).or(problem);
+        for challenge in &authorization.challenges {
+            match &challenge.error {
+                Some(error) if challenge.r#type == ChallengeType::Dns01 => {
+                    return Error::of_dns_challenge(error);
+                }
+                Some(error) => problem = Some(error.clone()),
+                None => {}
+            }
+        }
     }
     let expired = || Error::fatal("the order has expired");
     Error {

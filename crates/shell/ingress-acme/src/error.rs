@@ -42,6 +42,18 @@ impl Error {
             ..Self::fatal(message)
         }
     }
+
+    /// Explains a failed DNS-01 challenge, for which advice about port 80 would mislead.
+    pub(crate) fn of_dns_challenge(problem: &Problem) -> Self {
+        if problem.r#type.as_ref().is_some_and(|t| t.ends_with(":caa")) {
+            return Self::from(problem);
+        }
+        let detail = printable(problem.detail.as_deref().unwrap_or_default());
+        Self::fatal(format!(
+            "the CA does not find the TXT record; check that the domain is delegated to the \
+             zone's provider ({detail})"
+        ))
+    }
 }
 
 fn printable(text: &str) -> String {
@@ -60,12 +72,19 @@ impl From<&Problem> for Error {
                 "the CA has paused this host after many failures; correct its DNS record, and open \
                  the link"
             }
+            "unauthorized" if detail.to_lowercase().contains("external account") => {
+                "the CA rejects the external account binding"
+            }
             "dns" => "the CA finds no DNS record for the host",
             "connection" => "the CA cannot reach port 80; check the DNS record and the firewall",
             "unauthorized" | "incorrectResponse" => {
                 "another server answered the CA; check that DNS points to the entry nodes"
             }
             "rateLimited" => "the CA's rate limit is reached",
+            "externalAccountRequired" => {
+                "the CA requires external account binding; enable the ingress with --acme-eab-kid \
+                 and --acme-eab-key"
+            }
             "caa" => "a CAA record forbids this CA",
             "rejectedIdentifier" => "the CA does not sign this name",
             _ => "the CA refused the request",

@@ -43,6 +43,8 @@ impl Root {
     pub fn generate(name: &str, domains: &[&str], now: u64) -> Result<Self, Error> {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
         prepare(&mut params, "swarmd", now, ROOT_DAYS);
+        // Clients keep the root, so it must be valid even if the clock is ahead at this moment.
+        params.not_before = params.not_before.min(date_time_ymd(2020, 1, 1));
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

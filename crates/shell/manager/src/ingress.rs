@@ -1,4 +1,6 @@
-//! The manager's part of the ingress: its gRPC service, and the controller for route certificates.
+//! The manager's part of the ingress: its gRPC service, and the controllers for route certificates
+//! and DNS records.
 
 pub(crate) mod certificates;
+pub(crate) mod dns;
 pub(crate) mod service;

@@ -39,6 +39,7 @@ use self::roles::RoleManager;
 use self::root_rotation::RootRotation;
 use crate::controller::{Controller, drive};
 use crate::ingress::certificates::RouteCertificates;
+use crate::ingress::dns::DnsRecords;
 use crate::seed::{self, Seed};
 use crate::services::dispatch::{DispatchApi, Managers};
 use crate::services::logs::LogBroker;
@@ -164,7 +165,10 @@ impl Leader {
     /// Begins a new epoch before any task can start, because a forced log may lack changes.
     async fn record_forced_cluster(&self) -> Result<(), String> {
         if self.is_forced.load(Ordering::Relaxed) {
-            let written = self.store.write(control::volume::generations::begin_epoch);
+            let written = self.store.write(|draft: &mut cluster_state::Draft| {
+                control::ingress::dns::take_over(draft, replicated_store::clock::now())?;
+                control::volume::generations::begin_epoch(draft)
+            });
             written.await.map_err(|error| error.to_string())?;
             self.is_forced.store(false, Ordering::Relaxed);
         }
@@ -188,6 +192,7 @@ impl Leader {
         self.spawn(components, RootRotation::new());
         self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
         self.spawn(components, RouteCertificates::default());
+        self.spawn(components, DnsRecords::new(self.own));
         self.spawn(components, self.logs.clone());
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));

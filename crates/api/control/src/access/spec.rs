@@ -232,6 +232,7 @@ fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
         strip: _,
         check: _,
         drain: _,
+        challenge: _,
         weight: _,
         sticky: _,
         tls: _,
@@ -252,7 +253,8 @@ fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
             !stack.owned.services.contains(&other.id) && routes.any(|route| route.host == *host)
         });
     owned(!is_taken, "host", host, stack)?;
-    certificate.iter().try_for_each(|name| {
+    let is_secret = |name: &&String| !crate::ingress::names_local_ca(state, name);
+    certificate.iter().filter(is_secret).try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
         let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
         owned(is_owned, "secret", name, stack)

@@ -4,15 +4,19 @@
 //! the next. So an order and its key are committed before the CA issues anything, and a new leader
 //! completes the same order.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, Key, State};
+use ingress_entry::records;
 use ingress_routes::certificate::is_private;
 use types::ingress::{Attempts, HostCertificate, Ingress, IssuedCertificate};
+use types::level::DNS_ZONES;
+use types::route::Challenge;
 use types::{Annotations, CertificateId, Entropy, Meta, SecretBytes, Timestamp};
 
 use super::table::is_entry;
-use super::{Result, hosts};
+use super::{CLOCK_SKEW_MAX, Result, all_routes, console, hosts, names_local_ca};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -35,13 +39,24 @@ const PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// An order that has failed this often is dropped, even if each failure looked temporary.
 const RESUMPTIONS_MAX: u32 = 8;
 
+/// How long a provider is given to serve the records that the cluster has written.
+const DNS_PROPAGATION_TIME: Duration = Duration::from_secs(10);
+
+/// The limits of the pause before a CA is asked for renewal information again (RFC 9773, 4.3.2).
+const ADVICE_PAUSE_MIN: Duration = Duration::from_secs(60);
+const ADVICE_PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A certificate is kept for this long, or a tenth of its life, whatever the CA advises. A faulty
+/// CA could otherwise cause an endless series of orders.
+const KEPT_TIME: Duration = Duration::from_secs(60 * 60);
+
 /// Who signs the certificate of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     /// The local CA.
     Local,
     /// The ACME CA.
-    Acme,
+    Acme(Challenge),
 }
 
 /// What the leader does next for a host.
@@ -52,28 +67,76 @@ pub enum Step {
     /// Creates the account at the ACME CA.
     Register,
     /// Places an order, for which the CA issues nothing yet.
-    Place,
+    Place(Challenge),
     /// Has the CA validate the stored order, and fetches its certificate.
     Complete {
         /// The URL of the order.
         url: String,
         /// The private key of the certificate.
         key: SecretBytes,
+        /// How the CA validates the host.
+        challenge: Challenge,
     },
+    /// Asks the CA when it wants the certificate to be renewed.
+    AskForAdvice,
+}
+
+/// What the routes of a host say about its automatic certificate.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Wish {
+    is_local: bool,
+    challenge: Option<Challenge>,
+}
+
+/// Returns the wishes of the hosts that have any.
+pub(super) fn wishes(state: &State) -> BTreeMap<&str, Wish> {
+    let routes = all_routes(state).map(|(_, r)| (&r.host, &r.certificate, r.challenge));
+    let console = console::published(state).map(|c| (&c.host, &c.certificate, None));
+    let mut wishes = BTreeMap::<_, Wish>::new();
+    for (host, certificate, challenge) in routes.chain(console) {
+        let is_local = certificate.iter().any(|name| names_local_ca(state, name));
+        if is_local || challenge.is_some() {
+            let wish = wishes.entry(host.as_str()).or_default();
+            wish.is_local |= is_local;
+            // DNS-01 works wherever HTTP-01 does, so it wins if two routes disagree.
+            if wish.challenge != Some(Challenge::Dns) {
+                wish.challenge = challenge.or(wish.challenge);
+            }
+        }
+    }
+    wishes
 }
 
 /// Returns the issuer for a host without a certificate secret, or why it has none.
-pub(super) fn source(ingress: &Ingress, host: &str) -> std::result::Result<Source, &'static str> {
-    if is_private(host) {
+pub(super) fn source(
+    ingress: &Ingress,
+    host: &str,
+    wish: Wish,
+) -> std::result::Result<Source, &'static str> {
+    let is_wildcard = host.starts_with('*');
+    let is_preferred = ingress
+        .zone_of(host)
+        .is_some_and(|z| z.prefers_dns_challenge);
+    let challenge = match wish.challenge {
+        _ if is_wildcard => Challenge::Dns,
+        Some(challenge) => challenge,
+        None if is_preferred => Challenge::Dns,
+        None => Challenge::Http,
+    };
+    // A host outside the zones may have a CNAME record that leads into one.
+    let lacks_zone = challenge == Challenge::Dns && ingress.dns_zones.is_empty();
+    if is_private(host) || wish.is_local {
         Ok(Source::Local)
-    } else if host.starts_with('*') {
-        Err("a wildcard needs a certificate from a secret")
+    } else if lacks_zone && is_wildcard {
+        Err("a wildcard needs a certificate from a secret, or a DNS zone")
     } else if !host.contains('.') {
         Err("no CA signs a name without a domain; use one that ends in .internal")
     } else if ingress.settings.acme_directory.is_empty() {
         Err("ACME is off; enable the ingress with --acme-email")
+    } else if lacks_zone {
+        Err("challenge=dns needs a DNS zone")
     } else {
-        Ok(Source::Acme)
+        Ok(Source::Acme(challenge))
     }
 }
 
@@ -86,11 +149,17 @@ pub fn row<'a>(state: &'a State, host: &str) -> Option<&'a HostCertificate> {
         .map(AsRef::as_ref)
 }
 
-/// When a certificate is to be replaced: after two thirds of its life, or when the CA has changed.
-fn renewal(issued: &IssuedCertificate, directory: &str) -> Timestamp {
-    match issued.directory == directory {
-        true => issued.at.plus(issued.not_after.since(issued.at) / 3 * 2),
-        false => Timestamp::ZERO,
+/// When a certificate is to be replaced: when the CA advises it, or after two thirds of its life.
+/// It is replaced at once if the CA has changed.
+fn renewal(issued: &IssuedCertificate, directory: &str, now: Timestamp) -> Timestamp {
+    // The local CA takes its dates from the leader's clock, which may have been ahead.
+    let is_from_future = directory.is_empty() && issued.at.since(now) > CLOCK_SKEW_MAX;
+    if issued.directory != directory || is_from_future {
+        Timestamp::ZERO
+    } else if issued.advice.renew_at.is_set() {
+        issued.advice.renew_at
+    } else {
+        issued.at.plus(issued.not_after.since(issued.at) / 3 * 2)
     }
 }
 
@@ -99,41 +168,64 @@ fn step(ingress: &Ingress, source: Source, row: Option<&HostCertificate>) -> Ste
     match (source, attempts.filter(|a| !a.order_url.is_empty())) {
         (Source::Local, _) => Step::IssueLocally,
         _ if ingress.account.is_empty() => Step::Register,
-        (Source::Acme, None) => Step::Place,
-        (Source::Acme, Some(begun)) => Step::Complete {
+        (Source::Acme(challenge), None) => Step::Place(challenge),
+        (Source::Acme(challenge), Some(begun)) => Step::Complete {
             url: begun.order_url.clone(),
             key: begun.order_key.clone(),
+            challenge,
         },
     }
 }
 
-/// The hosts that need a new certificate, each with its next step and the time from which to take
+/// Returns the time from which the CA can find a host's entry nodes, or `None` while the cluster is
+/// about to create the host's records. A CA that asks too early caches their absence.
+fn resolvable_at(
+    state: &State,
+    ingress: &Ingress,
+    host: &str,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let changed_at = ingress.managed_name(host).map(|name| name.changed_at);
+    let changed_at = changed_at.filter(|at| at.since(now) <= CLOCK_SKEW_MAX);
+    let at = changed_at.map_or(Timestamp::ZERO, |at| at.plus(DNS_PROPAGATION_TIME));
+    (!records::is_pending(state, host)).then_some(at)
+}
+
+/// The hosts with an automatic certificate, each with its next step and the time from which to take
 /// it. `state` must be committed.
-pub fn schedule(state: &State) -> Vec<(Timestamp, String, Step)> {
+pub fn schedule(state: &State, now: Timestamp) -> Vec<(Timestamp, String, Step)> {
     let Some(ingress) = state.enabled_ingress() else {
         return Vec::new();
     };
-    // Use ACME only while an entry node has a proxy. An unanswered challenge would count against
+    // Use HTTP-01 only while an entry node has a proxy. An unanswered challenge would count against
     // the CA's limit on failures.
     let can_answer = state.proxies().iter().any(|proxy| {
         let node = state.nodes().get(proxy.id);
         !proxy.fingerprint.is_empty() && node.is_some_and(|node| is_entry(ingress, node))
     });
+    let wishes = wishes(state);
     let automatic = hosts(state)
         .into_iter()
         .filter(|(_, secret)| secret.is_none());
     let due = automatic.filter_map(|(host, _)| {
-        let source = source(ingress, host).ok()?;
-        let directory = match source {
-            Source::Local => "",
-            Source::Acme if can_answer => &ingress.settings.acme_directory,
-            Source::Acme => return None,
+        let source = source(ingress, host, wishes.get(host).copied().unwrap_or_default()).ok()?;
+        let acme = ingress.settings.acme_directory.as_str();
+        let (directory, earliest) = match source {
+            Source::Local => ("", Timestamp::ZERO),
+            Source::Acme(Challenge::Dns) => (acme, Timestamp::ZERO),
+            Source::Acme(_) if can_answer => (acme, resolvable_at(state, ingress, host, now)?),
+            Source::Acme(_) => return None,
         };
         let row = row(state, host);
-        let at = row.map_or(Timestamp::ZERO, |row| {
-            let renewal = row.issued.as_ref().map(|issued| renewal(issued, directory));
-            renewal.unwrap_or_default().max(row.attempts.next)
-        });
+        let issued = row.and_then(|row| row.issued.as_ref());
+        let renewal = issued.map_or(Timestamp::ZERO, |issued| renewal(issued, directory, now));
+        let takes_advice = source != Source::Local && state.feature_level() >= DNS_ZONES;
+        let next_check = issued.filter(|_| takes_advice).map(|i| i.advice.next_check);
+        if let Some(at) = next_check.filter(|at| now.max(*at) < renewal) {
+            return Some((at, host.to_owned(), Step::AskForAdvice));
+        }
+        let retry = row.map_or(Timestamp::ZERO, |row| row.attempts.next);
+        let at = renewal.max(retry).max(earliest);
         Some((at, host.to_owned(), step(ingress, source, row)))
     });
     let mut due: Vec<_> = due.collect();
@@ -171,6 +263,51 @@ pub fn obtained(row: &mut HostCertificate, issued: IssuedCertificate) {
     (row.issued, row.attempts) = (Some(issued), Attempts::default());
 }
 
+/// Stores the result of [`Step::AskForAdvice`]: the CA's window for the renewal, if it named one,
+/// and the pause before the next question.
+pub fn advised(
+    row: &mut HostCertificate,
+    window: Option<(Timestamp, Timestamp)>,
+    pause: Duration,
+    now: Timestamp,
+) {
+    let Some(issued) = &mut row.issued else {
+        return;
+    };
+    issued.advice.next_check = now.plus(pause.clamp(ADVICE_PAUSE_MIN, ADVICE_PAUSE_MAX));
+    if let Some((start, end)) = window {
+        // The random ID spreads the renewals over the window, and picks the same time each time.
+        let share = u32::from(row.id.to_bytes()[15]);
+        let chosen = start.plus(end.since(start) / 256 * share);
+        let life = issued.not_after.since(issued.at);
+        let earliest = issued.at.plus(KEPT_TIME.min(life / 10));
+        // A renewal counts as overdue in the last sixth of a certificate's life.
+        issued.advice.renew_at = chosen.min(issued.not_after.minus(life / 5)).max(earliest);
+    }
+}
+
+/// Edits the attempts of all hosts.
+pub(super) fn edit_attempts(draft: &mut Draft, edit: impl Fn(&mut Attempts)) -> Result<()> {
+    for row in draft.state().clone().host_certificates().iter() {
+        let mut new = HostCertificate::clone(row);
+        edit(&mut new.attempts);
+        if new != **row {
+            crud::run(draft, Action::Update(new.into()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets failed orders be tried again at once, because an operator may have removed the cause.
+pub(super) fn retry_now(draft: &mut Draft) -> Result<()> {
+    edit_attempts(draft, |attempts| attempts.next = Timestamp::ZERO)
+}
+
+/// Returns whether an order is resumed after one more failure.
+pub fn keeps_order(before: &Attempts, is_transient: bool) -> bool {
+    is_transient && before.failures % RESUMPTIONS_MAX != RESUMPTIONS_MAX - 1
+}
+
 /// Returns a host's attempts after one more failure, with the time of the next attempt. After a
 /// transient failure the order is kept, unless it has failed too often.
 pub fn failed(
@@ -188,12 +325,11 @@ pub fn failed(
         false if before.failures >= HOURLY_FAILURES_MAX => SLOW_PAUSE,
         false => backoff,
     };
-    let keeps_order = is_transient && before.failures % RESUMPTIONS_MAX != RESUMPTIONS_MAX - 1;
     Attempts {
         failures: before.failures.saturating_add(1),
         error,
         next: now.plus(pause.max(retry_after.unwrap_or_default()).min(PAUSE_MAX)),
-        ..if keeps_order {
+        ..if keeps_order(before, is_transient) {
             before.clone()
         } else {
             Attempts::default()

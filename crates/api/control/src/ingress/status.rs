@@ -5,14 +5,13 @@ use std::time::Duration;
 use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
 use ingress_routes::Cause;
-use ingress_routes::certificate::check_key;
 use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
 use types::{Node, NodeState, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
-use super::certificates::{row, source};
+use super::certificates::{Wish, row, source, wishes};
 use super::table::{is_entry, serving};
-use super::{CLOCK_SKEW_MAX, all_routes, console, hosts, secret_certificate};
+use super::{Untimely, all_routes, console, dns, examine_secret, hosts};
 
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -56,6 +55,7 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
             .map(|ingress| ingress.local_ca.clone())
             .unwrap_or_default(),
         nodes: nodes.collect(),
+        dns_zones: dns::status(state),
     }
 }
 
@@ -68,25 +68,20 @@ struct CertificateStatus {
 }
 
 fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> CertificateStatus {
-    let unusable = |problem| CertificateStatus {
-        problem,
-        ..CertificateStatus::default()
-    };
-    let validity = match secret_certificate(state, name, host) {
-        Ok((data, validity)) => match check_key(data.expose()) {
-            Ok(()) => validity,
-            Err(why) => return unusable(format!("secret {name:?} {why}")),
-        },
-        Err(problem) => return unusable(problem),
-    };
-    let not_after = Timestamp::from_secs(validity.not_after);
-    let problem = match not_after.since(now) {
-        Duration::ZERO => "the certificate has expired",
-        _ if Timestamp::from_secs(validity.not_before).since(now) > CLOCK_SKEW_MAX => {
-            "the certificate is not valid yet"
+    let (not_after, untimely) = match examine_secret(state, (name, host), now) {
+        Ok(examined) => examined,
+        Err(problem) => {
+            return CertificateStatus {
+                problem,
+                ..CertificateStatus::default()
+            };
         }
-        left if left < EXPIRY_NOTICE => "the certificate expires soon",
-        _ => "",
+    };
+    let problem = match untimely {
+        Some(Untimely::ExpiredAt(_)) => "the certificate has expired",
+        Some(Untimely::NotBefore(_)) => "the certificate is not valid yet",
+        None if not_after.since(now) < EXPIRY_NOTICE => "the certificate expires soon",
+        None => "",
     };
     CertificateStatus {
         issuer: format!("secret {name}"),
@@ -95,7 +90,12 @@ fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Certifica
     }
 }
 
-fn automatic_certificate(state: &State, host: &str, now: Timestamp) -> CertificateStatus {
+fn automatic_certificate(
+    state: &State,
+    host: &str,
+    wish: Wish,
+    now: Timestamp,
+) -> CertificateStatus {
     let row = row(state, host);
     let issued = row.and_then(|row| row.issued.as_ref());
     let failure = row
@@ -103,7 +103,7 @@ fn automatic_certificate(state: &State, host: &str, now: Timestamp) -> Certifica
         .filter(|attempts| attempts.failures > 0);
     let nobody = state
         .ingress()
-        .and_then(|ingress| source(ingress, host).err());
+        .and_then(|ingress| source(ingress, host, wish).err());
     let cause = nobody.map(str::to_owned).or_else(|| {
         let (error, next) = failure.map(|attempts| (&attempts.error, attempts.next))?;
         Some(format!(
@@ -157,10 +157,11 @@ pub fn routes(
     now: Timestamp,
     traffic: impl Fn(ServiceId, &str) -> RouteResponses,
 ) -> Vec<pb::RouteStatus> {
-    let hosts = hosts(state);
+    let (hosts, wishes) = (hosts(state), wishes(state));
+    let wish = |host: &str| wishes.get(host).copied().unwrap_or_default();
     let served = |host: &str| match hosts.get(host).copied().flatten() {
         Some(name) => of_secret(state, name, host, now),
-        None => automatic_certificate(state, host, now),
+        None => automatic_certificate(state, host, wish(host), now),
     };
     let of_host = |host: &str| {
         let mut certificate = served(host);
@@ -176,7 +177,10 @@ pub fn routes(
         if state.enabled_ingress().is_none() {
             "the ingress is disabled".clone_into(&mut certificate.problem);
         }
+        let managed = state.enabled_ingress().and_then(|i| i.managed_name(host));
+        let addresses = managed.into_iter().flat_map(|name| &name.addresses);
         pb::RouteStatus {
+            dns_addresses: addresses.map(ToString::to_string).collect(),
             issuer: certificate.issuer,
             not_after_ns: certificate.not_after.0,
             problem: certificate.problem,

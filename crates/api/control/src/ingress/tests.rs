@@ -68,6 +68,7 @@ fn a_renewal_that_is_overdue_is_reported_although_no_attempt_has_failed() {
         directory: String::new(),
         at: day(0),
         not_after: day(90),
+        advice: <_>::default(),
     };
     let on = |days| problem(Some(&issued), None, day(days));
     assert_eq!(on(61), "");

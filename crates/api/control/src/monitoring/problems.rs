@@ -318,6 +318,11 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
             ));
         }
     }
+    for (zone, why) in crate::ingress::dns::problems(state) {
+        let text =
+            format!("DNS zone {zone}: {why}\nhint: `swarmctl ingress dns ls` shows every name");
+        all.push(problem("dns-zone", false, ("dns", zone), &text));
+    }
     for route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
         if !route.problem.is_empty() {
             let is_expired = (1..=now.0).contains(&route.not_after_ns);

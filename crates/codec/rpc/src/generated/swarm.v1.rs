@@ -6896,6 +6896,81 @@ pub mod ingress_client {
                 .insert(GrpcMethod::new("swarm.v1.Ingress", "PublishConsole"));
             self.inner.unary(req, path, codec).await
         }
+        /// Adds a DNS zone or changes it, after the leader has written a record in it as a test.
+        pub async fn set_dns_zone(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetDnsZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetDnsZoneResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/SetDnsZone",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "SetDnsZone"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Forgets a DNS zone. Its records stay as they are.
+        pub async fn remove_dns_zone(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveDnsZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveDnsZoneResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/RemoveDnsZone",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "RemoveDnsZone"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets the cluster replace the address records that a routed host has from elsewhere.
+        pub async fn adopt_dns_name(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdoptDnsNameRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdoptDnsNameResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/AdoptDnsName",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "AdoptDnsName"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetIngressRequest>,
@@ -7020,6 +7095,30 @@ pub mod ingress_server {
             request: tonic::Request<super::PublishConsoleRequest>,
         ) -> std::result::Result<
             tonic::Response<super::PublishConsoleResponse>,
+            tonic::Status,
+        >;
+        /// Adds a DNS zone or changes it, after the leader has written a record in it as a test.
+        async fn set_dns_zone(
+            &self,
+            request: tonic::Request<super::SetDnsZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetDnsZoneResponse>,
+            tonic::Status,
+        >;
+        /// Forgets a DNS zone. Its records stay as they are.
+        async fn remove_dns_zone(
+            &self,
+            request: tonic::Request<super::RemoveDnsZoneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveDnsZoneResponse>,
+            tonic::Status,
+        >;
+        /// Lets the cluster replace the address records that a routed host has from elsewhere.
+        async fn adopt_dns_name(
+            &self,
+            request: tonic::Request<super::AdoptDnsNameRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdoptDnsNameResponse>,
             tonic::Status,
         >;
         async fn get(
@@ -7252,6 +7351,141 @@ pub mod ingress_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PublishConsoleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/SetDnsZone" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetDnsZoneSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::SetDnsZoneRequest>
+                    for SetDnsZoneSvc<T> {
+                        type Response = super::SetDnsZoneResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetDnsZoneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::set_dns_zone(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetDnsZoneSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/RemoveDnsZone" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveDnsZoneSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::RemoveDnsZoneRequest>
+                    for RemoveDnsZoneSvc<T> {
+                        type Response = super::RemoveDnsZoneResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveDnsZoneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::remove_dns_zone(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveDnsZoneSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/AdoptDnsName" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdoptDnsNameSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::AdoptDnsNameRequest>
+                    for AdoptDnsNameSvc<T> {
+                        type Response = super::AdoptDnsNameResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdoptDnsNameRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::adopt_dns_name(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdoptDnsNameSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -719,7 +719,7 @@ pub struct ImageBlob {
     pub size_bytes: u64,
 }
 /// The HTTP ingress of the cluster.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IngressRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
@@ -740,6 +740,61 @@ pub struct IngressRecord {
     /// Absent unless the web console is published.
     #[prost(message, optional, tag = "160")]
     pub console: ::core::option::Option<PublishedConsole>,
+    #[prost(message, repeated, tag = "420")]
+    pub dns_zones: ::prost::alloc::vec::Vec<DnsZone>,
+}
+/// A DNS zone in which the cluster may write records.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DnsZone {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// "cloudflare", "hetzner" or "rfc2136".
+    #[prost(string, tag = "2")]
+    pub provider: ::prost::alloc::string::String,
+    /// The primary name server, or the URL of the API; empty for the provider's own URL.
+    #[prost(string, tag = "3")]
+    pub server: ::prost::alloc::string::String,
+    /// The name of the secret with the token or the TSIG key.
+    #[prost(string, tag = "4")]
+    pub credentials: ::prost::alloc::string::String,
+    #[prost(bool, tag = "5")]
+    pub manages_records: bool,
+    #[prost(bool, tag = "6")]
+    pub prefers_dns_challenge: bool,
+    /// Whether record management waits for an operator, because the cluster was restored.
+    #[prost(bool, tag = "7")]
+    pub paused: bool,
+    #[prost(uint64, tag = "8")]
+    pub epoch: u64,
+    /// When the credentials last proved that they can write.
+    #[prost(fixed64, tag = "9")]
+    pub checked_at_ns: u64,
+    /// Why the provider cannot be used; empty if it can.
+    #[prost(string, tag = "10")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "11")]
+    pub names: ::prost::alloc::vec::Vec<DnsName>,
+}
+/// The address records of one host.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DnsName {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// What the provider last confirmed; empty while the name is not the cluster's own.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "3")]
+    pub changed_at_ns: u64,
+    /// The reason for the last change.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub adopting: bool,
+    /// When the host lost its last route; 0 while it has one.
+    #[prost(fixed64, tag = "7")]
+    pub unrouted_at_ns: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishedConsole {
@@ -775,6 +830,11 @@ pub struct IngressSettings {
     /// Whether Traefik's labels become routes.
     #[prost(bool, tag = "440")]
     pub traefik_labels: bool,
+    /// External account binding: the key ID, and the name of the secret with the HMAC key.
+    #[prost(string, tag = "420")]
+    pub acme_eab_key_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "421")]
+    pub acme_eab_secret: ::prost::alloc::string::String,
 }
 /// The ingress proxy of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -829,6 +889,11 @@ pub struct IssuedCertificate {
     pub issued_at_ns: u64,
     #[prost(fixed64, tag = "4")]
     pub not_after_ns: u64,
+    /// The time within the CA's renewal window, or 0, and when to ask the CA again.
+    #[prost(fixed64, tag = "420")]
+    pub renew_at_ns: u64,
+    #[prost(fixed64, tag = "421")]
+    pub next_check_ns: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UserRecord {
@@ -3350,6 +3415,9 @@ pub struct HoldingsRequest {}
 pub struct EnableIngressRequest {
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<IngressSettings>,
+    /// Whether `settings` states the external account binding. An older client would clear it.
+    #[prost(bool, tag = "420")]
+    pub states_external_account: bool,
     /// Replaces the field of `settings`, which an older client would clear. Absent to keep the value.
     #[prost(bool, optional, tag = "440")]
     pub traefik_labels: ::core::option::Option<bool>,
@@ -3372,6 +3440,50 @@ pub struct PublishConsoleResponse {
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
 }
+/// Absent fields keep their values.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetDnsZoneRequest {
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub provider: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub server: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub credentials: ::core::option::Option<::prost::alloc::string::String>,
+    /// True also resumes a zone that a restore has paused.
+    #[prost(bool, optional, tag = "5")]
+    pub manage_records: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "6")]
+    pub prefer_dns_challenge: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetDnsZoneResponse {
+    /// The zone's name as it is stored.
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveDnsZoneRequest {
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveDnsZoneResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptDnsNameRequest {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptDnsNameResponse {
+    /// The host as it is stored.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// The records that it has now, such as "A 192.0.2.1".
+    #[prost(string, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetIngressRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3385,6 +3497,8 @@ pub struct IngressStatus {
     pub local_ca: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<ProxyStatus>,
+    #[prost(message, repeated, tag = "420")]
+    pub dns_zones: ::prost::alloc::vec::Vec<DnsZone>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyStatus {
@@ -3434,6 +3548,9 @@ pub struct RouteStatus {
     /// The kinds of its middleware, in order.
     #[prost(string, repeated, tag = "440")]
     pub middlewares: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The host's A and AAAA records; empty unless the cluster manages them.
+    #[prost(string, repeated, tag = "420")]
+    pub dns_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}

@@ -3,9 +3,11 @@
 use prost::bytes::Bytes;
 use types::ingress::{
     Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
+    RenewalAdvice,
 };
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
+use crate::record::dns_zone;
 use crate::record::field::{RecordError, Result, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
 
@@ -23,6 +25,8 @@ impl From<&IngressSettings> for v1::IngressSettings {
             acme_directory: settings.acme_directory.clone(),
             acme_email: settings.acme_email.clone(),
             acme_roots: settings.acme_roots.clone(),
+            acme_eab_key_id: settings.acme_eab_key_id.clone(),
+            acme_eab_secret: settings.acme_eab_secret.clone(),
             access_log: settings.has_access_log,
             proxy_protocol: settings.has_proxy_protocol,
             traefik_labels: settings.has_traefik_labels,
@@ -41,6 +45,8 @@ impl From<v1::IngressSettings> for IngressSettings {
             acme_directory: settings.acme_directory,
             acme_email: settings.acme_email,
             acme_roots: settings.acme_roots,
+            acme_eab_key_id: settings.acme_eab_key_id,
+            acme_eab_secret: settings.acme_eab_secret,
             has_access_log: settings.access_log,
             has_proxy_protocol: settings.proxy_protocol,
             has_traefik_labels: settings.traefik_labels,
@@ -67,6 +73,7 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
         thumbprint: row.thumbprint.clone(),
         local_ca: row.local_ca.clone(),
         local_ca_key: bytes(&row.local_ca_key),
+        dns_zones: row.dns_zones.iter().map(Into::into).collect(),
         console: row.console.as_ref().map(|console| v1::PublishedConsole {
             host: console.host.clone(),
             certificate: console.certificate.clone().unwrap_or_default(),
@@ -84,6 +91,7 @@ pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
         thumbprint: record.thumbprint,
         local_ca: record.local_ca,
         local_ca_key: SecretBytes::new(&record.local_ca_key[..]),
+        dns_zones: dns_zone::read_all(record.dns_zones)?,
         console: record.console.map(Console::from),
     })
 }
@@ -124,6 +132,8 @@ pub(crate) fn certificate(row: &HostCertificate) -> v1::HostCertificateRecord {
             directory: issued.directory.clone(),
             issued_at_ns: issued.at.0,
             not_after_ns: issued.not_after.0,
+            renew_at_ns: issued.advice.renew_at.0,
+            next_check_ns: issued.advice.next_check.0,
         }),
         order_url: row.attempts.order_url.clone(),
         order_key: bytes(&row.attempts.order_key),
@@ -143,6 +153,10 @@ pub(crate) fn read_certificate(record: v1::HostCertificateRecord) -> Result<Host
             directory: issued.directory,
             at: Timestamp(issued.issued_at_ns),
             not_after: Timestamp(issued.not_after_ns),
+            advice: RenewalAdvice {
+                renew_at: Timestamp(issued.renew_at_ns),
+                next_check: Timestamp(issued.next_check_ns),
+            },
         }),
         attempts: Attempts {
             order_url: record.order_url,

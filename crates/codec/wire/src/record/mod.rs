@@ -4,6 +4,7 @@
 //! version would not have written.
 
 mod access;
+mod dns_zone;
 mod field;
 mod image;
 mod ingress;

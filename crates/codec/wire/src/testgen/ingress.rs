@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use types::ingress::dns::{ManagedName, Provider, Zone, ZoneAccess};
 use types::ingress::{
     Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
+    RenewalAdvice,
 };
 use types::{Annotations, CertificateId, IngressId, NodeId};
 
@@ -24,6 +26,8 @@ impl Gen {
                 acme_directory: self.text(),
                 acme_email: self.text(),
                 acme_roots: self.text(),
+                acme_eab_key_id: self.text(),
+                acme_eab_secret: self.text(),
                 has_access_log: self.flip(),
                 has_proxy_protocol: self.flip(),
                 has_traefik_labels: self.flip(),
@@ -32,10 +36,45 @@ impl Gen {
             thumbprint: self.text(),
             local_ca: self.text(),
             local_ca_key: self.secret_bytes(),
+            dns_zones: self.list(Self::dns_zone),
             console: self.flip().then(|| Console {
                 host: self.text(),
                 certificate: Some(self.text()).filter(|name| !name.is_empty()),
             }),
+        }
+    }
+
+    fn dns_zone(&mut self) -> Zone {
+        let providers = [Provider::Rfc2136, Provider::Cloudflare, Provider::Hetzner];
+        let name = |g: &mut Self| {
+            let addresses = g.list(|g| match g.flip() {
+                true => g.number_u32().to_be_bytes().into(),
+                false => u128::from(g.number_u32()).to_be_bytes().into(),
+            });
+            let name = ManagedName {
+                addresses: addresses.into_iter().collect(),
+                changed_at: g.timestamp(),
+                reason: g.text(),
+                problem: g.text(),
+                is_adopting: g.flip(),
+                unrouted_at: g.timestamp(),
+            };
+            (g.text(), name)
+        };
+        Zone {
+            name: self.text(),
+            access: ZoneAccess {
+                provider: providers[self.number_u32() as usize % providers.len()],
+                server: self.text(),
+                credentials: self.text(),
+            },
+            manages_records: self.flip(),
+            prefers_dns_challenge: self.flip(),
+            is_paused: self.flip(),
+            epoch: self.number_u32().into(),
+            checked_at: self.timestamp(),
+            problem: self.text(),
+            names: self.list(name).into_iter().collect(),
         }
     }
 
@@ -61,6 +100,10 @@ impl Gen {
                 directory: g.text(),
                 at: g.timestamp(),
                 not_after: g.timestamp(),
+                advice: RenewalAdvice {
+                    renew_at: g.timestamp(),
+                    next_check: g.timestamp(),
+                },
             }),
             attempts: Attempts {
                 order_url: self.text(),

@@ -23,6 +23,9 @@ pub const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
 /// The host of a route that takes the requests for all hosts without a route.
 pub const ANY_HOST: &str = "*";
 
+/// The value of [`Route::certificate`] that asks for the local CA, unless a secret has this name.
+pub const LOCAL_CERTIFICATE: &str = "local";
+
 const DRAIN_MAX: Duration = Duration::from_secs(60 * 60);
 const HOST_BYTES_MAX: usize = 253;
 const PATH_BYTES_MAX: usize = 1_024;
@@ -30,7 +33,7 @@ const WEIGHT_MAX: u16 = 1_000;
 
 /// The keys other than those of middleware, for errors.
 const KEYS: &str = "host, path, port, protocol, scheme, match, priority, strip, check, drain, \
-                    certificate, redirect, weight, sticky";
+                    certificate, challenge, redirect, weight, sticky";
 
 /// The schemes over which a route is served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -80,6 +83,8 @@ pub struct Route {
     pub drain: Option<Duration>,
     /// The name of a secret with the certificate chain and its key.
     pub certificate: Option<String>,
+    /// How the ACME CA validates the host, if the route says so.
+    pub challenge: Option<Challenge>,
     /// The share of the requests, where several services have this host and path.
     pub weight: Option<u16>,
     /// Whether a cookie keeps a client with one task.
@@ -96,6 +101,32 @@ pub struct Route {
     pub middlewares: Vec<MiddlewareKey>,
     /// The Traefik router that the leader derived this route from.
     pub router: Option<String>,
+}
+
+/// A way to prove to an ACME CA that the cluster controls a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Challenge {
+    /// HTTP-01: the CA connects to port 80.
+    Http,
+    /// DNS-01: the CA looks up a TXT record.
+    Dns,
+}
+
+impl Challenge {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "http" | "http-01" => Ok(Self::Http),
+            "dns" | "dns-01" => Ok(Self::Dns),
+            _ => Err(format!("challenge {text:?} is not http or dns")),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Dns => "dns",
+        }
+    }
 }
 
 impl Route {
@@ -143,7 +174,11 @@ impl Route {
     /// above that of routes.
     pub fn level(&self) -> Option<(u32, &'static str)> {
         let name = "a route with middleware, a scheme, a rule or HTTPS to its tasks";
-        self.is_extended().then_some((level::MIDDLEWARE, name))
+        let challenge = self
+            .challenge
+            .map(|_| (level::DNS_ZONES, "a route with a challenge"));
+        let extended = self.is_extended().then_some((level::MIDDLEWARE, name));
+        extended.or(challenge)
     }
 
     /// Returns what a task's node needs to probe and drain the task. A node of release 0.3.0 would
@@ -224,6 +259,7 @@ impl Route {
             "drain" => self.drain = Some(drain(value)?),
             "certificate" if value.is_empty() => return Err("certificate names no secret".into()),
             "certificate" => self.certificate = Some(value.to_owned()),
+            "challenge" => self.challenge = Some(Challenge::parse(value)?),
             "weight" => {
                 let weight = value.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
                 let invalid = || format!("weight {value:?} is not a number from 0 to {WEIGHT_MAX}");
@@ -372,6 +408,7 @@ impl Route {
             ("check", self.check.clone()),
             ("drain", self.drain.map(|d| format!("{}s", d.as_secs()))),
             ("certificate", self.certificate.clone()),
+            ("challenge", self.challenge.map(|c| c.name().to_owned())),
             ("weight", self.weight.map(|weight| weight.to_string())),
             ("sticky", self.sticky.then(|| "true".to_owned())),
         ];

@@ -7,20 +7,24 @@ use std::time::Duration;
 
 use cluster_state::{Action, Change, Draft, State};
 use control::ingress::certificates::{self as rules, Step};
+use control::ingress::credentials;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ingress_acme::local::Root;
-use ingress_acme::{Account, Error, Order};
+use ingress_acme::{Account, Error, ExternalAccount, Order, renewal_window};
+use ingress_dns::challenge::Target;
 use ingress_routes::certificate::{PRIVATE_DOMAINS, inspect};
 use replicated_store::ReplicatedStore;
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use types::ingress::{HostCertificate, Ingress, IssuedCertificate};
+use types::ingress::{HostCertificate, Ingress, IngressSettings, IssuedCertificate};
+use types::route::Challenge;
 use types::{SecretBytes, Timestamp};
 
+use super::dns;
 use crate::controller::{Controller, Next};
 
 /// The most hosts that are processed concurrently.
@@ -32,6 +36,11 @@ const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Time for a new route or account to reach all proxies before the CA asks one of them.
 const PROPAGATION_TIME: Duration = Duration::from_secs(3);
+
+/// The pauses before a CA is asked for renewal information again: if it names no pause, and after
+/// a failure.
+const ADVICE_PAUSE: Duration = Duration::from_secs(6 * 60 * 60);
+const ADVICE_RETRY_PAUSE: Duration = Duration::from_secs(60 * 60);
 
 /// Debounces passes that are triggered by changes.
 const DEBOUNCE: Duration = Duration::from_millis(250);
@@ -74,7 +83,7 @@ impl Controller for RouteCertificates {
             return Next::IDLE.or_change(is_ingress_change).debounced(DEBOUNCE);
         };
         let now = clock::now();
-        let (schedule, obsolete) = (rules::schedule(&state), rules::obsolete(&state, now));
+        let (schedule, obsolete) = (rules::schedule(&state, now), rules::obsolete(&state, now));
         let is_done = maintain(store, &ingress, obsolete).await;
         let mut pause = RECHECK_PERIOD;
         for (at, host, step) in schedule {
@@ -146,6 +155,29 @@ fn write_error<E>(_: E) -> Error {
     Error::transient("the cluster did not store a step of the order")
 }
 
+fn provider_error(error: ingress_dns::Error) -> Error {
+    Error {
+        retry_after: error.retry_after,
+        ..Error::transient(error.message)
+    }
+}
+
+/// Returns the external account binding of the settings, if they have one.
+pub(super) fn external_account(
+    state: &State,
+    settings: &IngressSettings,
+) -> Result<Option<ExternalAccount>, String> {
+    let name = &settings.acme_eab_secret;
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let content = credentials::read(state, name).map_err(|error| error.to_string())?;
+    let key = credentials::token(content.expose()).ok();
+    let account = key.and_then(|key| ExternalAccount::new(&settings.acme_eab_key_id, &key));
+    let invalid = || format!("secret {name:?} must hold only the HMAC key, in Base64");
+    account.map(Some).ok_or_else(invalid)
+}
+
 /// One step toward the certificate of a host.
 struct Job {
     store: Arc<ReplicatedStore>,
@@ -161,8 +193,16 @@ impl Job {
         let done = match step {
             Step::IssueLocally => self.issue_locally().await,
             Step::Register => self.register().await,
-            Step::Place => self.place().await,
-            Step::Complete { url, key } => self.complete(url, &key).await,
+            Step::Place(challenge) => Box::pin(self.place(challenge)).await,
+            Step::Complete {
+                url,
+                key,
+                challenge,
+            } => {
+                let key = text(&key);
+                Box::pin(self.complete(&Order { url, key }, challenge)).await
+            }
+            Step::AskForAdvice => Box::pin(self.ask_for_advice()).await,
         };
         if let Err(error) = done {
             tracing::warn!(
@@ -219,6 +259,7 @@ impl Job {
             directory: directory.to_owned(),
             at: now,
             not_after,
+            advice: <_>::default(),
         };
         self.edit_host(|row| rules::obtained(row, issued)).await?;
         tracing::info!(host = self.host, %not_after, "stored a certificate");
@@ -242,7 +283,9 @@ impl Job {
         }
         let settings = &self.ingress.settings;
         let (url, roots) = (&settings.acme_directory, &settings.acme_roots);
-        let new = Box::pin(Account::register(url, roots, &settings.acme_email)).await?;
+        let external = external_account(&self.store.state(), settings).map_err(Error::fatal)?;
+        let email = &settings.acme_email;
+        let new = Box::pin(Account::register(url, roots, email, external.as_ref())).await?;
         let stored = (SecretBytes::new(new.credentials), new.thumbprint);
         self.edit_ingress(|row| (row.account, row.thumbprint) = stored)
             .await
@@ -253,19 +296,94 @@ impl Job {
         Box::pin(Account::open(credentials, &settings.acme_roots)).await
     }
 
-    async fn place(&self) -> Result<(), Error> {
-        let Order { url, key } = Box::pin(self.account().await?.order(&self.host)).await?;
+    /// Returns the host's certificate if it is from the current CA.
+    fn issued(&self) -> Option<IssuedCertificate> {
+        let issued = rules::row(&self.store.state(), &self.host)?.issued.clone();
+        issued.filter(|issued| issued.directory == self.ingress.settings.acme_directory)
+    }
+
+    async fn dns_target(&self) -> Result<Target, Error> {
+        let client_for = |name: &str| {
+            let state = self.store.state();
+            let zone = state.ingress()?.zone_of(name)?;
+            Some(dns::client(&state, &zone.name, &zone.access))
+        };
+        let found = Box::pin(Target::find(&self.host, client_for)).await;
+        found.map_err(provider_error)
+    }
+
+    async fn place(&self, challenge: Challenge) -> Result<(), Error> {
+        if challenge == Challenge::Dns {
+            // An order that cannot be answered would count against the CA's limits.
+            self.dns_target().await?;
+        }
+        let advised = self.issued().filter(|i| i.advice.renew_at.is_set());
+        let replaces = advised.as_ref().map(|issued| issued.pem.expose());
+        let account = self.account().await?;
+        let Order { url, key } = Box::pin(account.order(&self.host, replaces)).await?;
         self.edit_host(|row| rules::placed(row, url, secret(key)))
             .await?;
         tracing::info!(host = self.host, "ordered a certificate");
         Ok(())
     }
 
-    async fn complete(&self, url: String, key: &SecretBytes) -> Result<(), Error> {
-        let (account, key) = (self.account().await?, text(key));
-        sleep(PROPAGATION_TIME).await;
-        let pem = account.complete(&self.host, &Order { url, key }).await?;
+    async fn complete(&self, order: &Order, challenge: Challenge) -> Result<(), Error> {
+        let account = self.account().await?;
+        let pem = match challenge {
+            Challenge::Http => {
+                sleep(PROPAGATION_TIME).await;
+                account.complete(&self.host, order, false).await?
+            }
+            Challenge::Dns => Box::pin(self.complete_by_dns(&account, order)).await?,
+        };
         self.save_certificate(pem, &self.ingress.settings.acme_directory)
+            .await
+    }
+
+    /// The value follows from the stored order, so a new leader adds and removes the same one.
+    async fn complete_by_dns(&self, account: &Account, order: &Order) -> Result<String, Error> {
+        let Some(proof) = account.dns_proof(order).await? else {
+            return account.complete(&self.host, order, true).await;
+        };
+        let target = self.dns_target().await?;
+        let validate = async {
+            if proof.is_needed {
+                let published = Box::pin(target.publish(&proof.value)).await;
+                published.map_err(provider_error)?;
+            }
+            account.complete(&self.host, order, true).await
+        };
+        let done = validate.await;
+        let is_resumed = done.as_ref().is_err_and(|error| {
+            let state = self.store.state();
+            let row = rules::row(&state, &self.host);
+            row.is_some_and(|row| rules::keeps_order(&row.attempts, error.is_transient))
+        });
+        if !is_resumed && let Err(error) = target.withdraw(&proof.value).await {
+            let (host, error) = (&self.host, error.message);
+            tracing::warn!(host, error, "cannot remove the TXT record of a challenge");
+        }
+        done
+    }
+
+    /// A failure is only logged, because the certificate is renewed without advice too.
+    async fn ask_for_advice(&self) -> Result<(), Error> {
+        let (Some(issued), settings) = (self.issued(), &self.ingress.settings) else {
+            return Ok(());
+        };
+        let chain = issued.pem.expose();
+        let asked = renewal_window(&settings.acme_directory, &settings.acme_roots, chain).await;
+        let pause = match &asked {
+            Ok(window) => window.and_then(|w| w.retry_after).unwrap_or(ADVICE_PAUSE),
+            Err(error) => {
+                let (host, error) = (&self.host, &error.message);
+                tracing::info!(host, error, "cannot get renewal information");
+                ADVICE_RETRY_PAUSE
+            }
+        };
+        let window = asked.ok().flatten();
+        let window = window.map(|w| (Timestamp::from_secs(w.start), Timestamp::from_secs(w.end)));
+        self.edit_host(|row| rules::advised(row, window, pause, clock::now()))
             .await
     }
 }

@@ -18,6 +18,8 @@ use types::NodeId;
 use types::ingress::IngressSettings;
 use wire::swarm::v1 as pb;
 
+use super::certificates::external_account;
+use super::dns;
 use crate::services::control_api::ControlApi;
 use crate::services::scaling::{Scaling, ScalingApi};
 
@@ -111,7 +113,14 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         &self,
         request: Request<pb::EnableIngressRequest>,
     ) -> Reply<pb::EnableIngressResponse> {
-        let settings = IngressSettings::from(request.into_inner().settings.unwrap_or_default());
+        let request = request.into_inner();
+        let mut settings = IngressSettings::from(request.settings.unwrap_or_default());
+        if !request.states_external_account {
+            ingress::keep_external_account(&self.store.state(), &mut settings);
+        } else if !settings.acme_eab_secret.is_empty() {
+            let state = self.control.read_unmasked().await?;
+            external_account(&state, &settings).map_err(Status::invalid_argument)?;
+        }
         if !settings.acme_roots.is_empty() && !ingress_acme::check_roots(&settings.acme_roots) {
             let why = "the file for the ACME CA holds no PEM certificate";
             return Err(Status::invalid_argument(why));
@@ -136,6 +145,37 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         let console = request.into_inner().console.map(Into::into);
         let publish = |draft: &mut _| ingress::console::publish(draft, console);
         self.control.edit(publish).await
+    }
+
+    async fn set_dns_zone(
+        &self,
+        request: Request<pb::SetDnsZoneRequest>,
+    ) -> Reply<pb::SetDnsZoneResponse> {
+        let request = request.into_inner();
+        let tested = dns::test_zone(self.control.read_unmasked().await?, &request).await?;
+        let set = |draft: &mut _| ingress::dns::set(draft, &request, &tested, clock::now());
+        self.control.edit(set).await
+    }
+
+    async fn remove_dns_zone(
+        &self,
+        request: Request<pb::RemoveDnsZoneRequest>,
+    ) -> Reply<pb::RemoveDnsZoneResponse> {
+        let zone = request.into_inner().zone;
+        let remove = |draft: &mut _| ingress::dns::remove(draft, &zone);
+        self.control.edit(remove).await?;
+        Ok(Response::new(pb::RemoveDnsZoneResponse {}))
+    }
+
+    async fn adopt_dns_name(
+        &self,
+        request: Request<pb::AdoptDnsNameRequest>,
+    ) -> Reply<pb::AdoptDnsNameResponse> {
+        let host = request.into_inner().host;
+        let found = dns::records_to_adopt(self.control.read_unmasked().await?, &host).await?;
+        let adopt = |draft: &mut _| ingress::dns::adopt(draft, &host, clock::now());
+        self.control.edit(adopt).await?;
+        Ok(Response::new(found))
     }
 
     async fn get(&self, _: Request<pb::GetIngressRequest>) -> Reply<pb::IngressStatus> {

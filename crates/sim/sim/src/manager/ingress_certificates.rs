@@ -36,7 +36,7 @@ impl World {
         let Some(ingress) = process.state.ingress().filter(|_| is_free).cloned() else {
             return;
         };
-        let next = rules::schedule(&process.state).into_iter().next();
+        let next = rules::schedule(&process.state, clock).into_iter().next();
         let Some((_, host, step)) = next.filter(|(due, ..)| *due <= clock) else {
             return;
         };
@@ -66,23 +66,28 @@ impl World {
         let key = SecretBytes::new(b"key".to_vec());
         match step {
             Step::Register => rules::edit_ingress(draft, ingress, |row| row.account = key),
-            Step::Place => {
+            Step::Place(_) => {
                 self.mark("CA takes an order");
                 self.acme.orders += 1;
                 let url = self.acme.orders.to_string();
                 let note = |row: &mut _| rules::placed(row, url, key);
                 rules::edit_host(draft, (ingress, host), &mut self.rng, note)
             }
-            Step::Complete { url, key } => {
+            Step::Complete { url, key, .. } => {
                 self.issue(host, url);
                 let issued = IssuedCertificate {
                     pem: key,
                     directory: ingress.settings.acme_directory.clone(),
                     at: now,
                     not_after: now.plus(LIFE),
+                    advice: <_>::default(),
                 };
                 let keep = |row: &mut _| rules::obtained(row, issued);
                 rules::edit_host(draft, (ingress, host), &mut self.rng, keep)
+            }
+            Step::AskForAdvice => {
+                let note = |row: &mut _| rules::advised(row, None, LIFE, now);
+                rules::edit_host(draft, (ingress, host), &mut self.rng, note)
             }
             Step::IssueLocally => Err(ControlError::Argument("no local CA is simulated".into())),
         }

@@ -85,6 +85,7 @@ impl Backup {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
         }
         control::volume::generations::begin_epoch(&mut expected).map_err(broken)?;
+        control::ingress::dns::pause(&mut expected).map_err(broken)?;
         match without.state().digest() == expected.state().digest() {
             true => Ok(restored),
             false => Err(broken("a restore changes more than it adds its manager")),

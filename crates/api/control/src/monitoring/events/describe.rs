@@ -2,6 +2,7 @@
 
 use cluster_state::{Change, Diff, State};
 use types::ingress::HostCertificate;
+use types::ingress::dns::Zone;
 use types::operation::{OperationKind, Phase};
 use types::service::UpdateState;
 use types::{
@@ -28,6 +29,13 @@ pub(super) fn change(state: &State, change: &Change) -> Option<Event> {
         Change::Claim(diff) => volume(state, diff),
         Change::Operation(diff) => operation(state, diff.old.as_deref()?, diff.new.as_deref()?),
         Change::HostCertificate(diff) => certificate(diff.old.as_deref(), diff.new.as_deref()?),
+        Change::Ingress(diff) => {
+            let (old, new) = (diff.old.as_deref()?, diff.new.as_deref()?);
+            new.dns_zones.iter().find_map(|zone| {
+                let event = dns_zone(old.dns_zones.iter().find(|z| z.name == zone.name)?, zone)?;
+                Some(about("dns", &zone.name, &zone.name, event))
+            })
+        }
         Change::Network(d) => plain("network", &d.latest().id, &d.latest().spec.annotations.name),
         Change::Secret(d) => plain("secret", &d.latest().id, &d.latest().spec.annotations.name),
         Change::Config(d) => plain("config", &d.latest().id, &d.latest().spec.annotations.name),
@@ -246,10 +254,31 @@ fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
     })
 }
 
+/// Describes the first of the changes that one pass has made to a zone.
+fn dns_zone(old: &Zone, new: &Zone) -> Option<Event> {
+    if new.problem != old.problem && !new.problem.is_empty() {
+        return Some(warning("failed", new.problem.as_str()));
+    }
+    let mut events = new.names.iter().filter_map(|(host, name)| {
+        let before = old.names.get(host)?;
+        if name.problem != before.problem && !name.problem.is_empty() {
+            return Some(warning("failed", format!("{host}: {}", name.problem)));
+        }
+        let addresses = || Vec::from_iter(name.addresses.iter().map(ToString::to_string));
+        let text = || format!("{host} is at {}: {}", addresses().join(", "), name.reason);
+        (name.changed_at != before.changed_at).then(|| info("updated", text()))
+    });
+    let mut event = events.next()?;
+    if let others @ 1.. = events.count() {
+        event.message = format!("{} (and {others} more)", event.message);
+    }
+    Some(event)
+}
+
 fn certificate(old: Option<&HostCertificate>, new: &HostCertificate) -> Option<Event> {
     let before = old.and_then(|old| old.issued.as_ref());
     let event = match &new.issued {
-        Some(issued) if Some(issued) != before => {
+        Some(issued) if Some(&issued.pem) != before.map(|before| &before.pem) => {
             let end = issued.not_after.to_string();
             info("issued", format!("valid until {end:.10}"))
         }

@@ -71,6 +71,7 @@ impl World {
             account: <_>::default(),
             thumbprint: String::new(),
             local_ca: String::new(),
+            dns_zones: Vec::new(),
             local_ca_key: <_>::default(),
             console: None,
         };

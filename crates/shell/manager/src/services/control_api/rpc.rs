@@ -399,9 +399,8 @@ impl Control for ControlApi {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
             let rows = common!(filters).select(state.secrets());
-            let found = rows.into_iter().filter(|s| !s.internal);
             check_size(api::ListSecretsResponse {
-                secrets: found.map(|row| redacted_secret(row)).collect(),
+                secrets: rows.into_iter().map(|row| redacted_secret(row)).collect(),
             })
         })
         .await

@@ -1,0 +1,200 @@
+//! The DNS part of the Hetzner Cloud API, which changes one record set at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::Method;
+use ingress_entry::records::{NameRecords, RecordChange, TTL};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::api::{Api, PAGES_MAX, collect, unquote};
+use crate::error::{Error, Result};
+
+pub(crate) const URL: &str = "https://api.hetzner.cloud/v1";
+
+/// The pauses before each request for the status of an action, in seconds.
+const ACTION_PAUSES: [u64; 9] = [1, 1, 1, 2, 2, 4, 8, 16, 25];
+
+#[derive(Deserialize)]
+struct Page {
+    rrsets: Vec<RecordSet>,
+    #[serde(default)]
+    meta: Value,
+}
+
+#[derive(Deserialize)]
+struct RecordSet {
+    /// Relative to the zone; `@` for the apex.
+    name: String,
+    #[serde(rename = "type")]
+    kind: String,
+    ttl: Option<u32>,
+    records: Vec<Record>,
+}
+
+#[derive(Deserialize)]
+struct Record {
+    value: String,
+}
+
+#[derive(Deserialize)]
+struct WithAction {
+    action: Action,
+}
+
+#[derive(Deserialize)]
+struct Action {
+    id: u64,
+    status: String,
+    #[serde(default)]
+    error: Value,
+}
+
+pub(crate) struct Hetzner {
+    pub(crate) api: Api,
+    pub(crate) zone: String,
+}
+
+impl Hetzner {
+    fn relative<'a>(&self, name: &'a str) -> &'a str {
+        let rest = name.strip_suffix(&self.zone);
+        rest.and_then(|rest| rest.strip_suffix('.')).unwrap_or("@")
+    }
+
+    fn absolute(&self, name: &str) -> String {
+        match name {
+            "@" => self.zone.clone(),
+            _ => format!("{}.{}", name.to_ascii_lowercase(), self.zone),
+        }
+    }
+
+    /// Lists the record sets of one name, or of the whole zone.
+    async fn sets(&self, name: Option<&str>) -> Result<Vec<RecordSet>> {
+        let encode = |name| self.relative(name).replace('*', "%2A").replace('@', "%40");
+        let filter = name.map(|name| format!("&name={}", encode(name)));
+        let (filter, zone) = (filter.unwrap_or_default(), &self.zone);
+        let mut all = Vec::new();
+        for number in 1..=PAGES_MAX {
+            let path = format!("/zones/{zone}/rrsets?page={number}&per_page=50{filter}");
+            let page: Page = self.api.get(&path).await?;
+            all.extend(page.rrsets);
+            let next = page.meta["pagination"]["next_page"].as_u64();
+            if next.is_none_or(|next| next == 0) {
+                all.retain(|set| name.is_none_or(|name| self.absolute(&set.name) == name));
+                return Ok(all);
+            }
+        }
+        Err(self.api.too_many_pages())
+    }
+
+    pub(crate) async fn list(&self, name: Option<&str>) -> Result<BTreeMap<String, NameRecords>> {
+        let mut names = BTreeMap::<_, NameRecords>::new();
+        for set in self.sets(name).await? {
+            let found = names.entry(self.absolute(&set.name)).or_default();
+            for record in &set.records {
+                collect(found, &set.kind, &record.value)?;
+            }
+            // As in a zone file, a target without a final dot is relative.
+            let first = set.records.first().filter(|_| set.kind == "CNAME");
+            if first.is_some_and(|record| !record.value.ends_with('.')) {
+                found.alias = found.alias.take().map(|alias| self.absolute(&alias));
+            }
+        }
+        Ok(names)
+    }
+
+    /// Starts an action on a record set, or deletes the set, and waits for the end.
+    async fn act(&self, name: &str, kind: &str, action: Option<(&str, Value)>) -> Result<()> {
+        let set = format!("/zones/{}/rrsets/{}/{kind}", self.zone, self.relative(name));
+        let (method, path, body) = match action {
+            Some((verb, body)) => (Method::POST, format!("{set}/actions/{verb}"), Some(body)),
+            None => (Method::DELETE, set, None),
+        };
+        let mut answer: WithAction = self.api.call(method, &path, body).await?;
+        for pause in ACTION_PAUSES {
+            if answer.action.status != "running" {
+                break;
+            }
+            sleep(Duration::from_secs(pause)).await;
+            answer = (self.api.get(&format!("/actions/{}", answer.action.id))).await?;
+        }
+        let Action { status, error, .. } = answer.action;
+        let detail = self.api.quote(error["message"].as_str().unwrap_or(&status));
+        match status.as_str() {
+            "success" => Ok(()),
+            "running" => Err(Error::of_zone(
+                "Hetzner has not completed a change in a minute",
+            )),
+            _ => Err(Error::of_name(format!(
+                "Hetzner did not make the change ({detail})"
+            ))),
+        }
+    }
+
+    pub(crate) async fn apply(&self, change: &RecordChange) -> Result<()> {
+        let (name, text, is_added) = match change {
+            RecordChange::SetAddresses(name, all) => return self.set_addresses(name, all).await,
+            RecordChange::AddText(name, text) => (name, text, true),
+            RecordChange::RemoveText(name, text) => (name, text, false),
+        };
+        let sets = self.sets(Some(name)).await?;
+        let set = sets.iter().find(|set| set.kind == "TXT");
+        let is_present = set.is_some_and(|s| s.records.iter().any(|r| unquote(&r.value) == *text));
+        let mut body = json!({"records": [{"value": format!("\"{text}\"")}]});
+        // An existing set keeps its TTL.
+        if set.is_none() {
+            body["ttl"] = TTL.into();
+        }
+        match (is_added, is_present) {
+            (true, false) => self.act(name, "TXT", Some(("add_records", body))).await,
+            (false, true) => self.act(name, "TXT", Some(("remove_records", body))).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn set_addresses(&self, name: &str, addresses: &BTreeSet<IpAddr>) -> Result<()> {
+        let sets = self.sets(Some(name)).await?;
+        let old = |kind: &str| sets.iter().find(|set| set.kind == kind);
+        if old("CNAME").is_some() {
+            self.act(name, "CNAME", None).await?;
+        }
+        let (v4, v6): (BTreeSet<IpAddr>, _) = addresses.iter().partition(|a| a.is_ipv4());
+        let mut families = [("A", v4), ("AAAA", v6)];
+        // Deletions come last, so that the name always has an address.
+        families.sort_by_key(|(_, wanted)| wanted.is_empty());
+        for (kind, wanted) in families {
+            let records = wanted.iter().map(|a| json!({"value": a.to_string()}));
+            let records: Vec<_> = records.collect();
+            match old(kind) {
+                None if wanted.is_empty() => {}
+                Some(_) if wanted.is_empty() => self.act(name, kind, None).await?,
+                None => {
+                    let body = json!({"records": records, "ttl": TTL});
+                    self.act(name, kind, Some(("add_records", body))).await?;
+                }
+                Some(set) => {
+                    let present = set.records.iter().filter_map(|r| r.value.parse().ok());
+                    if present.collect::<BTreeSet<IpAddr>>() != wanted {
+                        let body = json!({"records": records});
+                        self.act(name, kind, Some(("set_records", body))).await?;
+                    }
+                    if set.ttl != Some(TTL) {
+                        let body = json!({"ttl": TTL});
+                        self.act(name, kind, Some(("change_ttl", body))).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn name_servers(&self) -> Result<Vec<String>> {
+        let answer: Value = self.api.get(&format!("/zones/{}", self.zone)).await?;
+        let assigned = answer["zone"]["authoritative_nameservers"]["assigned"].as_array();
+        let names = assigned.into_iter().flatten().filter_map(Value::as_str);
+        Ok(names.map(str::to_owned).collect())
+    }
+}

@@ -1,0 +1,190 @@
+//! The leader's controller for DNS records. The rules are in `ingress_entry::records`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{Change, Draft, State};
+use control::ingress::{credentials, dns as rules};
+use futures_util::future::join_all;
+use ingress_dns::{Client, Error, run_pass};
+use ingress_entry::records::{self, Goal, Keeper, Outcome, Pass, Report};
+use replicated_store::{ReplicatedStore, clock};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Status;
+use types::NodeId;
+use types::ingress::dns::{Provider, ZoneAccess};
+use wire::swarm::v1 as pb;
+
+use crate::controller::{Controller, Next};
+use crate::services::control_api::status::error_status;
+
+/// The maximum delay between plans, because the wall clock may jump.
+const RECHECK_PERIOD: Duration = Duration::from_secs(60);
+
+const DEBOUNCE: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a command waits for the provider. `swarmctl` waits a little longer.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// Returns the client for a zone.
+pub(super) fn client(state: &State, zone: &str, access: &ZoneAccess) -> Result<Client, Error> {
+    let name = &access.credentials;
+    let content = credentials::read(state, name).map_err(Error::of_zone)?;
+    let text = match access.provider {
+        Provider::Rfc2136 => String::from_utf8_lossy(content.expose()).into_owned(),
+        Provider::Cloudflare | Provider::Hetzner => credentials::token(content.expose())
+            .map_err(|why| Error::of_zone(format!("secret {name:?} {why}")))?,
+    };
+    Client::new(zone, access, &text)
+}
+
+/// Waits for a call to a provider on behalf of a command.
+async fn for_command<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Status> {
+    let late = |_| Err(Error::of_zone("the provider does not answer in time"));
+    let answer = timeout(COMMAND_TIMEOUT, call).await.unwrap_or_else(late);
+    answer.map_err(|error| Status::failed_precondition(error.message))
+}
+
+/// Writes a test record in the zone of a request. Returns the access that has worked.
+pub(super) async fn test_zone(
+    state: Arc<State>,
+    request: &pb::SetDnsZoneRequest,
+) -> Result<ZoneAccess, Status> {
+    let zone = rules::requested(&state, request).map_err(error_status)?;
+    let client = client(&state, &zone.name, &zone.access);
+    for_command(Box::pin(async {
+        client?.check(zone.manages_records).await
+    }))
+    .await?;
+    Ok(zone.access)
+}
+
+/// Reads the records that an adoption will replace, so that the operator can put them back.
+pub(super) async fn records_to_adopt(
+    state: Arc<State>,
+    host: &str,
+) -> Result<pb::AdoptDnsNameResponse, Status> {
+    let (host, zone) = rules::adoptable(&state, host).map_err(error_status)?;
+    let client = client(&state, &zone.name, &zone.access);
+    let found = for_command(Box::pin(async { client?.read(&host).await })).await?;
+    let records = found.describe();
+    Ok(pb::AdoptDnsNameResponse { host, records })
+}
+
+enum Finished {
+    Pass(Report),
+    Probes(Vec<(IpAddr, bool)>),
+}
+
+/// Keeps the address records of routed hosts, and tests the credentials of all zones.
+pub(crate) struct DnsRecords {
+    keeper: Keeper,
+    /// The tasks end with the leadership, when the set is dropped.
+    jobs: JoinSet<Finished>,
+}
+
+impl DnsRecords {
+    pub(crate) fn new(own: NodeId) -> Self {
+        Self {
+            keeper: Keeper::new(own),
+            jobs: JoinSet::new(),
+        }
+    }
+}
+
+impl Controller for DnsRecords {
+    const NAME: &'static str = "DNS records";
+
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
+        let now = clock::now();
+        if records::with_routed_names(&state, now).is_some() {
+            let written = store.write(|draft: &mut Draft| rules::store_routed_names(draft, now));
+            return written.await.map_or(Next::RETRY, |()| Next::NOW);
+        }
+        let ingress = state.enabled_ingress();
+        if ingress.is_none_or(|ingress| ingress.dns_zones.is_empty()) {
+            let is_ingress = |change: &Change| matches!(change, Change::Ingress(_));
+            return Next::IDLE.or_change(is_ingress).debounced(DEBOUNCE);
+        }
+        let plan = self.keeper.plan(&state, now);
+        for pass in plan.passes {
+            self.jobs.spawn(Box::pin(perform(store.clone(), pass)));
+        }
+        if !plan.probes.is_empty() {
+            let probes = join_all(plan.probes.into_iter().map(probe));
+            self.jobs.spawn(async { Finished::Probes(probes.await) });
+        }
+        let pause = plan.wake_at.since(now).min(RECHECK_PERIOD);
+        Next::after(pause).or_change(matters).debounced(DEBOUNCE)
+    }
+
+    async fn woken(&mut self) {
+        match self.jobs.join_next().await {
+            Some(Ok(Finished::Pass(report))) => self.keeper.finished(&report, clock::now()),
+            Some(Ok(Finished::Probes(results))) => self.keeper.probed(&results),
+            // Otherwise the job's zone would wait for its report for ever.
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Some(Err(_)) | None => std::future::pending().await,
+        }
+    }
+}
+
+fn matters(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_)
+    )
+}
+
+async fn probe(address: SocketAddr) -> (IpAddr, bool) {
+    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
+    (address.ip(), matches!(connected, Ok(Ok(_))))
+}
+
+async fn perform(store: Arc<ReplicatedStore>, pass: Pass) -> Finished {
+    let (name, access, was_managed) =
+        (pass.zone.clone(), pass.access.clone(), pass.manages_records);
+    let is_wanted = || {
+        let state = store.state();
+        let mut zones = state
+            .enabled_ingress()
+            .into_iter()
+            .flat_map(|i| &i.dns_zones);
+        zones.any(|z| z.name == name && z.access == access && z.is_managed() == was_managed)
+    };
+    let client = client(&store.state(), &name, &access);
+    let mut report = run_pass(client, pass, is_wanted).await;
+    log(&report);
+    let written =
+        store.write(|draft: &mut Draft| rules::store_report(draft, &report, clock::now()));
+    if written.await.is_err() {
+        // Back off, because the same pass is due again.
+        report.failure.get_or_insert(records::ZoneFailure {
+            message: String::new(),
+            retry_after: None,
+        });
+    }
+    Finished::Pass(report)
+}
+
+fn log(report: &Report) {
+    for (intent, outcome) in &report.outcomes {
+        let (host, reason) = (&intent.host, &intent.reason);
+        match (outcome, &intent.goal) {
+            (Outcome::Written, Goal::Publish(addresses)) => {
+                tracing::info!(host, ?addresses, reason, "wrote DNS records");
+            }
+            (Outcome::Written, Goal::Delete) => tracing::info!(host, "deleted DNS records"),
+            (Outcome::Failed(error), _) => tracing::warn!(host, error, "cannot write DNS records"),
+            (Outcome::Confirmed | Outcome::Foreign(_), _) => {}
+        }
+    }
+    if let Some(failure) = &report.failure {
+        let (zone, error) = (&report.zone, &failure.message);
+        tracing::warn!(zone, error, "cannot use the DNS provider");
+    }
+}
