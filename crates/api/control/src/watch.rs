@@ -157,7 +157,7 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
         Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
             (None, None)
         }
-        Change::Target(_) | Change::Operation(_) => (None, None),
+        Change::Target(_) | Change::Operation(_) | Change::Release(_) => (None, None),
         Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) => (None, None),
     }
 }
@@ -194,6 +194,7 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Stack(d) => of(d),
         Change::UserAuthority(d) => of(d),
         Change::Webhook(d) => of(d),
+        Change::Release(d) => of(d),
         Change::Claim(d) => of(d),
         Change::Inventory(d) => of(d),
         Change::Ingress(d) => of(d),

@@ -23,6 +23,7 @@ use rpc::v1::ingress_client::IngressClient;
 use rpc::v1::lock_client::LockClient;
 use rpc::v1::networks_client::NetworksClient;
 use rpc::v1::node_loss_client::NodeLossClient;
+use rpc::v1::releases_client::ReleasesClient;
 use rpc::v1::overview_client::OverviewClient;
 use rpc::v1::scaling_client::ScalingClient;
 use rpc::v1::usage_client::UsageClient;
@@ -215,6 +216,11 @@ impl Client {
     /// The effects of losing a node, and the recovery of its volumes.
     pub fn node_loss(&self) -> NodeLossClient<Channel> {
         NodeLossClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The releases of stacks.
+    pub fn releases(&self) -> ReleasesClient<Channel> {
+        ReleasesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Measurements of the daemon's machine.

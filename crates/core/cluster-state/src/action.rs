@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, StackId, UserId, WebhookId};
+use types::id::{AuthorityId, ReleaseId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::task::VolumeAttachment;
+use types::release::Release;
 use types::webhook::Webhook;
 use types::{CertificateId, IngressId};
 use types::{
@@ -213,6 +214,7 @@ objects! {
     Stack(StackId),
     UserAuthority(AuthorityId),
     Webhook(WebhookId),
+    Release(ReleaseId),
     Claim(ClaimId),
     Inventory(NodeId),
     Ingress(IngressId),

@@ -193,6 +193,7 @@ impl<'a> Applier<'a> {
             Object::Stack(row) => created(&mut state.stacks, row, stamp)?,
             Object::UserAuthority(row) => created(&mut state.user_authorities, row, stamp)?,
             Object::Webhook(row) => created(&mut state.webhooks, row, stamp)?,
+            Object::Release(row) => created(&mut state.releases, row, stamp)?,
             Object::Ingress(row) => created(&mut state.ingresses, row, stamp)?,
             Object::Proxy(row) => created(&mut state.proxies, row, stamp)?,
             Object::HostCertificate(row) => created(&mut state.host_certificates, row, stamp)?,
@@ -230,6 +231,7 @@ impl<'a> Applier<'a> {
             Object::Stack(row) => updated(&mut state.stacks, row, stamp)?,
             Object::UserAuthority(row) => updated(&mut state.user_authorities, row, stamp)?,
             Object::Webhook(row) => updated(&mut state.webhooks, row, stamp)?,
+            Object::Release(row) => updated(&mut state.releases, row, stamp)?,
             Object::Claim(row) => {
                 state.claim_index.check(row)?;
                 updated(&mut state.claims, row, stamp)?
@@ -274,6 +276,7 @@ impl<'a> Applier<'a> {
             Key::Stack(id) => removed(&mut state.stacks, id)?,
             Key::UserAuthority(id) => removed(&mut state.user_authorities, id)?,
             Key::Webhook(id) => removed(&mut state.webhooks, id)?,
+            Key::Release(id) => removed(&mut state.releases, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
             Key::Ingress(id) => removed(&mut state.ingresses, id)?,

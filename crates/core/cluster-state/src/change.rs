@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use types::access::{Stack, User, UserAuthority};
 use types::ingress::{HostCertificate, Ingress, Proxy};
+use types::release::Release;
 use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
@@ -109,6 +110,7 @@ changes! {
     Stack,
     UserAuthority,
     Webhook,
+    Release,
     Claim,
     Inventory,
     Ingress,

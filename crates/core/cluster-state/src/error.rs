@@ -51,6 +51,8 @@ pub enum Kind {
     UserAuthority,
     /// A webhook.
     Webhook,
+    /// A release of a stack.
+    Release,
 }
 
 impl Kind {
@@ -71,6 +73,7 @@ impl Kind {
             Self::Stack => "stack",
             Self::UserAuthority => "user CA",
             Self::Webhook => "webhook",
+            Self::Release => "release",
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
             Self::Ingress => "ingress",

@@ -100,6 +100,7 @@ impl State {
                 types::level::USERS..=NEWEST
             }
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
+            Action::Create(Object::Release(_)) => types::level::RELEASES..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.remove_down_nodes_after.is_some() => {

@@ -22,6 +22,7 @@ mod level;
 mod plan;
 mod ports;
 mod record;
+mod releases;
 mod snapshot;
 mod speculative;
 mod standby;

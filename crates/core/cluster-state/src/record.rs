@@ -3,8 +3,9 @@
 use std::fmt::Display;
 
 use types::access::{Stack, User, UserAuthority};
-use types::id::{AuthorityId, StackId, UserId, WebhookId};
+use types::id::{AuthorityId, ReleaseId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
+use types::release::Release;
 use types::webhook::Webhook;
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
@@ -104,6 +105,7 @@ record!(User, UserId, User, true, annotations);
 record!(Stack, StackId, Stack, true, annotations);
 record!(UserAuthority, AuthorityId, UserAuthority, false);
 record!(Webhook, WebhookId, Webhook, true, annotations);
+record!(Release, ReleaseId, Release, false, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
 record!(Ingress, IngressId, Ingress, false);

@@ -75,6 +75,7 @@ impl State {
                     .map(Object::UserAuthority),
             )
             .chain(self.webhooks.iter().cloned().map(Object::Webhook))
+            .chain(self.releases.iter().cloned().map(Object::Release))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.ingresses.iter().cloned().map(Object::Ingress))
@@ -154,6 +155,7 @@ impl StateBuilder {
             Object::Stack(row) => load!(stacks, row),
             Object::UserAuthority(row) => load!(user_authorities, row),
             Object::Webhook(row) => load!(webhooks, row),
+            Object::Release(row) => load!(releases, row),
             Object::Claim(row) => {
                 state.claim_index.insert(&row);
                 load!(claims, row);

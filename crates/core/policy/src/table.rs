@@ -231,6 +231,12 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Read: PlanRecovery;
         OPERATORS Leader: Abandon Recover;
     }
+    "swarm.v1.Releases" {
+        VIEWERS Read: List Watch Compare;
+        DEPLOYERS Leader: Start Rollback;
+        // It changes nothing in the cluster state, and may be repeated.
+        DEPLOYERS Read: Lease;
+    }
     "swarm.v1.Doctor" {
         // Restricted because the caller chooses addresses that this machine connects to.
         MACHINE Local: Survey Examine;

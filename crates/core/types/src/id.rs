@@ -180,6 +180,8 @@ ids! {
     AuthorityId,
     /// The ID of a webhook.
     WebhookId,
+    /// The ID of a release.
+    ReleaseId,
     /// The ID of a volume claim.
     ClaimId,
     /// The ID of the ingress.

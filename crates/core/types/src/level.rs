@@ -129,6 +129,9 @@ pub const USER_PORT: u32 = 4;
 /// choose its ACME challenge, or the local CA.
 pub const DNS_ZONES: u32 = 4;
 
+/// The cluster stores the releases of stacks, and carries them out.
+pub const RELEASES: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

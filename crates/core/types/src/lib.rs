@@ -30,6 +30,7 @@ pub mod node;
 pub mod options;
 pub mod port_scope;
 pub mod reason;
+pub mod release;
 pub mod resources;
 pub mod secret;
 pub mod service;

@@ -9,6 +9,7 @@ mod field;
 mod image;
 mod ingress;
 mod object;
+mod release;
 mod task;
 pub(crate) mod volumes;
 

@@ -36,6 +36,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Stack(row) => Record::Stack(access::stack(row)),
         Object::UserAuthority(row) => Record::UserAuthority(access::authority(row)),
         Object::Webhook(row) => Record::Webhook(access::webhook(row)),
+        Object::Release(row) => Record::Release(super::release::release(row)),
         Object::Claim(row) => Record::Claim(claim::claim(row)),
         Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
         Object::Ingress(row) => Record::Ingress(ingress::ingress(row)),
@@ -90,6 +91,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Stack(row) => access::read_stack(row)?.into(),
         Record::UserAuthority(row) => access::read_authority(row)?.into(),
         Record::Webhook(row) => access::read_webhook(row)?.into(),
+        Record::Release(row) => super::release::read_release(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
         Record::Ingress(row) => ingress::read_ingress(row)?.into(),
@@ -195,6 +197,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::Stack(id) => (ObjectKind::Stack, id.to_bytes()),
         Key::UserAuthority(id) => (ObjectKind::UserAuthority, id.to_bytes()),
         Key::Webhook(id) => (ObjectKind::Webhook, id.to_bytes()),
+        Key::Release(id) => (ObjectKind::Release, id.to_bytes()),
         Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
         Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
         Key::Ingress(id) => (ObjectKind::Ingress, id.to_bytes()),
@@ -232,6 +235,7 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
             Key::UserAuthority(id("id", bytes, types::id::AuthorityId::from_bytes)?)
         }
         ObjectKind::Webhook => Key::Webhook(id("id", bytes, types::id::WebhookId::from_bytes)?),
+        ObjectKind::Release => Key::Release(id("id", bytes, types::id::ReleaseId::from_bytes)?),
         ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
         ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
         ObjectKind::Ingress => Key::Ingress(id("id", bytes, types::IngressId::from_bytes)?),

@@ -3,6 +3,7 @@
 mod access;
 mod ingress;
 mod operation;
+mod release;
 mod workload;
 
 use std::sync::Arc;

@@ -59,6 +59,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.stack().into(),
         g.user_authority().into(),
         g.webhook().into(),
+        g.release().into(),
         g.target().into(),
         g.operation().into(),
         g.ingress().into(),
