@@ -118,6 +118,17 @@ impl Principal {
         self.require(state, what, |owned| owned.services.contains(&service.id))
     }
 
+    /// Refuses a stack that is not one of a deployer's.
+    ///
+    /// # Errors
+    /// If the principal is confined, and may not work in the stack.
+    pub fn require_stack(&self, state: &State, name: &str) -> Result<()> {
+        match !self.is_confined() || state.stack(name).is_some_and(|stack| self.has(stack)) {
+            true => Ok(()),
+            false => forbid(format!("stack {name:?} is not one of your stacks")),
+        }
+    }
+
     fn require_task(&self, state: &State, task: &Task) -> Result<()> {
         let name = types::naming::task_name(task);
         self.require(state, ("task", &name), |owned| has_task(owned, task))

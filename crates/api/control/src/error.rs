@@ -27,6 +27,9 @@ pub enum ControlError {
     /// The current cluster state does not allow the operation.
     #[error("{0}")]
     Precondition(String),
+    /// The caller decided on a state that has changed since.
+    #[error("{0}")]
+    Outdated(String),
     /// Tasks that are ending still use the object.
     #[error("{0}")]
     StillInUse(String),

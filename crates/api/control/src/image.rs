@@ -1,6 +1,7 @@
 //! Stored images: what their names mean, who uses them, and who may fetch them.
 //!
-//! No call deletes an image that a service runs or can roll back to.
+//! No call deletes an image that a service runs or can roll back to. The images of kept releases
+//! are deleted only by name.
 
 pub mod content;
 pub mod registry_login;
@@ -53,6 +54,13 @@ impl<'a> Users<'a> {
         let shown = names.take(SERVICES_SHOWN_MAX);
         shown.map(|name| (*name).to_owned()).collect()
     }
+}
+
+/// Returns the images that kept releases need.
+fn released(state: &State) -> BTreeSet<&str> {
+    let specs = state.releases().iter().flat_map(|release| release.specs());
+    let containers = specs.filter_map(|spec| spec.task.container());
+    containers.map(|c| c.image.as_str()).collect()
 }
 
 /// Refuses a spec that names a stored image that does not exist.
@@ -156,12 +164,14 @@ fn untag(draft: &mut Draft, image: &StoredImage) -> Result<()> {
     crud::run(draft, Action::Update(untagged.into()))
 }
 
-/// Deletes the images that no service needs: all of them, or those without a name.
+/// Deletes the images that no service or release needs: all of them, or those without a name.
 pub fn prune(draft: &mut Draft, all: bool) -> Result<pb::RemoveImagesResponse> {
     let state = draft.state().clone();
     let users = Users::of(&state);
     let images = state.stored_images().iter();
     let unused = images.filter(|image| all || image.kind != ImageKind::Tagged);
+    let released = released(&state);
+    let unused = unused.filter(|image| !released.contains(image.reference().as_str()));
     delete(draft, unused.filter(|i| users.names(i).is_empty()))
 }
 

@@ -4,6 +4,7 @@
 //! Each feature has one module, with both its rules and its reports:
 //!
 //! - [`service`]: services, dry runs, progress, scaling and rebalancing.
+//! - [`release`]: the numbered deploys of stacks, and the stage that carries them out.
 //! - [`task`]: tasks and standalone containers. [`explain`] tells why a task is not running.
 //! - [`node`], [`cluster`], [`ca`], [`recovery`]: membership, settings, certificates and restores.
 //! - [`network`], [`ingress`]: networks, traffic encryption and HTTP routes.
@@ -33,6 +34,7 @@ pub mod network;
 pub mod node;
 pub mod node_loss;
 pub mod recovery;
+pub mod release;
 pub mod secret;
 pub mod service;
 pub mod task;

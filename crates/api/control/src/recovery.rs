@@ -83,6 +83,11 @@ pub fn restored(
     for operation in backup.operations().iter().filter(|o| o.is_active()) {
         crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
     }
+    // The same goes for a release, whose next step may be a migration.
+    for release in backup.releases().iter().filter(|r| r.is_active()) {
+        let why = "the cluster state was restored from a backup";
+        crate::release::interrupt(&mut draft, release.stack(), why)?;
+    }
     // A drill must not write backups that could be mistaken for those of the real cluster.
     for target in backup.targets().iter().filter(|_| drill.is_some()) {
         let mut target = types::Target::clone(target);

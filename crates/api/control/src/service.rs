@@ -5,6 +5,7 @@ pub mod plan;
 pub mod progress;
 pub mod rebalance;
 pub mod removal;
+mod restore;
 pub mod scaling;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 use wire::api;
 
+pub(crate) use self::restore::restore;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};

@@ -178,7 +178,7 @@ pub enum StepError {
 }
 
 /// A transaction under construction on top of a state.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Draft {
     state: State,
     at: Timestamp,
@@ -194,7 +194,7 @@ pub struct Draft {
 /// A savepoint before every step would force each step to copy a path in every tree that it
 /// changes. Guards catch nearly all failures, so the savepoint stays at the start until a step
 /// fails.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Savepoint {
     state: State,
     actions: usize,

@@ -13,6 +13,8 @@ use crate::reserved_names::NameEscaper;
 /// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
+    /// Carries out releases. It needs the rules of the control API, so `control` adds it.
+    ReleaseKeeper,
     /// Escapes the labels and port names that a service had before they were reserved.
     NameEscaper,
     /// Updates volume claims.
@@ -54,6 +56,7 @@ impl StageKind {
     /// Returns the name for logs and metrics.
     pub fn name(self) -> &'static str {
         match self {
+            Self::ReleaseKeeper => "release keeper",
             Self::NameEscaper => "name escaper",
             Self::ClaimKeeper => "claim keeper",
             Self::GenerationKeeper => "generation keeper",
@@ -98,7 +101,7 @@ stage!(Allocator, entropy);
 stage!(Scheduler, entropy);
 stage!(Reaper);
 
-/// Creates all stages. Each sees the changes of the earlier stages in the same pass.
+/// Creates the stages of the core. Each sees the changes of the earlier stages in the same pass.
 pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(NameEscaper::new(view)),

@@ -6,7 +6,7 @@ use types::ServiceSpec;
 use types::network::NODE_NETWORKS;
 
 /// Describes the first dependency that was removed. No task of such a spec can start.
-pub(crate) fn removed(view: &State, spec: &ServiceSpec) -> Option<String> {
+pub fn removed(view: &State, spec: &ServiceSpec) -> Option<String> {
     let is_gone =
         |target: &str| !NODE_NETWORKS.contains(&target) && view.attached_network(target).is_none();
     if let Some(network) = spec.attachments().iter().find(|n| is_gone(&n.target)) {

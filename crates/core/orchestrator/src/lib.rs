@@ -58,6 +58,7 @@ mod tests;
 
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use canary::promote;
+pub use dependencies::removed as removed_dependency;
 pub use enforcer::Enforcer;
 pub use inspector::TaskInspector;
 pub use job_deadline::exceeded_deadline;

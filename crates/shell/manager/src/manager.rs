@@ -45,6 +45,7 @@ use crate::services::networks::{self, NetworksApi};
 use crate::services::node_loss::NodeLossApi;
 use crate::services::observations::Observations;
 use crate::services::overview::OverviewApi;
+use crate::services::releases::ReleasesApi;
 use crate::services::usage::{UsageApi, UsageTable};
 use crate::services::view::{View, track_access_changes, track_leader};
 use crate::services::watch::WatchApi;
@@ -378,7 +379,7 @@ impl Manager {
             logs: services.logs.clone(),
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
-            stages: Arc::new(leadership::stages::create),
+            stages: Arc::new(control::release::stages),
             threads: config.environment.threads,
             own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),
@@ -493,8 +494,10 @@ impl Manager {
         let overview = OverviewApi(self.store.clone(), self.services.control.masks.clone());
         let events = self.services.events.clone();
         let node_loss = NodeLossApi::new(self.services.control.clone());
+        let releases = ReleasesApi::new(self.services.control.clone(), self.store.clone());
         Routes::default()
             .with(rpc::v1::node_loss_server::NodeLossServer::new(node_loss))
+            .with(rpc::v1::releases_server::ReleasesServer::new(releases))
             .with(rpc::v1::events_server::EventsServer::new(events))
             .with(rpc::v1::overview_server::OverviewServer::new(overview))
             .with(rpc::v1::usage_server::UsageServer::new(usage))

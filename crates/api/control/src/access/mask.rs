@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuilder, TaskTable};
 use types::access::Stack;
+use types::release::Release;
 use types::settings::escaped;
 use types::{
     Config, Labels, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task,
@@ -15,6 +16,7 @@ use types::{
 use super::files::{self, File};
 use super::{Principal, errors};
 use crate::image::registry_login;
+use crate::release::REJECTED;
 
 /// Stands for a value that the reader may not see.
 pub(super) const HIDDEN: &str = "<hidden>";
@@ -154,7 +156,10 @@ impl<'a> Mask<'a> {
     }
 
     fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
-        let is_own = self.is_own(service);
+        self.spec_as(self.is_own(service), spec)
+    }
+
+    fn spec_as(&mut self, is_own: bool, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
         if is_own && registry_login::of(spec).is_none() {
             return spec.clone();
         }
@@ -224,6 +229,25 @@ impl<'a> Mask<'a> {
         Arc::new(service)
     }
 
+    /// Masks the specs of other stacks, and those from before a service belonged to its stack.
+    fn release(&mut self, row: &Release) -> Release {
+        let mut release = row.clone();
+        let has_stack = self.own.iter().any(|s| s.annotations.name == row.stack());
+        for member in &mut release.members {
+            let is_own = has_stack && member.is_owned;
+            member.spec = member.spec.as_ref().map(|s| self.spec_as(is_own, s));
+            member.before = member.before.as_ref().map(|s| self.spec_as(is_own, s));
+            // The cause of a rejection was written for the user who started the release.
+            let is_for_admins = !row.is_confined && member.error.contains(REJECTED);
+            member.error = match is_own && !is_for_admins {
+                true => errors::message(&member.error, true, |n| self.owns_service_named(n)),
+                false if member.error.is_empty() => String::new(),
+                false => HIDDEN.to_owned(),
+            };
+        }
+        release
+    }
+
     fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
         if self.is_own_file(&**row) {
             return row.clone();
@@ -249,6 +273,7 @@ impl<'a> Mask<'a> {
             Object::Secret(row) => Object::Secret(self.secret(&row)),
             Object::Config(row) => Object::Config(self.config(&row)),
             Object::Operation(row) => self.operation(&row).into(),
+            Object::Release(row) => self.release(&row).into(),
             Object::Cluster(row) => {
                 let mut cluster = types::Cluster::clone(&row);
                 (cluster.root_ca, cluster.spec.ca) = <_>::default();

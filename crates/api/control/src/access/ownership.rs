@@ -140,6 +140,10 @@ impl Authorizer<'_> {
             }
             Change::StoredImage(diff) => self.image(diff),
             _ if !principal.is_confined() => Ok(()),
+            // The release keeper authorizes the changes of services as the record says.
+            Change::Release(diff) if !diff.latest().is_active() || diff.latest().is_confined => {
+                principal.require_stack(before, diff.latest().stack())
+            }
             Change::Operation(diff) => self.operation(diff),
             Change::Claim(diff) => principal.require_volume(before, &diff.latest().volume),
             Change::Inventory(diff) => self.inventory(diff),

@@ -302,6 +302,10 @@ pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Re
     let mut warnings = endpoints::grant(draft, old, &stack)?;
     let named = (&request.remove_hosts[..], &request.remove_ports[..]);
     warnings.extend(endpoints::withdraw(draft, (old, &stack), named)?);
+    if !named.0.is_empty() || !named.1.is_empty() {
+        // Its rollback would restore what has just been withdrawn.
+        crate::release::interrupt(draft, &request.stack, "a host or port was withdrawn")?;
+    }
     if stack != **old {
         crud::run(draft, Action::Update(stack.into()))?;
     }

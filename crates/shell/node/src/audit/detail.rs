@@ -70,6 +70,15 @@ impl Words {
         self.each("image", image).each("replicas", replicas)
     }
 
+    fn release(&mut self, request: &pb::StartReleaseRequest) -> &mut Self {
+        self.value("revision", &request.revision);
+        for spec in request.services.iter().flat_map(|service| &service.spec) {
+            self.each("service", spec.annotations.iter().map(|a| &a.name));
+            self.service(Some(spec));
+        }
+        self.each("remove", &request.remove)
+    }
+
     fn update(&mut self, request: &api::UpdateServiceRequest) -> &mut Self {
         match request.rollback() {
             api::update_service_request::Rollback::None => self.service(request.spec.as_ref()),
@@ -124,6 +133,12 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
             words.value("to", &request.destination_id);
             words.flag("allow-empty", request.allow_empty);
             words.each("volume", &request.volumes)
+        }
+        "Releases/Start" => words.release(&Message::decode(bytes).ok()?),
+        "Releases/Rollback" => {
+            let request = pb::RollbackReleaseRequest::decode(bytes).ok()?;
+            words.each("release", (request.number > 0).then_some(request.number));
+            words.flag("dry-run", request.dry_run)
         }
         "Control/CreateService" => {
             words.service(api::CreateServiceRequest::decode(bytes).ok()?.spec.as_ref())

@@ -105,6 +105,8 @@ impl FirstMessage {
             | "Ingress/AdoptDnsName"
             | "NodeLoss/Abandon"
             | "NodeLoss/Recover"
+            | "Releases/Start"
+            | "Releases/Rollback"
             | "Scaling/Promote"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,

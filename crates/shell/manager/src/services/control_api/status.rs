@@ -18,6 +18,7 @@ pub fn error_status(e: ControlError) -> Status {
         ControlError::Unsupported(_) => Code::Unimplemented,
         ControlError::Exists(_) => Code::AlreadyExists,
         ControlError::TooLarge(_) => Code::ResourceExhausted,
+        ControlError::Outdated(text) => return Refusal::Outdated.mark(Status::aborted(text)),
         ControlError::StillInUse(text) => {
             return Refusal::StillInUse.mark(Status::failed_precondition(text));
         }

@@ -1,0 +1,118 @@
+//! Releases: the numbered deploys of a stack. See `design/releases.md`.
+//!
+//! [`start`] and [`roll_back`] only check and record a release. [`ReleaseKeeper`], a stage of the
+//! leader's pipeline, then changes the services, judges the result, and undoes a failed release.
+
+mod compare;
+mod data;
+mod editor;
+mod forward;
+mod keeper;
+mod lease;
+mod monitor;
+mod order;
+mod rollback;
+mod start;
+mod summary;
+mod tags;
+#[cfg(test)]
+mod tests;
+mod undo;
+
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Record, State};
+use prost::Message;
+use types::release::{Member, Release, ReleaseState};
+use types::{Service, ServiceSpec, Timestamp};
+
+pub use self::compare::compare;
+pub(crate) use self::editor::REJECTED;
+pub use self::keeper::{ReleaseKeeper, stages};
+pub use self::lease::{LEASE_TIME, Leases};
+pub use self::rollback::roll_back;
+pub use self::start::{Caller, start};
+pub use self::summary::{get, list};
+use crate::crud;
+use crate::error::ControlError;
+use crate::image::registry_login;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Returns the release of a stack that is under way. Only the newest one can be.
+fn active<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Release>> {
+    let newest = state.releases_of(stack).first().copied();
+    newest.filter(|release| release.is_active())
+}
+
+/// Returns the newest release of a stack that succeeded.
+fn last_good<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Release>> {
+    let mut all = state.releases_of(stack).into_iter();
+    all.find(|release| release.state == ReleaseState::Deployed)
+}
+
+/// Finds a kept release by its number.
+fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Release>> {
+    let all = state.releases_of(stack);
+    if let Some(found) = all.iter().find(|release| release.number == number) {
+        return Ok(found);
+    }
+    let kept: Vec<_> = all.iter().rev().map(|r| r.number.to_string()).collect();
+    Err(ControlError::Precondition(match &kept[..] {
+        [] => format!("stack {stack} has no releases"),
+        kept => format!(
+            "stack {stack} has no release {number}; the kept releases are {}",
+            kept.join(", ")
+        ),
+    }))
+}
+
+fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
+    let mut named = state.services().by_name(name);
+    named.find(|service| service.name() == name)
+}
+
+fn image_of(spec: &ServiceSpec) -> &str {
+    spec.task.container().map_or("", |c| &c.image)
+}
+
+/// Returns whether two specs are equal apart from their logins and forced updates.
+pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let essence = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.task.force_update = 0;
+        if let Some(container) = spec.task.container_mut() {
+            container.pull_options = None;
+        }
+        spec
+    };
+    one == other || essence(one) == essence(other)
+}
+
+/// Returns the size of a spec, as it counts towards the limit of a release.
+pub fn encoded_bytes(spec: &ServiceSpec) -> usize {
+    wire::api::ServiceSpec::from(spec).encoded_len()
+}
+
+/// Ends a release. The history keeps neither registry logins nor the specs from before.
+fn close(release: &mut Release, state: ReleaseState, now: Timestamp) {
+    (release.state, release.finished_at) = (state, now);
+    for Member { spec, before, .. } in &mut release.members {
+        (*spec, *before) = (spec.as_ref().map(registry_login::hidden), None);
+    }
+}
+
+/// Ends the release of a stack that is under way, and leaves its services as they are.
+pub(crate) fn interrupt(draft: &mut Draft, stack: &str, why: &str) -> Result<()> {
+    let Some(active) = active(draft.state(), stack) else {
+        return Ok(());
+    };
+    let mut release = Release::clone(active);
+    why.clone_into(&mut release.message);
+    close(
+        &mut release,
+        ReleaseState::Interrupted,
+        draft.state().time(),
+    );
+    crud::run(draft, Action::Update(release.into()))
+}

@@ -1,0 +1,189 @@
+//! A rollback that a user asks for. It is a new release with the specs of an earlier one.
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, State};
+use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
+use types::{Entropy, ServiceSpec};
+use wire::swarm::v1 as pb;
+
+use super::start::{self, Caller};
+use super::{Result, data, find, image_of, is_same, last_good, service_named};
+use crate::error::ControlError;
+use crate::image::registry_login;
+use crate::service::scaling::keep_replicas;
+
+/// Starts a rollback. For a dry run, the caller drops the draft.
+///
+/// # Errors
+/// If the release is not kept or did not succeed, or something that it needs is gone.
+pub fn roll_back(
+    draft: &mut Draft,
+    request: &pb::RollbackReleaseRequest,
+    caller: &Caller,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::RollbackReleaseResponse> {
+    let (state, stack) = (draft.state().clone(), request.stack.as_str());
+    let mut release = start::new_release(&state, stack, caller, entropy)?;
+    let nothing = |why: String| pb::RollbackReleaseResponse {
+        release: None,
+        warnings: vec![why],
+    };
+    let newest = find(&state, stack, release.number - 1)?;
+    let target = match request.number {
+        // A script may answer a failed deploy with a rollback, which must not go further back.
+        0 if matches!(newest.state, ReleaseState::RolledBack) => {
+            return Ok(nothing(format!(
+                "release {} has already been rolled back; to go further back, name a release",
+                newest.number
+            )));
+        }
+        0 => default_target(&state, newest)?,
+        number => find(&state, stack, number)?,
+    };
+    let number = target.number;
+    if let Some(why) = obstacle(&state, target) {
+        let text = format!("release {number} cannot be restored: {why}");
+        return Err(ControlError::Precondition(text));
+    }
+    release.origin = Origin::Rollback(number);
+    release.revision.clone_from(&target.revision);
+    release.members = members(&state, target, release.is_confined)?;
+    let is_waiting = |member: &Member| member.state == MemberState::Waiting;
+    if target.id == newest.id && !release.members.iter().any(is_waiting) {
+        return Ok(nothing(format!("the stack already runs release {number}")));
+    }
+    let changed = release.members.iter().filter(|member| is_waiting(member));
+    let warnings = changed.filter_map(|member| data_warning(&state, member));
+    Ok(pb::RollbackReleaseResponse {
+        warnings: warnings.collect(),
+        release: Some(start::record(draft, release, entropy)?),
+    })
+}
+
+/// Returns the last good release before the one that the stack runs. Repeated rollbacks go further
+/// back each time.
+fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Release>> {
+    let stack = newest.stack();
+    let mut below = newest.number;
+    match (newest.state, newest.origin) {
+        (ReleaseState::Deployed, _) => {
+            while let Ok(Origin::Rollback(to)) = find(state, stack, below).map(|r| r.origin) {
+                below = to;
+            }
+        }
+        // A rollback that has not succeeded is tried again.
+        (_, Origin::Rollback(to)) => return find(state, stack, to),
+        _ => {}
+    }
+    let mut all = state.releases_of(stack).into_iter();
+    let found = all.find(|r| r.number < below && r.state == ReleaseState::Deployed);
+    found.ok_or_else(|| {
+        ControlError::Precondition(format!(
+            "stack {stack} has no successful release before release {below}"
+        ))
+    })
+}
+
+/// Returns why a stack cannot return to a release.
+pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
+    if release.state != ReleaseState::Deployed {
+        let good = last_good(state, release.stack());
+        let good = good.map(|good| format!("; release {} did", good.number));
+        return Some(format!("it did not succeed{}", good.unwrap_or_default()));
+    }
+    let mut members = release.members.iter().filter(|member| !member.runs_once);
+    members.find_map(|member| {
+        let spec = member.spec.as_ref()?;
+        let why = match crate::image::check(state, spec) {
+            Ok(()) => orchestrator::removed_dependency(state, spec)?,
+            Err(_) => format!("image {} was removed from the cluster", image_of(spec)),
+        };
+        Some(format!("{why}, and service {} needs it", member.name))
+    })
+}
+
+fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Member>> {
+    let mut current = start::current_members(state, target.stack());
+    let mut members = Vec::new();
+    for wanted in &target.members {
+        let Some(spec) = &wanted.spec else { continue };
+        let member = restored(state, (wanted, spec), current.remove(&wanted.name));
+        // The spec would show the deployer what an admin has kept from them.
+        if is_confined && !wanted.is_owned && member.state != MemberState::Unchanged {
+            return Err(ControlError::Forbidden(format!(
+                "service {:?} did not belong to your stack in release {}, so only an admin may \
+                 return to it",
+                wanted.name, target.number
+            )));
+        }
+        members.push(member);
+    }
+    let releases = state.releases_of(target.stack());
+    for mut member in current.into_values() {
+        let is_deployed_in = |release: &&Arc<Release>| {
+            let known = release.member(&member.name);
+            release.number > target.number && known.is_some_and(|m| m.action != MemberAction::Keep)
+        };
+        // A service that no release has deployed is not the stack's to remove.
+        match (releases.iter().any(is_deployed_in), member.runs_once) {
+            (false, _) => {}
+            (true, true) => member.state = MemberState::KeptJob,
+            (true, false) => {
+                (member.action, member.state) = (MemberAction::Remove, MemberState::Waiting);
+                member.before = member.spec.take();
+            }
+        }
+        members.push(member);
+    }
+    Ok(members)
+}
+
+/// Returns the member that gives a service the spec that it had in an earlier release.
+fn restored(
+    state: &State,
+    (wanted, spec): (&Member, &Arc<ServiceSpec>),
+    current: Option<Member>,
+) -> Member {
+    let service = service_named(state, &wanted.name);
+    let mut spec = ServiceSpec::clone(spec);
+    keep_replicas(service.map(|service| &*service.spec), &mut spec);
+    let is_settled = service.is_some_and(|service| {
+        let update = service.update_status.as_ref();
+        is_same(&service.spec, &spec) && update.is_none_or(|status| status.state.is_over())
+    });
+    if let Some(current) = current.filter(|_| is_settled) {
+        return current;
+    }
+    if let Some(container) = spec.task.container_mut() {
+        let stored = service.and_then(|service| service.spec.task.container());
+        container.pull_options = stored.and_then(|stored| stored.pull_options.clone());
+    }
+    let (action, progress) = match service {
+        Some(_) if wanted.runs_once => (MemberAction::Keep, MemberState::KeptJob),
+        None if wanted.runs_once => (MemberAction::Remove, MemberState::KeptJob),
+        Some(_) => (MemberAction::Update, MemberState::Waiting),
+        None => (MemberAction::Create, MemberState::Waiting),
+    };
+    Member {
+        // The placeholder keeps the current login only if it is for the image's registry.
+        spec: Some(registry_login::hidden(&Arc::new(spec))),
+        action,
+        state: progress,
+        is_owned: wanted.is_owned,
+        runs_once: wanted.runs_once,
+        ..start::new_member(&wanted.name)
+    }
+}
+
+fn data_warning(state: &State, member: &Member) -> Option<String> {
+    let (service, spec) = (service_named(state, &member.name)?, member.spec.as_ref()?);
+    let is_downgrade = image_of(&service.spec) != image_of(spec);
+    (is_downgrade && data::has_data(state, &service.spec)).then(|| {
+        format!(
+            "service {} returns to an earlier image, and its volumes stay as the later one has \
+             written them",
+            member.name
+        )
+    })
+}

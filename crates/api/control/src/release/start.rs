@@ -1,0 +1,316 @@
+//! Checks and records a new release.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Key, Record, State};
+use types::id::ReleaseId;
+use types::level::RELEASES;
+use types::naming::STACK_LABEL;
+use types::release::{
+    Member, MemberAction, MemberState, Origin, Policy, RELEASE_BYTES_MAX, RELEASES_KEPT, Release,
+    ReleaseState,
+};
+use types::service::UpdateState;
+use types::{Annotations, Entropy, Meta, Service, ServiceSpec, Timestamp};
+use wire::swarm::v1 as pb;
+
+use super::editor::Editor;
+use super::{
+    Result, active, close, data, encoded_bytes, forward, interrupt, last_good, service_named,
+    summary,
+};
+use crate::access::Principal;
+use crate::error::ControlError;
+use crate::image::registry_login;
+use crate::{crud, service};
+
+/// The maximum length of a stack's name, a user's name and a revision.
+const TEXT_CHARS_MAX: usize = 128;
+
+/// Who starts a release.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    /// The name for the history.
+    pub name: String,
+    /// What the caller may do.
+    pub principal: Principal,
+}
+
+/// Records a deploy, which supersedes the release that is under way.
+///
+/// # Errors
+/// If the stack has had a release since the caller looked, or a change would be rejected.
+pub fn start(
+    draft: &mut Draft,
+    request: &pb::StartReleaseRequest,
+    caller: &Caller,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::Release> {
+    let (state, stack) = (draft.state().clone(), request.stack.as_str());
+    let mut release = new_release(&state, stack, caller, entropy)?;
+    if release.number - 1 != request.after {
+        return Err(ControlError::Outdated(format!(
+            "stack {stack} has had another release in the meantime"
+        )));
+    }
+    release.revision = printable(&request.revision);
+    release.policy = request.policy.unwrap_or_default().into();
+    release.members = members(&state, request)?;
+    if release.number == 1 && services_of(&state, stack).next().is_some() {
+        record_baseline(draft, &release, entropy)?;
+        release.number = 2;
+    }
+    // A stack that has never worked has nothing to return to.
+    release.policy.rolls_back &= last_good(draft.state(), stack).is_some();
+    match active(&state, stack).filter(|active| repeats(&release, active)) {
+        Some(active) => Ok(summary::of(&state, active)),
+        None => record(draft, release, entropy),
+    }
+}
+
+/// Returns the next release of a stack, without services.
+pub(super) fn new_release(
+    state: &State,
+    stack: &str,
+    caller: &Caller,
+    entropy: &mut dyn Entropy,
+) -> Result<Release> {
+    crud::require_level(state, RELEASES, "a release")?;
+    if stack.is_empty() || printable(stack) != stack {
+        let text = format!("stack: must have 1 to {TEXT_CHARS_MAX} printable characters");
+        return Err(ControlError::Argument(text));
+    }
+    caller.principal.require_stack(state, stack)?;
+    Ok(Release {
+        id: ReleaseId::random(entropy),
+        meta: Meta::default(),
+        annotations: Annotations::named(stack),
+        number: state.releases_of(stack).first().map_or(0, |r| r.number) + 1,
+        user: printable(&caller.name),
+        is_confined: caller.principal != Principal::Unrestricted,
+        revision: String::new(),
+        origin: Origin::Deploy,
+        policy: Policy::default(),
+        state: ReleaseState::Deploying,
+        message: String::new(),
+        finished_at: Timestamp::ZERO,
+        members: Vec::new(),
+    })
+}
+
+pub(super) fn printable(text: &str) -> String {
+    let chars = text.chars().filter(|c| !types::text::is_control(*c));
+    chars.take(TEXT_CHARS_MAX).collect()
+}
+
+fn services_of<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
+    state.services().iter().filter(move |service| {
+        let label = service.spec.annotations.labels.get(STACK_LABEL);
+        label.is_some_and(|label| label == stack)
+    })
+}
+
+/// Returns the services of a stack as members that do not change, by name.
+pub(super) fn current_members(state: &State, stack: &str) -> BTreeMap<String, Member> {
+    let good = last_good(state, stack);
+    let member = |service: &Arc<Service>| {
+        let known = good.and_then(|good| good.member(service.name()));
+        Member {
+            spec: Some(service.spec.clone()),
+            is_owned: is_owned(state, stack, service),
+            runs_once: data::runs_once(state, service) || known.is_some_and(|m| m.runs_once),
+            ..new_member(service.name())
+        }
+    };
+    let members = services_of(state, stack).map(member);
+    members.map(|m| (m.name.clone(), m)).collect()
+}
+
+pub(super) fn new_member(name: &str) -> Member {
+    Member {
+        name: name.to_owned(),
+        spec: None,
+        before: None,
+        action: MemberAction::Keep,
+        state: MemberState::Unchanged,
+        error: String::new(),
+        is_owned: false,
+        keeps_failure: false,
+        runs_once: false,
+    }
+}
+
+fn is_owned(state: &State, stack: &str, service: &Service) -> bool {
+    let record = state.stack(stack);
+    record.is_some_and(|record| record.owned.services.contains(&service.id))
+}
+
+/// Returns the members of a deploy: first those that it changes, in the order of the request.
+fn members(state: &State, request: &pb::StartReleaseRequest) -> Result<Vec<Member>> {
+    let mut rest = current_members(state, &request.stack);
+    let superseded = active(state, &request.stack).map(|release| &**release);
+    let mut members: Vec<Member> = Vec::new();
+    let mut bytes = 0;
+    for wanted in &request.services {
+        let spec = service::spec(wanted.spec.clone())?;
+        bytes += encoded_bytes(&spec);
+        check_size(bytes)?;
+        let name = spec.annotations.name.as_str();
+        if members.iter().any(|member| member.name == name) {
+            let text = format!("services: {name:?} is listed twice");
+            return Err(ControlError::Argument(text));
+        }
+        let mut member = rest.remove(name).unwrap_or_else(|| new_member(name));
+        let old = service_named(state, name);
+        member.action = old.map_or(MemberAction::Create, |_| MemberAction::Update);
+        member.before = old.and_then(|old| restore_point(state, old, superseded));
+        member.runs_once |= data::is_one_time_job(&spec);
+        (member.state, member.keeps_failure) = (MemberState::Waiting, wanted.keeps_failure);
+        member.spec = Some(spec.into());
+        members.push(member);
+    }
+    for mut member in request.remove.iter().filter_map(|name| rest.remove(name)) {
+        (member.action, member.state) = (MemberAction::Remove, MemberState::Waiting);
+        member.before = member.spec.take();
+        members.push(member);
+    }
+    for mut member in rest.into_values() {
+        if request.unchanged.contains(&member.name) {
+            member.state = MemberState::Deploying;
+        }
+        // What the superseded release has changed is undone with this one.
+        if let Some(old) = service_named(state, &member.name)
+            && unfinished_change(old, superseded).is_some()
+        {
+            member.before = restore_point(state, old, superseded);
+            member.action = MemberAction::Update;
+            if member.state == MemberState::Unchanged {
+                member.state = MemberState::Deployed;
+            }
+        }
+        members.push(member);
+    }
+    Ok(members)
+}
+
+/// Returns the change that a superseded release has made to a service, unless it has been undone.
+fn unfinished_change<'a>(service: &Service, superseded: Option<&'a Release>) -> Option<&'a Member> {
+    let member = superseded?.member(service.name())?;
+    let is_made = matches!(
+        member.state,
+        MemberState::Deploying | MemberState::Deployed | MemberState::Failed
+    );
+    let is_deploy = superseded?.origin == Origin::Deploy;
+    (is_made && is_deploy && member.action != MemberAction::Keep).then_some(member)
+}
+
+/// Returns the spec that an automatic rollback restores, or `None` if it removes the service. A
+/// spec whose update has not completed is not known to work.
+fn restore_point(
+    state: &State,
+    service: &Service,
+    superseded: Option<&Release>,
+) -> Option<Arc<ServiceSpec>> {
+    let update = service.update_status.as_ref().map(|status| status.state);
+    let is_unproven = matches!(update, Some(UpdateState::Updating | UpdateState::Paused));
+    let earlier = match (
+        unfinished_change(service, superseded),
+        &service.previous_spec,
+    ) {
+        (Some(member), _) => member.before.clone(),
+        (None, Some(previous)) if is_unproven => Some(previous.clone()),
+        (None, _) => return Some(service.spec.clone()),
+    };
+    match data::may_have_upgraded(state, service, earlier.as_deref()) {
+        true => Some(service.spec.clone()),
+        false => earlier,
+    }
+}
+
+/// Returns whether a deploy asks for nothing but what the release under way is already doing.
+fn repeats(new: &Release, active: &Release) -> bool {
+    // Comparing logins would confirm a deployer's guess at a password.
+    let has_login = |spec: &Arc<ServiceSpec>| registry_login::of(spec).is_some();
+    let is_repeated = |member: &Member| {
+        let known = active.member(&member.name);
+        known.is_some_and(|known| known.spec == member.spec && known.state != MemberState::Failed)
+    };
+    active.state == ReleaseState::Deploying
+        && active.policy.rolls_back == new.policy.rolls_back
+        && !(new.is_confined && new.specs().any(has_login))
+        && new.members.iter().all(is_repeated)
+}
+
+/// Records the services that a stack has before its first release, so that it can return to them.
+fn record_baseline(draft: &mut Draft, first: &Release, entropy: &mut dyn Entropy) -> Result<()> {
+    let members = current_members(draft.state(), first.stack());
+    let mut baseline = Release {
+        id: ReleaseId::random(entropy),
+        user: String::new(),
+        revision: String::new(),
+        origin: Origin::Baseline,
+        policy: Policy::default(),
+        members: members.into_values().collect(),
+        ..first.clone()
+    };
+    close(&mut baseline, ReleaseState::Deployed, draft.state().time());
+    crud::run(draft, Action::Create(baseline.into()))
+}
+
+fn check_size(bytes: usize) -> Result<()> {
+    match bytes <= RELEASE_BYTES_MAX {
+        true => Ok(()),
+        false => Err(ControlError::TooLarge(format!(
+            "the old and new specs of a release can have at most {} KiB together",
+            RELEASE_BYTES_MAX >> 10
+        ))),
+    }
+}
+
+/// Tries all changes of a release on a copy of the state, and gives it the specs as they would be
+/// stored.
+fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Result<()> {
+    check_size(release.specs().map(|spec| encoded_bytes(spec)).sum())?;
+    let mut editor = Editor::new(Draft::new(state, state.time()), release, entropy);
+    let all = 0..release.members.len();
+    let edits: Vec<_> = all.filter_map(|at| forward::edit(release, at)).collect();
+    let changed: Vec<_> = edits.iter().map(|(at, _)| *at).collect();
+    if let Some(((at, _), error)) = editor.apply_all(release, edits).into_iter().next() {
+        let text = format!("service {}: {error}", release.members[at].name);
+        return Err(match error {
+            ControlError::Forbidden(_) => ControlError::Forbidden(text),
+            _ => ControlError::Precondition(text),
+        });
+    }
+    let (after, stack) = (editor.draft.state(), release.stack().to_owned());
+    for at in changed {
+        let member = &mut release.members[at];
+        if let Some(service) = service_named(after, &member.name) {
+            member.spec = Some(service.spec.clone());
+            member.is_owned = is_owned(after, &stack, service);
+        }
+    }
+    Ok(())
+}
+
+/// Checks and records a release, and deletes those that are no longer kept.
+pub(super) fn record(
+    draft: &mut Draft,
+    mut release: Release,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::Release> {
+    check(draft.state(), &mut release, entropy)?;
+    let stack = release.stack().to_owned();
+    let why = format!("release {} superseded it", release.number);
+    interrupt(draft, &stack, &why)?;
+    let release = crud::create(draft, release, State::releases)?;
+    let state = draft.state().clone();
+    let good = last_good(&state, &stack).map(|good| good.id);
+    for old in state.releases_of(&stack).into_iter().skip(RELEASES_KEPT) {
+        if Some(old.id) != good {
+            crud::remove(draft, Key::Release(old.id))?;
+        }
+    }
+    Ok(summary::of(draft.state(), &release))
+}

@@ -1,0 +1,128 @@
+//! Releases as API clients see them. The specs themselves never leave the managers.
+
+use std::collections::BTreeSet;
+
+use cluster_state::State;
+use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
+use wire::swarm::v1 as pb;
+
+use super::{Result, find, image_of, last_good, rollback, service_named};
+
+/// Lists the releases of a stack, newest first.
+pub fn list(state: &State, stack: &str) -> Vec<pb::Release> {
+    let all = state.releases_of(stack).into_iter();
+    all.map(|release| of(state, release)).collect()
+}
+
+/// Returns one release.
+///
+/// # Errors
+/// If it is not kept.
+pub fn get(state: &State, stack: &str, number: u64) -> Result<pb::Release> {
+    find(state, stack, number).map(|release| of(state, release))
+}
+
+pub(super) fn of(state: &State, release: &Release) -> pb::Release {
+    let containers = release.specs().filter_map(|spec| spec.task.container());
+    let secrets = containers.flat_map(|container| &container.secrets);
+    let secrets: BTreeSet<_> = secrets.map(|secret| secret.secret_name.clone()).collect();
+    let service = |member: &Member| pb::ReleaseService {
+        name: member.name.clone(),
+        image: member.spec.as_deref().map_or("", image_of).to_owned(),
+        action: pb::ReleaseAction::from(member.action).into(),
+        state: pb::ReleaseServiceState::from(member.state).into(),
+        error: member.error.clone(),
+        service_id: service_named(state, &member.name).map_or(String::new(), |s| s.id.to_string()),
+    };
+    pb::Release {
+        stack: release.stack().to_owned(),
+        number: release.number,
+        started_at_ns: release.meta.created_at.0,
+        finished_at_ns: release.finished_at.0,
+        user: release.user.clone(),
+        revision: release.revision.clone(),
+        origin: pb::ReleaseOrigin::from(release.origin).into(),
+        rollback_to: match release.origin {
+            Origin::Rollback(number) => number,
+            Origin::Deploy | Origin::Baseline => 0,
+        },
+        state: pb::ReleaseState::from(release.state).into(),
+        outcome: outcome(release).to_owned(),
+        failure: failure(release),
+        notes: notes(release),
+        services: release.members.iter().map(service).collect(),
+        is_current: last_good(state, release.stack()).is_some_and(|good| good.id == release.id),
+        obstacle: rollback::obstacle(state, release).unwrap_or_default(),
+        secrets: secrets.into_iter().collect(),
+    }
+}
+
+fn outcome(release: &Release) -> &'static str {
+    match release.state {
+        ReleaseState::Deploying => "deploying",
+        ReleaseState::RollingBack => "rolling back",
+        ReleaseState::Deployed => "deployed",
+        ReleaseState::Failed => "failed",
+        ReleaseState::RolledBack => "rolled back",
+        ReleaseState::Interrupted => "interrupted",
+    }
+}
+
+fn failure(release: &Release) -> String {
+    let failed = release.members.iter().filter(|m| !m.error.is_empty());
+    let errors = failed.map(|member| format!("service {}: {}", member.name, member.error));
+    let is_interrupted = release.state == ReleaseState::Interrupted;
+    let cause = is_interrupted.then(|| release.message.clone());
+    let all: Vec<_> = cause.into_iter().chain(errors).collect();
+    all.join("; ")
+}
+
+/// Says which services are not where the outcome suggests, and why.
+fn notes(release: &Release) -> Vec<String> {
+    let mut notes: Vec<_> = release.members.iter().filter_map(note).collect();
+    if !matches!(
+        release.state,
+        ReleaseState::Failed | ReleaseState::Interrupted
+    ) {
+        return notes;
+    }
+    if release.state == ReleaseState::Failed && !release.message.is_empty() {
+        notes.push(format!("it was not rolled back: {}", release.message));
+    }
+    let mut list = |what: &str, states: &[MemberState]| {
+        let changed = (release.members.iter()).filter(|m| m.action != MemberAction::Keep);
+        let members = changed.filter(|member| states.contains(&member.state));
+        let names: Vec<_> = members.map(|member| member.name.as_str()).collect();
+        notes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
+    };
+    let changed = [
+        MemberState::Deploying,
+        MemberState::Deployed,
+        MemberState::Failed,
+    ];
+    list("changed by this release", &changed);
+    let undone = [MemberState::RollingBack, MemberState::RolledBack];
+    list("rolled back", &undone);
+    let waiting = [MemberState::Waiting];
+    list("not deployed, and left as they were", &waiting);
+    notes
+}
+
+fn note(member: &Member) -> Option<String> {
+    let name = &member.name;
+    Some(match (member.state, member.action) {
+        (MemberState::KeptForData, _) => format!(
+            "service {name} was not rolled back: its new image has started on its data, which the \
+             earlier image may not be able to read"
+        ),
+        (MemberState::KeptJob, MemberAction::Remove) => {
+            format!("job {name} stays removed, because creating it would run it")
+        }
+        (MemberState::KeptJob, _) => format!(
+            "job {name} has run in its later version; what it did, such as a migration, is not \
+             undone, and it is not run again"
+        ),
+        (MemberState::RollbackFailed, _) => format!("service {name} could not be rolled back"),
+        _ => return None,
+    })
+}

@@ -1,0 +1,1 @@
+//! Tests of releases, on a cluster in memory with all stages.

@@ -1,0 +1,57 @@
+//! Returns a service to a spec from one of its stack's releases.
+
+use cluster_state::{Draft, State};
+use types::service::{UpdateState, UpdateStatus};
+use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
+
+use super::{Result, check_update, scaling};
+use crate::crud;
+use crate::image::registry_login;
+
+/// Starts a rollback to `spec`, which follows the rollback policy and has no canaries.
+///
+/// After a failure, the rollback target becomes `spec` too. A script that answers a failed deploy
+/// with `service rollback` then stays on the good version.
+pub(crate) fn restore(
+    draft: &mut Draft,
+    old: &Service,
+    mut spec: ServiceSpec,
+    (origin, message): (UpdateOrigin, &str),
+) -> Result<()> {
+    let now = draft.state().time();
+    scaling::keep_replicas(Some(&old.spec), &mut spec);
+    registry_login::resolve(Some(old), &mut spec);
+    if old.spec.options.schedule.is_some() {
+        // A different number would run the job out of turn.
+        spec.task.force_update = old.spec.task.force_update;
+    }
+    // Without the label, the tasks would start on empty volumes.
+    if volume_claims::has_image_volumes(draft.state(), &old.spec)
+        && let Some(container) = spec.task.container_mut()
+    {
+        let label = types::image_volume::LABEL.to_owned();
+        container.labels.insert(label, true.to_string());
+    }
+    check_update(draft.state(), old, &spec)?;
+    let mut service = old.clone();
+    let is_previous = old.previous_spec.as_deref() == Some(&spec);
+    let known_version = old.previous_spec_version.filter(|_| is_previous);
+    service.spec_version = known_version.unwrap_or(old.meta.version);
+    service.spec = spec.into();
+    let target = match origin {
+        UpdateOrigin::Failure => &service,
+        _ => old,
+    };
+    let target = (Some(target.spec.clone()), Some(target.spec_version));
+    (service.previous_spec, service.previous_spec_version) = target;
+    service.update_status = Some(UpdateStatus {
+        state: UpdateState::RollbackStarted,
+        started_at: now,
+        completed_at: Timestamp::ZERO,
+        message: message.to_owned(),
+        stated_origin: Some(origin),
+        canary: <_>::default(),
+    });
+    service.job_status = orchestrator::job_after_update(old, &service.spec, now);
+    crud::update(draft, service, State::services).map(drop)
+}
