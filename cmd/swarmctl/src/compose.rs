@@ -3,8 +3,10 @@
 mod build;
 mod config;
 mod down;
+mod history;
 mod ps;
 pub(crate) mod report;
+mod rollback;
 mod up;
 mod volumes;
 
@@ -58,6 +60,10 @@ enum Command {
     Up(up::UpArgs),
     /// Remove the services, networks, secrets and configs of the project
     Down(down::DownArgs),
+    /// List the releases of the project, or show one
+    History(history::HistoryArgs),
+    /// Return the project to an earlier release
+    Rollback(rollback::RollbackArgs),
     /// List the tasks of the project
     Ps(ps::PsArgs),
     /// Show the output of the services
@@ -95,6 +101,10 @@ pub(crate) async fn run(
         Command::Up(args) => Box::pin(up::run(connect().await, &project, &args, dry_run)).await,
         Command::Down(args) => {
             Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::History(args) => Box::pin(history::run(&connect().await?, &project, &args)).await,
+        Command::Rollback(args) => {
+            Box::pin(rollback::run(&connect().await?, &project, &args, dry_run)).await
         }
         Command::Ps(args) => Box::pin(ps::run(&connect().await?, &project, &args)).await,
         Command::Logs { args, services } => {

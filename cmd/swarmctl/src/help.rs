@@ -36,6 +36,10 @@ compose up -d
 compose up -d --build
 compose up --dry-run --remove-orphans
 compose logs --follow --tail 10 web
+compose history
+compose history 4
+compose rollback
+compose rollback 4
 stack deploy -c compose.yaml -c production.yaml shop
 stack deploy --dry-run --prune shop
 image push shop/web:1.4

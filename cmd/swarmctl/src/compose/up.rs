@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
+use deploy::release::with_lease;
 use deploy::{Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
@@ -31,6 +32,9 @@ pub(super) struct UpArgs {
     /// Return as soon as the cluster has accepted all changes
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
+    /// Leave a release that fails as it is, instead of rolling it back
+    #[arg(long)]
+    no_rollback: bool,
     /// Remove services of the project that the files do not declare
     #[arg(long)]
     remove_orphans: bool,
@@ -66,7 +70,7 @@ pub(super) struct UpArgs {
     services: Vec<String>,
 }
 
-fn seconds(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
     let whole = text
         .parse::<u32>()
         .ok()
@@ -94,6 +98,7 @@ impl UpArgs {
             },
             with_registry_auth: self.with_registry_auth,
             force: self.force_recreate,
+            rolls_back: !self.no_rollback,
         }
     }
 }
@@ -127,20 +132,24 @@ pub(super) async fn run(
             .iter()
             .try_for_each(|line| out::print(&out::escape::line(line)));
     };
-    Box::pin(build::run(client, &stack, builds)).await?;
     let attached = stack.services.iter().filter(|service| service.is_attached);
     let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
     let (name, began) = (stack.name.clone(), out::human::now());
-    let plan = Plan::prepare(client, stack, options).await?;
-    warn_of_orphans(&plan, args);
     let wait = WaitArgs {
         detach: args.no_wait,
         timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
         quiet: args.quiet_pull,
     };
-    let subject = Box::pin(plan.subject(client)).await;
-    let change = apply(client, plan, take_over, &wait);
-    Box::pin(report.follow(client, subject, &wait, change)).await?;
+    // The lease covers the build, whose push moves the tags that another deploy may be reading.
+    let change = Box::pin(async {
+        Box::pin(build::run(client, &stack, builds)).await?;
+        let plan = Plan::prepare(client, stack, options).await?;
+        warn_of_orphans(&plan, args);
+        let subject = Box::pin(plan.subject(client)).await;
+        let change = apply(client, plan, take_over, &wait);
+        Box::pin(report.follow(client, subject, &wait, change)).await
+    });
+    Box::pin(with_lease(client, (&name, wait.timeout), change)).await?;
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
     }
@@ -162,13 +171,12 @@ async fn apply(
     wait: &WaitArgs,
 ) -> Result<Option<u64>> {
     match take_over {
-        Some(take_over) => Box::pin(take_over.run(plan, wait)).await?,
+        Some(take_over) => Box::pin(take_over.run(plan, wait)).await,
         None => {
             plan.warn_of_docker_compose(client).await;
-            Box::pin(plan.apply(client, wait)).await?;
+            Box::pin(plan.apply(client, wait)).await
         }
     }
-    Ok(None)
 }
 
 async fn read(

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
+use deploy::release::with_lease;
 use deploy::{Plan, Report};
 
 use crate::client::Client;
@@ -91,6 +92,7 @@ impl DeployArgs {
             pull: Some(self.pull()),
             with_registry_auth: self.with_registry_auth,
             force: false,
+            rolls_back: false,
         }
     }
 }
@@ -101,10 +103,14 @@ impl DeployArgs {
 /// Fails if a file is invalid, an object is rejected, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let report = Report::begin(args.wait.quiet);
-    let plan = Plan::prepare(client, read(args)?, args.options()).await?;
-    let subject = Box::pin(plan.subject(client)).await;
-    let change = async { plan.apply(client, &args.wait).await.map(|()| None) };
-    Box::pin(report.follow(client, subject, &args.wait, change)).await
+    let stack = read(args)?;
+    let change = Box::pin(async {
+        let plan = Plan::prepare(client, stack, args.options()).await?;
+        let subject = Box::pin(plan.subject(client)).await;
+        let change = plan.apply(client, &args.wait);
+        Box::pin(report.follow(client, subject, &args.wait, change)).await
+    });
+    Box::pin(with_lease(client, (&args.stack, args.wait.timeout), change)).await
 }
 
 /// Reads and validates the files before anything is created.

@@ -27,8 +27,8 @@ use types::release::{Member, Release, ReleaseState};
 use types::{Service, ServiceSpec, Timestamp};
 
 pub use self::compare::compare;
-pub(crate) use self::editor::REJECTED;
-pub use self::keeper::{ReleaseKeeper, stages};
+pub use self::editor::REJECTED;
+pub use self::keeper::{CRASH_LOOP, ReleaseKeeper, stages};
 pub use self::lease::{LEASE_TIME, Leases};
 pub use self::rollback::roll_back;
 pub use self::start::{Caller, start};

@@ -18,15 +18,33 @@ use crate::preserve::refreshes_login;
 
 impl Plan {
     /// Creates and updates the objects that differ, then waits as `wait` specifies. A job that an
-    /// update depends on is always awaited.
+    /// update depends on is always awaited. Returns the number of the release, if there is one.
     ///
     /// # Errors
     /// If the cluster refuses a change, or a service does not converge.
-    pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<()> {
+    pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
         Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
         if !self.host_paths.is_empty() {
             Box::pin(self.choose_nodes_again(client)).await?;
         }
+        Box::pin(self.create_resources(client)).await?;
+        let release = Box::pin(self.release(client, wait)).await?;
+        if release.is_none() {
+            Box::pin(self.apply_in_waves(client, wait)).await?;
+        }
+        Box::pin(self.finish(client)).await;
+        if !wait.detach && !wait.quiet {
+            let worst = worst_case::of(client, &self.stack.name).await;
+            if let Some(worst) = worst.filter(|worst| worst.is_notable) {
+                out::note(&worst.line);
+            }
+        }
+        Ok(release)
+    }
+
+    /// Sends the services one by one. This serves clusters without releases, and deploys that only
+    /// run jobs again.
+    async fn apply_in_waves(&self, client: &Client, wait: &WaitArgs) -> Result<()> {
         let orphans: Vec<_> = self
             .orphans()
             .filter(|_| self.options.prune)
@@ -40,7 +58,6 @@ impl Plan {
         let pruned = service::remove_all(client, &orphans, &detached).await;
         let replaced: Vec<_> = self.replaced.iter().map(|s| s.name().to_owned()).collect();
         service::remove_all(client, &replaced, &detached).await?;
-        Box::pin(self.create_resources(client)).await?;
         // The timeout is for all waits together.
         let mut waited = Duration::ZERO;
         let remaining = |detach, waited| WaitArgs {
@@ -72,15 +89,7 @@ impl Plan {
         }
         pruned?;
         let (targets, rest) = (open.into_values().collect(), remaining(wait.detach, waited));
-        wait::converge(client, targets, &rest).await?;
-        Box::pin(self.finish(client)).await;
-        if !wait.detach && !wait.quiet {
-            let worst = worst_case::of(client, &self.stack.name).await;
-            if let Some(worst) = worst.filter(|worst| worst.is_notable) {
-                out::note(&worst.line);
-            }
-        }
-        Ok(())
+        wait::converge(client, targets, &rest).await
     }
 
     /// Does what follows a deploy, and cannot fail it.
@@ -190,7 +199,7 @@ impl Plan {
 
 /// Returns whether to send the login to a service that is otherwise unchanged. A job without a
 /// schedule does not get it, because any update would start its run again.
-fn needs_login(service: &api::Service, spec: &api::ServiceSpec) -> bool {
+pub(crate) fn needs_login(service: &api::Service, spec: &api::ServiceSpec) -> bool {
     refreshes_login(service, spec)
         && (!mode::is_job(spec.mode.as_ref()) || options::read(spec).0.schedule.is_some())
 }

@@ -110,6 +110,11 @@ impl Plan {
         Ok(())
     }
 
+    /// Returns whether [`Self::name_image_volumes`] moves data for this spec.
+    pub(crate) fn adopts_volumes(&self, service: &str, spec: &ServiceSpec) -> bool {
+        has_label(spec) && self.unnamed.get(service).is_some_and(|all| !all.is_empty())
+    }
+
     /// Gives names to the anonymous volumes of a service's tasks, just before `spec` replaces them.
     /// A running container keeps its directory when that is renamed.
     pub(crate) async fn name_image_volumes(

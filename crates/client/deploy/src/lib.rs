@@ -15,6 +15,7 @@ mod order;
 mod places;
 mod plan;
 mod preserve;
+pub mod release;
 mod remove;
 mod replace;
 mod report;

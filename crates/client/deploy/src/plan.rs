@@ -46,6 +46,8 @@ pub struct Options {
     pub with_registry_auth: bool,
     /// Whether tasks are replaced even if nothing has changed.
     pub force: bool,
+    /// Whether the cluster undoes a release that fails.
+    pub rolls_back: bool,
 }
 
 /// The maximum number of concurrent image lookups.

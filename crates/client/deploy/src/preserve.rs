@@ -129,7 +129,12 @@ pub(crate) fn is_up_to_date(service: &Service, spec: &ServiceSpec) -> bool {
     let update = service.update_status.as_ref();
     let is_equal =
         normalized(spec).is_some_and(|new| Some(new) == service.spec.as_ref().and_then(normalized));
-    update.is_none_or(|update| update.state() == UpdateState::Completed)
+    // After its own failure action, a service has no previous spec, and reports that failure.
+    let has_succeeded = |state| {
+        state == UpdateState::Completed
+            || (state == UpdateState::RollbackCompleted && service.previous_spec.is_some())
+    };
+    update.is_none_or(|update| has_succeeded(update.state()))
         && (is_equal || refreshes_login(service, spec))
 }
 

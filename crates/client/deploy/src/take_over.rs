@@ -255,7 +255,7 @@ impl<'a> TakeOver<'a> {
     ///
     /// # Errors
     /// The cause of the failure, and what became of the project.
-    pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<()> {
+    pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<Option<u64>> {
         let wait = WaitArgs {
             timeout: wait.timeout.or(Some(DEPLOY_TIMEOUT)),
             ..wait.clone()
@@ -267,9 +267,12 @@ impl<'a> TakeOver<'a> {
             result = Box::pin(self.replace(plan, &wait, &mut progress)) => result,
         };
         let (project, node) = (&self.stack, &self.node.name);
-        let Err(cause) = result else {
-            out::note(&format!("took over project {project} on node {node}"));
-            return Ok(());
+        let cause = match result {
+            Ok(release) => {
+                out::note(&format!("took over project {project} on node {node}"));
+                return Ok(release);
+            }
+            Err(cause) => cause,
         };
         out::note_with_hints(&format!("swarmctl: {cause}"));
         out::note(&format!("giving project {project} back to Docker Compose"));
@@ -292,7 +295,7 @@ impl<'a> TakeOver<'a> {
         mut plan: Plan,
         wait: &WaitArgs,
         progress: &mut Progress,
-    ) -> Result<()> {
+    ) -> Result<Option<u64>> {
         for one in &self.adoptions {
             if let Origin::Directory(path) = &one.origin {
                 plan.bind_in_place(&one.volume, path)?;

@@ -18,7 +18,7 @@ use crate::error::ControlError;
 use crate::service::{self, ServiceUpdate};
 
 /// The opening of the error of a service whose change was rejected.
-pub(crate) const REJECTED: &str = "the change was rejected";
+pub const REJECTED: &str = "the change was rejected";
 
 /// A change of one service.
 #[derive(Debug, Clone)]
@@ -98,6 +98,11 @@ impl<'a> Editor<'a> {
     }
 }
 
+/// Returns whether a service becomes a job or the reverse, which an update cannot do.
+fn changes_kind(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.mode.is_job() != new.mode.is_job() && old.mode.is_global() == new.mode.is_global()
+}
+
 fn run(
     draft: &mut Draft,
     release: &Release,
@@ -105,7 +110,13 @@ fn run(
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
     let (name, now) = (&release.members[*at].name, draft.state().time());
-    match (edit, service_named(draft.state(), name).cloned()) {
+    let mut old = service_named(draft.state(), name).cloned();
+    if let Edit::Deploy(spec) | Edit::Restore(spec, _) = edit
+        && let Some(replaced) = old.take_if(|old| changes_kind(&old.spec, spec))
+    {
+        crud::remove(draft, Key::Service(replaced.id))?;
+    }
+    match (edit, old) {
         (Edit::Remove, Some(old)) => crud::remove(draft, Key::Service(old.id)),
         (Edit::Remove, None) => Err(ControlError::not_found(Kind::Service, name)),
         (Edit::Deploy(spec), None) => {

@@ -137,6 +137,9 @@ fn after_failures(release: &mut Release) -> ReleaseState {
 
 /// Makes the changes that wait for nothing.
 fn send(editor: &mut Editor<'_>, release: &mut Release, ready: &BTreeSet<usize>) {
+    if !(release.members.iter()).any(|member| member.state == MemberState::Waiting) {
+        return;
+    }
     let held = order::held(release, ready);
     let due = (0..release.members.len()).filter(|at| !held.contains(at));
     let edits: Vec<_> = due.filter_map(|at| edit(release, at)).collect();

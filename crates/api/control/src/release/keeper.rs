@@ -16,6 +16,9 @@ use super::monitor::{Monitor, Verdict};
 use super::{forward, service_named, undo};
 use crate::crud;
 
+/// The opening of the error of a service whose tasks are restarted again and again.
+pub const CRASH_LOOP: &str = "its tasks keep ending";
+
 /// Creates all stages of a leader. The releases come first, so that the orchestrator acts on their
 /// changes in the same pass.
 pub fn stages(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
@@ -193,7 +196,7 @@ impl Watch {
         for (key, service) in &open {
             let monitor = &self.monitors[key];
             let why = if now >= grace_end && monitor.is_in_crash_loop(service) {
-                "its tasks keep ending"
+                CRASH_LOOP
             } else if stall_at.is_some_and(|at| at <= now) {
                 "it did not converge within its deadline"
             } else {

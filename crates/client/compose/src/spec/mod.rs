@@ -57,6 +57,8 @@ pub use types::seed::DIRECTORY_LABEL;
 pub struct Stack {
     /// The name of the stack.
     pub name: String,
+    /// The project's directory.
+    pub dir: std::path::PathBuf,
     /// The networks to create for the stack. External networks are not listed.
     pub networks: Vec<Network>,
     /// The file, line and key that declare each external network, by its name in the cluster.
@@ -105,6 +107,8 @@ pub struct Service {
     pub pull: Option<Pull>,
     /// Whether `compose up` shows its output.
     pub is_attached: bool,
+    /// Whether the file asks to pause or continue after a failure, instead of a rollback.
+    pub keeps_failure: bool,
     /// The flags of `service create` that give the same spec, for display.
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,
@@ -178,6 +182,7 @@ impl Stack {
         files.extend(notes.files.into_values());
         let mut stack = Self {
             name: project.name.clone(),
+            dir: project.dir.clone(),
             networks,
             external_networks: networks::external(&context)?,
             seeds: notes.seeds.into_values().collect(),

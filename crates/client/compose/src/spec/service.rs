@@ -193,6 +193,8 @@ impl Builder<'_> {
             spec,
             pull: self.pull,
             is_attached: self.field.boolean_of("attach", true).unwrap_or(true),
+            keeps_failure: (self.policies.update.failure_action.as_ref())
+                .is_some_and(|action| action != "rollback"),
             flags: self.flags,
             command: self.container.args,
             places: self.places,

@@ -244,7 +244,7 @@ async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
     committed.map(drop).map_err(failed)
 }
 
-/// Removes the archives of a stack that no service uses or can roll back to.
+/// Removes the archives of a stack that no service or kept release uses.
 pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
     let mut secrets = secrets_with(client, STACK_LABEL, stack).await?;
     secrets.retain(|secret| secret.labels.contains_key(SOURCE_LABEL));
@@ -256,7 +256,9 @@ pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
         .iter()
         .flat_map(|s| s.spec.iter().chain(&s.previous_spec));
     let used = specs.filter_map(container).flat_map(|c| &c.secrets);
-    let used: BTreeSet<_> = used.map(|secret| secret.secret_name.as_str()).collect();
+    let mut used: BTreeSet<_> = used.map(|secret| secret.secret_name.as_str()).collect();
+    let releases = crate::release::list(client, stack).await?;
+    used.extend(releases.iter().flat_map(|r| &r.secrets).map(String::as_str));
     for Entry { name, .. } in &secrets {
         if !used.contains(name.strip_suffix(CHECKSUM_SUFFIX).unwrap_or(name)) {
             Kind::Secret.remove(client, name).await?;

@@ -2,6 +2,7 @@
 
 mod convergence;
 pub mod removal;
+pub mod snapshot;
 mod view;
 mod watch;
 

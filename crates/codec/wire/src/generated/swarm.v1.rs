@@ -328,6 +328,196 @@ impl RepositoryIntegrity {
         }
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleasePolicy {
+    /// Whether a failure undoes the release.
+    #[prost(bool, tag = "1")]
+    pub rolls_back: bool,
+    /// Whether a service waits for the changed services that it needs to be healthy.
+    #[prost(bool, tag = "2")]
+    pub waits_for_health: bool,
+    /// For how long tasks that keep exiting do not fail the release.
+    #[prost(uint64, tag = "3")]
+    pub crash_loop_grace_secs: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseMemberRecord {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    /// What an automatic rollback restores. It is dropped when the release ends.
+    #[prost(message, optional, tag = "3")]
+    pub before: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    #[prost(enumeration = "ReleaseAction", tag = "4")]
+    pub action: i32,
+    #[prost(enumeration = "ReleaseServiceState", tag = "5")]
+    pub state: i32,
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "7")]
+    pub is_owned: bool,
+    #[prost(bool, tag = "8")]
+    pub keeps_failure: bool,
+    #[prost(bool, tag = "9")]
+    pub runs_once: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseOrigin {
+    Deploy = 0,
+    Rollback = 1,
+    /// The services that the stack had before its first recorded deploy.
+    Baseline = 2,
+}
+impl ReleaseOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Deploy => "RELEASE_ORIGIN_DEPLOY",
+            Self::Rollback => "RELEASE_ORIGIN_ROLLBACK",
+            Self::Baseline => "RELEASE_ORIGIN_BASELINE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_ORIGIN_DEPLOY" => Some(Self::Deploy),
+            "RELEASE_ORIGIN_ROLLBACK" => Some(Self::Rollback),
+            "RELEASE_ORIGIN_BASELINE" => Some(Self::Baseline),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseState {
+    Deploying = 0,
+    RollingBack = 1,
+    Deployed = 2,
+    /// It failed, and was not rolled back, or not completely.
+    Failed = 3,
+    RolledBack = 4,
+    /// A newer release or another change ended it.
+    Interrupted = 5,
+}
+impl ReleaseState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Deploying => "RELEASE_STATE_DEPLOYING",
+            Self::RollingBack => "RELEASE_STATE_ROLLING_BACK",
+            Self::Deployed => "RELEASE_STATE_DEPLOYED",
+            Self::Failed => "RELEASE_STATE_FAILED",
+            Self::RolledBack => "RELEASE_STATE_ROLLED_BACK",
+            Self::Interrupted => "RELEASE_STATE_INTERRUPTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_STATE_DEPLOYING" => Some(Self::Deploying),
+            "RELEASE_STATE_ROLLING_BACK" => Some(Self::RollingBack),
+            "RELEASE_STATE_DEPLOYED" => Some(Self::Deployed),
+            "RELEASE_STATE_FAILED" => Some(Self::Failed),
+            "RELEASE_STATE_ROLLED_BACK" => Some(Self::RolledBack),
+            "RELEASE_STATE_INTERRUPTED" => Some(Self::Interrupted),
+            _ => None,
+        }
+    }
+}
+/// What a release does with a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseAction {
+    Keep = 0,
+    Create = 1,
+    Update = 2,
+    Remove = 3,
+}
+impl ReleaseAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Keep => "RELEASE_ACTION_KEEP",
+            Self::Create => "RELEASE_ACTION_CREATE",
+            Self::Update => "RELEASE_ACTION_UPDATE",
+            Self::Remove => "RELEASE_ACTION_REMOVE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_ACTION_KEEP" => Some(Self::Keep),
+            "RELEASE_ACTION_CREATE" => Some(Self::Create),
+            "RELEASE_ACTION_UPDATE" => Some(Self::Update),
+            "RELEASE_ACTION_REMOVE" => Some(Self::Remove),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleaseServiceState {
+    Unchanged = 0,
+    /// The change has not been made. After the end of the release, it never will be.
+    Waiting = 1,
+    Deploying = 2,
+    Deployed = 3,
+    Failed = 4,
+    RollingBack = 5,
+    RolledBack = 6,
+    RollbackFailed = 7,
+    /// The rollback leaves it alone, because a new image has run on its data.
+    KeptForData = 8,
+    /// The rollback leaves it alone, because a change would run it again.
+    KeptJob = 9,
+}
+impl ReleaseServiceState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unchanged => "RELEASE_SERVICE_STATE_UNCHANGED",
+            Self::Waiting => "RELEASE_SERVICE_STATE_WAITING",
+            Self::Deploying => "RELEASE_SERVICE_STATE_DEPLOYING",
+            Self::Deployed => "RELEASE_SERVICE_STATE_DEPLOYED",
+            Self::Failed => "RELEASE_SERVICE_STATE_FAILED",
+            Self::RollingBack => "RELEASE_SERVICE_STATE_ROLLING_BACK",
+            Self::RolledBack => "RELEASE_SERVICE_STATE_ROLLED_BACK",
+            Self::RollbackFailed => "RELEASE_SERVICE_STATE_ROLLBACK_FAILED",
+            Self::KeptForData => "RELEASE_SERVICE_STATE_KEPT_FOR_DATA",
+            Self::KeptJob => "RELEASE_SERVICE_STATE_KEPT_JOB",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_SERVICE_STATE_UNCHANGED" => Some(Self::Unchanged),
+            "RELEASE_SERVICE_STATE_WAITING" => Some(Self::Waiting),
+            "RELEASE_SERVICE_STATE_DEPLOYING" => Some(Self::Deploying),
+            "RELEASE_SERVICE_STATE_DEPLOYED" => Some(Self::Deployed),
+            "RELEASE_SERVICE_STATE_FAILED" => Some(Self::Failed),
+            "RELEASE_SERVICE_STATE_ROLLING_BACK" => Some(Self::RollingBack),
+            "RELEASE_SERVICE_STATE_ROLLED_BACK" => Some(Self::RolledBack),
+            "RELEASE_SERVICE_STATE_ROLLBACK_FAILED" => Some(Self::RollbackFailed),
+            "RELEASE_SERVICE_STATE_KEPT_FOR_DATA" => Some(Self::KeptForData),
+            "RELEASE_SERVICE_STATE_KEPT_JOB" => Some(Self::KeptJob),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectRecord {
     /// Of a service that has an update status.
@@ -338,7 +528,7 @@ pub struct ObjectRecord {
     pub canary_phase: i32,
     #[prost(
         oneof = "object_record::Object",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 140, 141, 142, 143, 55, 56, 75, 76, 77"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 140, 141, 142, 143, 300, 55, 56, 75, 76, 77"
     )]
     pub object: ::core::option::Option<object_record::Object>,
 }
@@ -395,6 +585,8 @@ pub mod object_record {
         UserAuthority(super::UserAuthorityRecord),
         #[prost(message, tag = "143")]
         Webhook(super::WebhookRecord),
+        #[prost(message, tag = "300")]
+        Release(super::ReleaseRecord),
         #[prost(message, tag = "55")]
         Target(super::TargetRecord),
         #[prost(message, tag = "56")]
@@ -717,6 +909,38 @@ pub struct ImageBlob {
     pub digest: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub size_bytes: u64,
+}
+/// One deploy of a stack.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<MetaRecord>,
+    #[prost(string, tag = "3")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+    #[prost(string, tag = "5")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub is_confined: bool,
+    #[prost(string, tag = "7")]
+    pub revision: ::prost::alloc::string::String,
+    #[prost(enumeration = "ReleaseOrigin", tag = "8")]
+    pub origin: i32,
+    #[prost(uint64, tag = "9")]
+    pub rollback_to: u64,
+    #[prost(message, optional, tag = "10")]
+    pub policy: ::core::option::Option<ReleasePolicy>,
+    #[prost(enumeration = "ReleaseState", tag = "11")]
+    pub state: i32,
+    #[prost(string, tag = "12")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "13")]
+    pub finished_at_ns: u64,
+    #[prost(message, repeated, tag = "14")]
+    pub members: ::prost::alloc::vec::Vec<ReleaseMemberRecord>,
 }
 /// The HTTP ingress of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1072,6 +1296,7 @@ pub enum ObjectKind {
     Stack = 141,
     UserAuthority = 142,
     Webhook = 143,
+    Release = 300,
     Target = 55,
     Operation = 56,
     Ingress = 75,
@@ -1103,6 +1328,7 @@ impl ObjectKind {
             Self::Stack => "OBJECT_KIND_STACK",
             Self::UserAuthority => "OBJECT_KIND_USER_AUTHORITY",
             Self::Webhook => "OBJECT_KIND_WEBHOOK",
+            Self::Release => "OBJECT_KIND_RELEASE",
             Self::Target => "OBJECT_KIND_TARGET",
             Self::Operation => "OBJECT_KIND_OPERATION",
             Self::Ingress => "OBJECT_KIND_INGRESS",
@@ -1131,6 +1357,7 @@ impl ObjectKind {
             "OBJECT_KIND_STACK" => Some(Self::Stack),
             "OBJECT_KIND_USER_AUTHORITY" => Some(Self::UserAuthority),
             "OBJECT_KIND_WEBHOOK" => Some(Self::Webhook),
+            "OBJECT_KIND_RELEASE" => Some(Self::Release),
             "OBJECT_KIND_TARGET" => Some(Self::Target),
             "OBJECT_KIND_OPERATION" => Some(Self::Operation),
             "OBJECT_KIND_INGRESS" => Some(Self::Ingress),
@@ -4737,6 +4964,195 @@ impl RaftEntryKind {
             _ => None,
         }
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Release {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(fixed64, tag = "3")]
+    pub started_at_ns: u64,
+    /// 0 while it is under way.
+    #[prost(fixed64, tag = "4")]
+    pub finished_at_ns: u64,
+    #[prost(string, tag = "5")]
+    pub user: ::prost::alloc::string::String,
+    /// The git revision of the project; empty if it has none.
+    #[prost(string, tag = "6")]
+    pub revision: ::prost::alloc::string::String,
+    #[prost(enumeration = "ReleaseOrigin", tag = "7")]
+    pub origin: i32,
+    /// For a rollback, the number of the release that it returns to.
+    #[prost(uint64, tag = "8")]
+    pub rollback_to: u64,
+    #[prost(enumeration = "ReleaseState", tag = "9")]
+    pub state: i32,
+    /// The state for people, such as "deployed" or "rolled back".
+    #[prost(string, tag = "10")]
+    pub outcome: ::prost::alloc::string::String,
+    /// Why it did not succeed; empty otherwise.
+    #[prost(string, tag = "11")]
+    pub failure: ::prost::alloc::string::String,
+    /// Sentences for the user: which services are not on the expected release and why, and which
+    /// migrations have run.
+    #[prost(string, repeated, tag = "12")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// All services of the stack, including those that the release did not change.
+    #[prost(message, repeated, tag = "13")]
+    pub services: ::prost::alloc::vec::Vec<ReleaseService>,
+    /// Whether this is the newest release that succeeded.
+    #[prost(bool, tag = "14")]
+    pub is_current: bool,
+    /// Why the stack cannot return to this release; empty if it can.
+    #[prost(string, tag = "15")]
+    pub obstacle: ::prost::alloc::string::String,
+    /// The names of the secrets that its services use.
+    #[prost(string, repeated, tag = "16")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseService {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// With its digest, if it has one. Empty for a service that the release removes.
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+    #[prost(enumeration = "ReleaseAction", tag = "3")]
+    pub action: i32,
+    #[prost(enumeration = "ReleaseServiceState", tag = "4")]
+    pub state: i32,
+    /// Why it failed, or why it could not be rolled back.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+    /// The ID of the service that has this name now; empty if there is none.
+    #[prost(string, tag = "6")]
+    pub service_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListReleasesRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListReleasesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub releases: ::prost::alloc::vec::Vec<Release>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchReleaseRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompareReleasesRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// 0 for the last release before `to` that succeeded.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CompareReleasesResponse {
+    /// 0 if there is no earlier release.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub differences: ::prost::alloc::vec::Vec<ReleaseDifference>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseDifference {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// A compose key such as "image" or "environment.MODE", or "service" if it is added or removed.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    /// Empty if the key is not set. Long values are cut.
+    #[prost(string, tag = "3")]
+    pub old: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub new: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartReleaseRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// The number of the newest release when the specs were computed, or 0. The call is aborted if
+    /// there is a newer one.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    #[prost(string, tag = "3")]
+    pub revision: ::prost::alloc::string::String,
+    /// The caller's login name. It is recorded only if the caller is not a user of the cluster.
+    #[prost(string, tag = "4")]
+    pub local_user: ::prost::alloc::string::String,
+    /// The services to create or update. The others of the stack stay as they are.
+    #[prost(message, repeated, tag = "5")]
+    pub services: ::prost::alloc::vec::Vec<ServiceToRelease>,
+    /// The names of the services to remove.
+    #[prost(string, repeated, tag = "6")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "7")]
+    pub policy: ::core::option::Option<ReleasePolicy>,
+    /// The names of services that do not change, but must converge for the release to succeed.
+    #[prost(string, repeated, tag = "8")]
+    pub unchanged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceToRelease {
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    /// Whether a failure of this service leaves the release as it is.
+    #[prost(bool, tag = "2")]
+    pub keeps_failure: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RollbackReleaseRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// 0 for the last good release before the current one.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// Checks the rollback and returns the release that it would start.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// As in StartReleaseRequest.
+    #[prost(string, tag = "4")]
+    pub local_user: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RollbackReleaseResponse {
+    /// Absent if there is nothing to do.
+    #[prost(message, optional, tag = "1")]
+    pub release: ::core::option::Option<Release>,
+    /// Why there is nothing to do, or what the user should know about the data of services.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseLeaseRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// A random number that identifies the deploy.
+    #[prost(fixed64, tag = "2")]
+    pub token: u64,
+    /// As in StartReleaseRequest.
+    #[prost(string, tag = "3")]
+    pub local_user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub give_up: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseLeaseResponse {
+    #[prost(bool, tag = "1")]
+    pub granted: bool,
+    /// The user whose deploy has the lease.
+    #[prost(string, tag = "2")]
+    pub holder: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteServiceRequest {

@@ -1,0 +1,163 @@
+//! `compose history`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use serde_json::json;
+use types::Timestamp;
+use wire::swarm::v1::{CompareReleasesRequest, Release, ReleaseAction, ReleaseOrigin};
+
+use super::ProjectArgs;
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out::listing::{ListArgs, Listing, Row};
+use crate::out::{self, escape, human};
+
+/// The number of digits of a digest that the table shows.
+const DIGEST_DIGITS: usize = 12;
+
+/// Flags of `compose history`.
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    /// Show only the numbers of the releases
+    #[arg(short, long, conflicts_with = "release")]
+    quiet: bool,
+    /// "table", "json", "table TEMPLATE" or a Go template such as '{{.ID}} {{.Outcome}}'
+    #[arg(long, value_name = "FORMAT", conflicts_with = "release")]
+    format: Option<String>,
+    /// Show whole digests
+    #[arg(long)]
+    no_trunc: bool,
+    /// Show the services of this release, and what it changed
+    #[arg(value_parser = super::rollback::number)]
+    release: Option<u64>,
+}
+
+pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryArgs) -> Result<()> {
+    let stack = super::rollback::stack(client, project).await?;
+    let mut releases = deploy::release::list(client, &stack).await?;
+    if let Some(number) = args.release {
+        return Box::pin(show(client, &stack, &releases, number)).await;
+    }
+    releases.reverse();
+    let is_short = !args.no_trunc && args.format.is_none();
+    let listing = Listing {
+        columns: &[
+            ("ID", "RELEASE"),
+            ("Created", "CREATED"),
+            ("User", "USER"),
+            ("Revision", "REVISION"),
+            ("Status", "STATUS"),
+            ("Images", "IMAGES"),
+        ],
+        extra: &[
+            ("Outcome", "OUTCOME"),
+            ("Current", "CURRENT"),
+            ("CreatedAt", "CREATED AT"),
+            ("Error", "ERROR"),
+        ],
+        table: None,
+        rows: releases.iter().map(|r| row(r, is_short)).collect(),
+    };
+    let list = ListArgs {
+        quiet: args.quiet,
+        format: args.format.clone(),
+        no_trunc: true,
+        ..<_>::default()
+    };
+    out::list(&listing, &list)
+}
+
+fn status(release: &Release) -> String {
+    let remarks = [
+        (release.origin() == ReleaseOrigin::Baseline).then(|| "as first found".to_owned()),
+        (release.rollback_to > 0).then(|| format!("rollback to {}", release.rollback_to)),
+        release.is_current.then(|| "current".to_owned()),
+    ];
+    let remarks: Vec<_> = remarks.into_iter().flatten().collect();
+    match remarks.is_empty() {
+        true => release.outcome.clone(),
+        false => format!("{} ({})", release.outcome, remarks.join(", ")),
+    }
+}
+
+fn short(image: &str) -> String {
+    let image = image.trim_start_matches(types::image::PREFIX);
+    match image.split_once("@sha256:") {
+        Some((name, digest)) => format!("{name}@{digest:.DIGEST_DIGITS$}"),
+        None => image.to_owned(),
+    }
+}
+
+fn row(release: &Release, is_short: bool) -> Row {
+    let is_baseline = release.origin() == ReleaseOrigin::Baseline;
+    let services = release.services.iter();
+    let changed = services.filter(|s| is_baseline || s.action() != ReleaseAction::Keep);
+    let images = changed.map(|service| service.image.as_str());
+    let images: BTreeSet<_> = images.filter(|image| !image.is_empty()).collect();
+    let shown = |image: &str| match is_short {
+        true => short(image),
+        false => image.to_owned(),
+    };
+    let images: Vec<_> = images.into_iter().map(shown).collect();
+    let started = Timestamp(release.started_at_ns);
+    let fields = [
+        ("ID", json!(release.number.to_string())),
+        ("Created", json!(human::ago(started, human::now()))),
+        ("CreatedAt", json!(started.to_string())),
+        ("User", json!(release.user)),
+        ("Revision", json!(release.revision)),
+        ("Status", json!(status(release))),
+        ("Outcome", json!(release.outcome)),
+        ("Current", json!(release.is_current)),
+        ("Images", json!(images.join(", "))),
+        ("Error", json!(release.failure)),
+    ];
+    Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value)))
+}
+
+async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -> Result<()> {
+    let request = CompareReleasesRequest {
+        stack: stack.to_owned(),
+        from: 0,
+        to: number,
+    };
+    let changes = call("show the release", client.releases().compare(request)).await?;
+    let release = releases.iter().find(|release| release.number == number);
+    let release = release.ok_or_else(|| CliError::NoSuch {
+        kind: "release",
+        wanted: number.to_string(),
+    })?;
+    let created = human::ago(Timestamp(release.started_at_ns), human::now());
+    let obstacle = match release.failure.is_empty() {
+        true => release.obstacle.as_str(),
+        false => "",
+    };
+    let facts = [
+        ("Release:", &*number.to_string()),
+        ("Status:", &status(release)),
+        ("Created:", &created),
+        ("User:", &release.user),
+        ("Revision:", &release.revision),
+        ("Error:", &release.failure),
+        ("Unusable:", obstacle),
+    ];
+    let notes = release.notes.iter().map(|note| ("Note:", note.as_str()));
+    let facts = facts.into_iter().chain(notes).filter(|f| !f.1.is_empty());
+    let mut lines: Vec<_> = facts.map(|(key, text)| format!("{key:10}{text}")).collect();
+    lines.push("Services:".to_owned());
+    let services = release.services.iter().filter(|s| !s.image.is_empty());
+    lines.extend(services.map(|service| format!("  {}  {}", service.name, service.image)));
+    if changes.from > 0 {
+        lines.push(format!("Changes since release {}:", changes.from));
+        lines.extend(changes.differences.iter().map(|change| {
+            let (service, key) = (&change.service, &change.key);
+            match (change.old.as_str(), change.new.as_str()) {
+                ("", new) => format!("  + {service} {key}: {new}"),
+                (old, "") => format!("  - {service} {key}: {old}"),
+                (old, new) => format!("  ~ {service} {key}: {old} -> {new}"),
+            }
+        }));
+    }
+    (lines.iter()).try_for_each(|line| out::print(&escape::line(line)))
+}

@@ -1,0 +1,110 @@
+//! `compose rollback`.
+
+use std::time::Duration;
+
+use clap::Args;
+use compose::Host;
+use deploy::{Report, Subject, release};
+use wire::swarm::v1::{Release, ReleaseAction, ReleaseServiceState, RollbackReleaseRequest};
+
+use super::ProjectArgs;
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::wait::WaitArgs;
+
+/// Flags of `compose rollback`.
+#[derive(Debug, Args)]
+pub(super) struct RollbackArgs {
+    /// Stop waiting after these seconds, or a duration such as 5m, with exit code 3
+    #[arg(long, value_name = "SECONDS", value_parser = super::up::seconds)]
+    wait_timeout: Option<Duration>,
+    /// Return as soon as the cluster has accepted all changes
+    #[arg(long)]
+    no_wait: bool,
+    /// Do not show progress
+    #[arg(short, long)]
+    quiet: bool,
+    /// Number of the release (default: the last successful one before the current one)
+    #[arg(value_parser = number)]
+    release: Option<u64>,
+}
+
+/// Parses the number of a release, which people also write as `#3` or `v3`.
+pub(super) fn number(text: &str) -> Result<u64, &'static str> {
+    let digits = text.trim().trim_start_matches(['#', 'v']);
+    let number = digits.parse().ok().filter(|number| *number > 0);
+    number.ok_or("expected the number of a release, as in the history")
+}
+
+/// Returns the name of the project, which needs no files if it is given.
+pub(super) async fn stack(client: &Client, project: &ProjectArgs) -> Result<String> {
+    let needed = types::level::RELEASES;
+    if deploy::feature_level(client).await? < needed {
+        return Err(CliError::Failed(format!(
+            "releases need feature level {needed}; upgrade all managers, and see `swarmctl \
+             cluster status` for what the level waits for"
+        )));
+    }
+    match &project.project_name {
+        Some(name) => Ok(name.clone()),
+        None => Ok(project.load(&Host::current(), &[], true)?.name),
+    }
+}
+
+pub(super) async fn run(
+    client: &Client,
+    project: &ProjectArgs,
+    args: &RollbackArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let report = Report::begin(args.quiet || dry_run);
+    let request = RollbackReleaseRequest {
+        stack: stack(client, project).await?,
+        number: args.release.unwrap_or_default(),
+        dry_run,
+        local_user: release::local_user(),
+    };
+    let answer = call("roll back", client.releases().rollback(request)).await?;
+    let notes = answer.release.iter().flat_map(|release| &release.notes);
+    for warning in answer.warnings.iter().chain(notes) {
+        out::note(&format!("warning: {warning}"));
+    }
+    let Some(release) = answer.release else {
+        return Ok(());
+    };
+    let (target, number) = (release.rollback_to, release.number);
+    let lines = lines(&release, dry_run);
+    if dry_run {
+        out::note(&format!("would return to release {target}"));
+        return lines.iter().try_for_each(|(_, line)| out::print(line));
+    }
+    out::note(&format!("returning to release {target}, as release {number}"));
+    let wait = WaitArgs {
+        detach: args.no_wait,
+        timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
+        quiet: args.quiet,
+    };
+    let subject = Subject::stack(&release.stack);
+    let change = async {
+        let ended = Box::pin(release::follow(client, release, lines, &wait)).await;
+        ended.map(|()| Some(number))
+    };
+    Box::pin(report.follow(client, subject, &wait, change)).await
+}
+
+/// Returns the name of each service that the rollback changes, with the line to print for it.
+fn lines(release: &Release, dry_run: bool) -> Vec<(String, String)> {
+    let services = release.services.iter();
+    let changed = services.filter(|service| service.state() == ReleaseServiceState::Waiting);
+    let lines = changed.map(|service| {
+        let (sign, done) = match service.action() {
+            ReleaseAction::Create => ("+", "created"),
+            ReleaseAction::Remove => ("-", "removed"),
+            ReleaseAction::Update | ReleaseAction::Keep => ("~", "rolled back"),
+        };
+        let (name, what) = (&service.name, if dry_run { sign } else { done });
+        (name.clone(), format!("{what} service {name}"))
+    });
+    lines.collect()
+}

@@ -1,0 +1,221 @@
+//! Deploys a plan as a release, which the cluster carries out. See `design/releases.md`.
+
+mod follow;
+mod lease;
+mod revision;
+
+use control::release::{encoded_bytes, is_same};
+use manager_client::client::{Client, call, retry_on_conflict};
+use manager_client::error::Result;
+use manager_client::out;
+use manager_client::resolve::Named;
+use manager_client::wait::WaitArgs;
+use types::level::RELEASES;
+use types::release::RELEASE_BYTES_MAX;
+use wire::api::update_status::UpdateState;
+use wire::api::{Service, ServiceSpec};
+use wire::swarm::v1::{
+    self as pb, ListReleasesRequest, Release, ReleaseServiceState, ReleaseState,
+};
+
+pub use self::follow::follow;
+pub use self::lease::with_lease;
+use crate::apply::needs_login;
+use crate::plan::{Action, Plan, container};
+use crate::preserve::normalized;
+use crate::remove;
+use crate::volumes::feature_level;
+
+/// Returns the releases of a stack, newest first. A leader that is too old for them has none.
+///
+/// # Errors
+/// If the request fails.
+pub async fn list(client: &Client, stack: &str) -> Result<Vec<Release>> {
+    let request = ListReleasesRequest {
+        stack: stack.to_owned(),
+    };
+    match call("list the releases", client.releases().list(request)).await {
+        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
+        listed => Ok(listed?.releases),
+    }
+}
+
+/// Returns the login name for the history. The cluster prefers the name of the caller's user.
+pub fn local_user() -> String {
+    let names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
+    let mut names = names.filter_map(|name| std::env::var(name).ok());
+    names.find(|name| !name.is_empty()).unwrap_or_default()
+}
+
+/// What a deploy does with one of its services.
+struct Step {
+    name: String,
+    action: Action,
+    spec: ServiceSpec,
+    /// The deployed service, unless it is new or gets another mode.
+    before: Option<Service>,
+}
+
+impl Step {
+    fn is_sent(&self) -> bool {
+        let refreshes = |before| needs_login(before, &self.spec);
+        self.action != Action::Keep || self.before.as_ref().is_some_and(refreshes)
+    }
+
+    /// Returns whether it is more than a new run of a job, a restart or a new login.
+    fn is_change(&self) -> bool {
+        let Some(before) = &self.before else {
+            return true;
+        };
+        let old = before.spec.as_ref().and_then(normalized);
+        let specs = old.zip(normalized(&self.spec));
+        let is_over = before.update_status.as_ref().is_none_or(|update| {
+            [UpdateState::Completed, UpdateState::RollbackCompleted].contains(&update.state())
+        });
+        !is_over || !specs.is_some_and(|(old, new)| is_same(&old, &new))
+    }
+
+    fn line(&self) -> String {
+        let done = match self.action {
+            Action::Create => "created",
+            Action::Update => "updated",
+            Action::Keep => "unchanged",
+        };
+        format!("{done} service {}", self.name)
+    }
+}
+
+impl Plan {
+    /// Starts a release and waits as `wait` specifies. Returns its number, or `None` if the
+    /// services must be sent one by one instead.
+    pub(crate) async fn release(&self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
+        if feature_level(client).await? < RELEASES {
+            return Ok(None);
+        }
+        let start = async || Box::pin(self.start(client, wait)).await;
+        let Some((release, steps)) = retry_on_conflict(start).await? else {
+            return Ok(None);
+        };
+        let pruned = self.orphans().filter(|_| self.options.prune);
+        let mut lines: Vec<_> = pruned.map(|name| (name.clone(), name.clone())).collect();
+        lines.extend(steps.iter().map(|step| (step.name.clone(), step.line())));
+        let number = release.number;
+        Box::pin(follow(client, release, lines, wait)).await?;
+        Ok(Some(number))
+    }
+
+    async fn start(&self, client: &Client, wait: &WaitArgs) -> Result<Option<(Release, Vec<Step>)>> {
+        let history = list(client, &self.stack.name).await?;
+        let steps = Box::pin(self.steps(client)).await?;
+        let pruned = self.orphans().filter(|_| self.options.prune);
+        let remove: Vec<_> = pruned.cloned().collect();
+        let is_settled = history.first().is_none_or(|newest| {
+            [ReleaseState::Deployed, ReleaseState::RolledBack].contains(&newest.state())
+        });
+        let changes = self.options.force || !remove.is_empty() || steps.iter().any(Step::is_change);
+        if is_settled && !changes {
+            return Ok(None);
+        }
+        if let Some(why) = self.obstacle(&steps) {
+            out::note(&format!(
+                "warning: this deploy is not recorded as a release, and is not rolled back if it \
+                 fails: {why}"
+            ));
+            return Ok(None);
+        }
+        for step in &steps {
+            warn_of_failed_image(step, &history);
+            Box::pin(self.name_image_volumes(client, &step.name, &step.spec)).await;
+        }
+        let mut request = pb::StartReleaseRequest {
+            stack: self.stack.name.clone(),
+            after: history.first().map_or(0, |newest| newest.number),
+            revision: revision::of(&self.stack.dir),
+            local_user: local_user(),
+            remove,
+            policy: Some(pb::ReleasePolicy {
+                rolls_back: self.options.rolls_back,
+                waits_for_health: !wait.detach,
+                crash_loop_grace_secs: wait.timeout.map_or(0, |timeout| timeout.as_secs() + 1),
+            }),
+            ..<_>::default()
+        };
+        for (step, service) in steps.iter().zip(&self.stack.services) {
+            match step.is_sent() {
+                true => request.services.push(pb::ServiceToRelease {
+                    spec: Some(step.spec.clone()),
+                    keeps_failure: service.keeps_failure,
+                }),
+                false => request.unchanged.push(step.name.clone()),
+            }
+        }
+        let release = call("deploy the stack", client.releases().start(request)).await?;
+        Ok(Some((release, steps)))
+    }
+
+    /// Decides on each service as it is now. Another deploy may have ended since the plan was made.
+    async fn steps(&self, client: &Client) -> Result<Vec<Step>> {
+        let deployed = remove::services(client, Some(&self.stack.name)).await?;
+        let mut steps = Vec::new();
+        for (at, compose::Service { name, .. }) in self.stack.services.iter().enumerate() {
+            let is_replaced = self.replaced.iter().any(|service| service.name() == name);
+            let current = deployed.iter().find(|service| service.name() == name);
+            let before = current.or(self.services.get(name)).filter(|_| !is_replaced);
+            let (action, spec) = self.decide(Some(client), at, before).await?;
+            steps.push(Step {
+                name: name.clone(),
+                action,
+                spec,
+                before: before.cloned(),
+            });
+        }
+        Ok(steps)
+    }
+
+    /// Returns why the deploy cannot be a release.
+    fn obstacle(&self, steps: &[Step]) -> Option<String> {
+        // The volumes must get their names right before the update, and the old spec would not
+        // mount them afterwards.
+        let mut changed = steps.iter().filter(|step| step.action != Action::Keep);
+        if let Some(step) = changed.find(|step| self.adopts_volumes(&step.name, &step.spec)) {
+            let name = &step.name;
+            return Some(format!("the volumes of service {name} get names first"));
+        }
+        let sent = steps.iter().filter(|step| step.is_sent());
+        let deployed = self.services.values().chain(&self.replaced);
+        let specs = (sent.map(|step| &step.spec)).chain(deployed.flat_map(|s| &s.spec));
+        let bytes: usize = specs.filter_map(normalized).map(|s| encoded_bytes(&s)).sum();
+        // The cluster adds logins, and may restore other specs than the current ones.
+        (bytes > RELEASE_BYTES_MAX * 3 / 4).then(|| "its specs are too large".to_owned())
+    }
+}
+
+/// Warns if a service gets an image again that the stack has been rolled back from.
+fn warn_of_failed_image(step: &Step, history: &[Release]) {
+    let image = |spec| container(spec).map_or("", |container| container.image.as_str());
+    let new = image(&step.spec);
+    let before = step.before.as_ref().and_then(|before| before.spec.as_ref());
+    if before.is_some_and(|before| image(before) == new) {
+        return;
+    }
+    let has_it = |release: &&Release| {
+        let mut services = release.services.iter();
+        services.any(|service| {
+            service.name == step.name
+                && service.image == new
+                && service.state() != ReleaseServiceState::Waiting
+        })
+    };
+    let Some(last) = history.iter().find(has_it) else {
+        return;
+    };
+    let number = last.number;
+    let is_left = |later: &Release| later.number > number && (1..number).contains(&later.rollback_to);
+    if last.state() == ReleaseState::RolledBack || history.iter().any(is_left) {
+        out::note(&format!(
+            "warning: service {} gets image {new} again, which it had in release {number}; that \
+             release was rolled back",
+            step.name
+        ));
+    }
+}

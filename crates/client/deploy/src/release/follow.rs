@@ -1,0 +1,209 @@
+//! Waits for a release, and turns its outcome into the result of the command.
+
+use std::time::Duration;
+
+use manager_client::client::{Client, call, map_transport_error};
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use manager_client::wait::{WaitArgs, snapshot};
+use tokio::time::{Instant, sleep};
+use wire::swarm::v1::{
+    Release, ReleaseService, ReleaseServiceState, ReleaseState, WatchReleaseRequest,
+};
+
+/// The delay before reconnecting to the manager.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long the manager may be unavailable, for example during an election, before the wait fails.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Waits until a release has ended, or with `wait.detach` until all its changes have been made.
+/// `lines` has a line for each service, which is printed when the release reaches it.
+///
+/// # Errors
+/// If the release does not succeed, the timeout expires, or the user interrupts.
+pub async fn follow(
+    client: &Client,
+    release: Release,
+    lines: Vec<(String, String)>,
+    wait: &WaitArgs,
+) -> Result<()> {
+    let mut follower = Follower {
+        release,
+        lines,
+        is_detached: wait.detach,
+        contact: Instant::now(),
+    };
+    let timeout = wait.timeout.unwrap_or_default();
+    let has_timed_out = tokio::select! {
+        ended = Box::pin(follower.run(client)) => ended.map(|()| false)?,
+        () = sleep(timeout), if wait.timeout.is_some() => true,
+        _ = tokio::signal::ctrl_c() => false,
+    };
+    let release = &follower.release;
+    match release.state() {
+        ReleaseState::Deployed => Ok(()),
+        _ if wait.detach && is_sent(release) => Ok(()),
+        ReleaseState::Deploying => {
+            let timeout = has_timed_out.then_some(timeout);
+            Err(CliError::NotConverged(unfinished(client, release, timeout).await))
+        }
+        _ => Err(CliError::Failed(failure(client, release).await)),
+    }
+}
+
+struct Follower {
+    /// The latest report.
+    release: Release,
+    lines: Vec<(String, String)>,
+    is_detached: bool,
+    contact: Instant,
+}
+
+impl Follower {
+    async fn run(&mut self, client: &Client) -> Result<()> {
+        loop {
+            match self.watch(client).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(error) if error.is_transient() || matches!(error, CliError::Failed(_)) => {}
+                Err(error) => return Err(error),
+            }
+            if self.contact.elapsed() > OUTAGE_TIMEOUT {
+                return Err(CliError::Failed(format!(
+                    "the cluster has not answered for {} seconds; it continues with release {} \
+                     when it has a leader",
+                    OUTAGE_TIMEOUT.as_secs(),
+                    self.release.number
+                )));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Reads one stream. Returns whether the wait is over.
+    async fn watch(&mut self, client: &Client) -> Result<bool> {
+        const ATTEMPT: &str = "watch the release";
+        let request = WatchReleaseRequest {
+            stack: self.release.stack.clone(),
+            number: self.release.number,
+        };
+        let mut releases = client.reconnect().await?.releases();
+        let mut stream = call(ATTEMPT, releases.watch(request)).await?;
+        loop {
+            let message = stream.message().await;
+            // A manager sends nothing while nothing changes, so an open stream counts as contact.
+            self.contact = Instant::now();
+            let failed = |status| CliError::call(ATTEMPT, &map_transport_error(status));
+            let Some(release) = message.map_err(failed)? else {
+                return Ok(false);
+            };
+            self.release = release;
+            self.print()?;
+            if self.release.finished_at_ns != 0 || (self.is_detached && is_sent(&self.release)) {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Prints the lines of the services that the release has reached.
+    fn print(&mut self) -> Result<()> {
+        let services = &self.release.services;
+        let mut changed = services.iter().filter(|s| is_changed(s)).peekable();
+        // The lines keep their order if the unchanged services wait for the first change.
+        if changed.peek().is_some() && changed.all(is_waiting) {
+            return Ok(());
+        }
+        let is_due = |(name, _): &mut (String, String)| {
+            let mut named = services.iter().filter(|service| service.name == *name);
+            !named.any(|service| is_waiting(service) || is_rejected(service))
+        };
+        let mut due = self.lines.extract_if(.., is_due);
+        due.try_for_each(|(_, line)| out::print(&line))
+    }
+}
+
+fn is_changed(service: &ReleaseService) -> bool {
+    service.action() != wire::swarm::v1::ReleaseAction::Keep
+}
+
+fn is_waiting(service: &ReleaseService) -> bool {
+    service.state() == ReleaseServiceState::Waiting
+}
+
+fn is_rejected(service: &ReleaseService) -> bool {
+    service.error.starts_with(control::release::REJECTED)
+}
+
+/// Returns whether all changes of a release have been made.
+fn is_sent(release: &Release) -> bool {
+    let mut services = release.services.iter();
+    !services.any(|service| is_waiting(service) || is_rejected(service))
+}
+
+fn names(release: &Release, state: ReleaseServiceState) -> Vec<&str> {
+    let services = release.services.iter().filter(|s| s.state() == state);
+    services.map(|service| service.name.as_str()).collect()
+}
+
+/// Describes a release that continues after a timeout or an interruption.
+async fn unfinished(client: &Client, release: &Release, timeout: Option<Duration>) -> String {
+    let (open, waiting) = (
+        names(release, ReleaseServiceState::Deploying),
+        names(release, ReleaseServiceState::Waiting),
+    );
+    let mut text = match timeout {
+        Some(timeout) if !open.is_empty() => snapshot::timeout_message(client, &open, timeout).await,
+        _ => format!(
+            "{}: the operation continues in the background (`swarmctl service ps {}` shows it)",
+            timeout.map_or("interrupted", |_| "not converged in time"),
+            [&open[..], &waiting[..]].concat().join(" ")
+        ),
+    };
+    text += &format!("; the cluster completes release {}", release.number);
+    if !waiting.is_empty() {
+        text += &format!(", and has not deployed these yet: {}", waiting.join(", "));
+    }
+    text
+}
+
+/// Describes a release that has not succeeded: the causes, and where its services are now.
+async fn failure(client: &Client, release: &Release) -> String {
+    let mut causes = Vec::new();
+    for service in release.services.iter().filter(|s| !s.error.is_empty()) {
+        let why = match service.state() {
+            ReleaseServiceState::Failed if !is_rejected(service) => advised(client, service).await,
+            _ => service.error.clone(),
+        };
+        causes.push(format!("service {}: {why}", service.name));
+    }
+    let (number, state) = (release.number, release.state());
+    if state == ReleaseState::Interrupted {
+        causes = vec![release.failure.clone()];
+    }
+    let outcome = match state {
+        ReleaseState::RolledBack => "failed, and was rolled back",
+        ReleaseState::RollingBack => "failed, and the cluster is rolling it back",
+        ReleaseState::Interrupted => "was interrupted",
+        _ => "failed",
+    };
+    let mut text = format!("{}\nnote: release {number} {outcome}", causes.join("; "));
+    text.extend(release.notes.iter().map(|note| format!("\nnote: {note}")));
+    if state == ReleaseState::Failed && !names(release, ReleaseServiceState::Waiting).is_empty() {
+        text += "\nhint: deploy again to continue";
+    }
+    text
+}
+
+/// Adds the commands that help with a service that stays as it failed.
+async fn advised(client: &Client, service: &ReleaseService) -> String {
+    let (name, error) = (&service.name, &service.error);
+    match snapshot::failure(client, name).await {
+        Some(why) => why,
+        None if error.starts_with(control::release::CRASH_LOOP) => format!(
+            "{error}; `swarmctl service logs --tail 20 {name}` shows their output; the cluster \
+             keeps restarting them"
+        ),
+        None => error.clone(),
+    }
+}
