@@ -79,7 +79,9 @@ pub(super) async fn run(
         out::note(&format!("would return to release {target}"));
         return lines.iter().try_for_each(|(_, line)| out::print(line));
     }
-    out::note(&format!("returning to release {target}, as release {number}"));
+    out::note(&format!(
+        "returning to release {target}, as release {number}"
+    ));
     let wait = WaitArgs {
         detach: args.no_wait,
         timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),

@@ -104,7 +104,11 @@ impl Plan {
         Ok(Some(number))
     }
 
-    async fn start(&self, client: &Client, wait: &WaitArgs) -> Result<Option<(Release, Vec<Step>)>> {
+    async fn start(
+        &self,
+        client: &Client,
+        wait: &WaitArgs,
+    ) -> Result<Option<(Release, Vec<Step>)>> {
         let history = list(client, &self.stack.name).await?;
         let steps = Box::pin(self.steps(client)).await?;
         let pruned = self.orphans().filter(|_| self.options.prune);
@@ -184,7 +188,10 @@ impl Plan {
         let sent = steps.iter().filter(|step| step.is_sent());
         let deployed = self.services.values().chain(&self.replaced);
         let specs = (sent.map(|step| &step.spec)).chain(deployed.flat_map(|s| &s.spec));
-        let bytes: usize = specs.filter_map(normalized).map(|s| encoded_bytes(&s)).sum();
+        let bytes: usize = specs
+            .filter_map(normalized)
+            .map(|s| encoded_bytes(&s))
+            .sum();
         // The cluster adds logins, and may restore other specs than the current ones.
         (bytes > RELEASE_BYTES_MAX * 3 / 4).then(|| "its specs are too large".to_owned())
     }
@@ -210,7 +217,8 @@ fn warn_of_failed_image(step: &Step, history: &[Release]) {
         return;
     };
     let number = last.number;
-    let is_left = |later: &Release| later.number > number && (1..number).contains(&later.rollback_to);
+    let is_left =
+        |later: &Release| later.number > number && (1..number).contains(&later.rollback_to);
     if last.state() == ReleaseState::RolledBack || history.iter().any(is_left) {
         out::note(&format!(
             "warning: service {} gets image {new} again, which it had in release {number}; that \

@@ -46,7 +46,9 @@ pub async fn follow(
         _ if wait.detach && is_sent(release) => Ok(()),
         ReleaseState::Deploying => {
             let timeout = has_timed_out.then_some(timeout);
-            Err(CliError::NotConverged(unfinished(client, release, timeout).await))
+            Err(CliError::NotConverged(
+                unfinished(client, release, timeout).await,
+            ))
         }
         _ => Err(CliError::Failed(failure(client, release).await)),
     }
@@ -153,7 +155,9 @@ async fn unfinished(client: &Client, release: &Release, timeout: Option<Duration
         names(release, ReleaseServiceState::Waiting),
     );
     let mut text = match timeout {
-        Some(timeout) if !open.is_empty() => snapshot::timeout_message(client, &open, timeout).await,
+        Some(timeout) if !open.is_empty() => {
+            snapshot::timeout_message(client, &open, timeout).await
+        }
         _ => format!(
             "{}: the operation continues in the background (`swarmctl service ps {}` shows it)",
             timeout.map_or("interrupted", |_| "not converged in time"),
