@@ -45,6 +45,7 @@ pub const MARKS: &[&str] = &[
     "agent lost for good",
     "agent paused",
     "agents reach everybody but the leader",
+    "an address moves",
     "an agent refused by the gate",
     "an operator has tasks moved",
     "assignments of a stream that was replaced",

@@ -71,6 +71,37 @@ fn a_restored_claim_follows_its_data_only_because_the_nodes_remember() {
     assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("V4"));
 }
 
+/// Three nodes fail three times each. Each of two addresses leaves each of them at most once.
+#[test]
+fn flapping_nodes_do_not_make_addresses_flap() {
+    let text = scenario!(flapping_nodes_do_not_make_addresses_flap);
+    let marks = run(text, text);
+    let moves = marks.get("an address moves").copied().unwrap_or(0);
+    assert!((2..=6).contains(&moves), "{marks:?}");
+    let has_yielded = marks.contains_key("a node without a session yields an address");
+    assert!(has_yielded, "{marks:?}");
+    for (bug, rule) in [
+        (Bug::FailBack, "A1"),
+        (Bug::KeepDeadHolder, "A2"),
+        (Bug::ForgetAddress, "A3"),
+    ] {
+        let options = Options {
+            bug: Some(bug),
+            ..Options::default()
+        };
+        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+        assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
+    }
+}
+
+#[test]
+fn a_restored_cluster_resumes_an_address_that_one_of_its_nodes_holds() {
+    let text = scenario!(a_restored_cluster_finds_the_holder_of_its_address);
+    let marks = run(text, text);
+    assert!(marks.contains_key("an address moves"), "{marks:?}");
+    assert_eq!(marks.get("a paused address resumes"), Some(&1), "{marks:?}");
+}
+
 #[test]
 fn volume_operations_complete_despite_faults() {
     let text = scenario!(volumes_are_moved_and_restored_under_faults);

@@ -1,5 +1,6 @@
 //! `ingress …` and `route …`: HTTP and HTTPS on the nodes of the cluster.
 
+pub(crate) mod address;
 mod dns;
 
 use std::path::PathBuf;
@@ -42,6 +43,9 @@ pub(crate) enum Command {
     Enable(Box<EnableArgs>),
     /// Stop serving routes; settings and certificates are kept
     Disable,
+    /// Manage addresses that move to another entry node when their holder fails
+    #[command(subcommand)]
+    Address(address::Command),
     /// Show the proxy of each node
     Status(ListArgs),
     /// Print the certificate of the local CA, which signs private names and addresses
@@ -148,7 +152,7 @@ impl EnableArgs {
     }
 }
 
-async fn status(client: &Client) -> Result<IngressStatus> {
+pub(crate) async fn status(client: &Client) -> Result<IngressStatus> {
     call(
         "read the ingress",
         client.ingress().get(GetIngressRequest {}),
@@ -173,6 +177,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         }
         Command::Routes(list) => Box::pin(run_route(client, RouteCommand::Ls(list))).await,
         Command::Dns(command) => Box::pin(dns::run(client, command)).await,
+        Command::Address(command) => Box::pin(address::run(client, command)).await,
         Command::Status(list) => show(&status(client).await?, &list),
         Command::Ca => match status(client).await?.local_ca.trim_end() {
             "" => Err(CliError::Failed(
@@ -276,6 +281,8 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
         }
     }
     dns::summarize(status);
+    address::summaries(status).for_each(|line| out::note(&line));
+    address::warn(address::risks(status));
     Ok(())
 }
 
@@ -335,6 +342,8 @@ pub(crate) async fn warn_if_disabled(client: &Client, spec: &wire::api::ServiceS
 pub(crate) async fn warn(client: &Client) {
     let problems = async {
         let status = status(client).await.ok().filter(|status| status.enabled)?;
+        address::summaries(&status).for_each(|line| out::note(&line));
+        address::warn(address::risks(&status));
         let routes = routes(client)
             .await
             .ok()?

@@ -16,6 +16,7 @@ mod encryption;
 mod ends;
 mod engine_api;
 mod engines;
+mod entry;
 mod exec;
 mod generations;
 mod host_paths;

@@ -8,7 +8,8 @@ use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 use wire::swarm::v1::{
-    HeldVolume, NodeImpact, RouteFailure, ServiceImpact, WhatIfRequest, WhatIfResponse,
+    AddressImpact, HeldVolume, NodeImpact, RouteFailure, ServiceImpact, WhatIfRequest,
+    WhatIfResponse,
 };
 
 use crate::client::{Client, call};
@@ -58,9 +59,19 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
         Quorum::Kept => add("quorum".into(), "kept".into()),
         Quorum::Unaffected | Quorum::Unspecified => {}
     }
-    if node.is_entry {
-        let effect = "clients must use the address of another entry node";
+    if let Some(effect) = ingress_effect(node) {
         add("ingress".into(), effect.into());
+    }
+    for address in &node.addresses {
+        let effect = match address.successor.as_str() {
+            "" => format!("stops answering: {}", address.reason),
+            successor => format!("moves to {successor}"),
+        };
+        add(format!("address {}", address.address), effect);
+    }
+    if node.leaves_dns_records {
+        let effect = "list only other nodes; clients follow within the TTL";
+        add("DNS records".into(), effect.into());
     }
     for route in &node.routes {
         add(format!("route {}", route.route), route_effect(route));
@@ -85,6 +96,17 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
         text += &format!("  hint: {}\n", escape::line(&node.remedy));
     }
     text
+}
+
+fn ingress_effect(node: &NodeImpact) -> Option<&'static str> {
+    let is_followed = node.leaves_dns_records || !node.addresses.is_empty();
+    match node.is_entry {
+        _ if node.has_unprotected_hosts => {
+            Some("a name that points at this node fails, because nothing redirects its clients")
+        }
+        true if !is_followed => Some("clients of its own address must use another entry node"),
+        _ => None,
+    }
 }
 
 fn route_effect(route: &RouteFailure) -> String {
@@ -152,6 +174,11 @@ fn node_value(node: &NodeImpact) -> Value {
         });
         json!({"Name": volume.name, "Services": volume.services, "Backup": backup})
     };
+    let address = |address: &AddressImpact| {
+        json!({
+            "Address": address.address, "Successor": address.successor, "Reason": address.reason,
+        })
+    };
     json!({
         "ID": node.node_id, "Hostname": node.hostname,
         "Summary": node.summary, "Remedy": node.remedy,
@@ -159,6 +186,9 @@ fn node_value(node: &NodeImpact) -> Value {
         "Services": node.services.iter().map(service).collect::<Value>(),
         "Routes": node.routes.iter().map(route).collect::<Value>(),
         "Volumes": node.volumes.iter().map(volume).collect::<Value>(),
+        "Addresses": node.addresses.iter().map(address).collect::<Value>(),
+        "LeavesDNSRecords": node.leaves_dns_records,
+        "UnprotectedHosts": node.has_unprotected_hosts,
         "LostImages": node.lost_images,
         "EntriesOmitted": node.entries_omitted,
     })

@@ -12,8 +12,8 @@ use tonic::{Response, Status};
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{
-    Examination, ExamineNode, ExamineRequest, ExecInput, StatusRequest, StatusResponse,
-    SurveyRequest, SurveyResponse, SurveyedNode,
+    Examination, ExamineNode, ExamineRequest, ExecInput, IngressStatus, StatusRequest,
+    StatusResponse, SurveyRequest, SurveyResponse, SurveyedNode,
 };
 
 use crate::client::{Client, call};
@@ -44,6 +44,8 @@ pub(super) struct Evidence {
     pub(super) failed: BTreeMap<String, String>,
     /// The worst effect of losing one node, if the leader has answered.
     pub(super) worst_case: Option<String>,
+    /// The floating addresses and the hosts without protection, if the ingress is enabled.
+    pub(super) ingress: Option<IngressStatus>,
 }
 
 pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Evidence {
@@ -99,6 +101,14 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         evidence.survey.manager_addrs = status.members.iter().map(|m| m.addr.clone()).collect();
         if status.has_quorum {
             evidence.worst_case = worst_case::of(client, "").await.map(|worst| worst.line);
+            let ingress = crate::ingress::status(client).await.ok();
+            // The settings are left out, because the bundle contains this evidence.
+            evidence.ingress = ingress.filter(|i| i.enabled).map(|ingress| IngressStatus {
+                addresses: ingress.addresses,
+                unprotected_hosts: ingress.unprotected_hosts,
+                unprotected_count: ingress.unprotected_count,
+                ..IngressStatus::default()
+            });
         }
         evidence.status = Some(status);
     }

@@ -1,5 +1,6 @@
 //! The HTTP ingress: its settings, and the routes that a service may have.
 
+pub mod address;
 pub mod certificates;
 pub mod console;
 pub mod credentials;
@@ -238,6 +239,7 @@ pub fn enable(
             id: IngressId::random(entropy),
             meta: Meta::default(),
             is_enabled: true,
+            addresses: Vec::new(),
             settings,
             account: SecretBytes::default(),
             thumbprint: String::new(),
@@ -295,6 +297,12 @@ pub(crate) fn stop_orders(draft: &mut Draft) -> Result<()> {
     crud::run(draft, Action::Update(ingress.into()))
 }
 
+/// Shortens a text from outside the managers, and removes its control characters.
+fn printable(text: &str) -> String {
+    let kept = text.chars().filter(|c| !c.is_control());
+    kept.take(PROBLEM_CHARS_MAX).collect()
+}
+
 /// Stores a node's report about its proxy.
 pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Result<()> {
     let is_digest = report.fingerprint.len() <= 64;
@@ -306,10 +314,6 @@ pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Resul
             "this node is to run no proxy".to_owned(),
         ));
     }
-    let printable = |text: &String| {
-        let kept = text.chars().filter(|c| !c.is_control());
-        kept.take(PROBLEM_CHARS_MAX).collect()
-    };
     let old = draft.state().proxies().get(node).cloned();
     let new = Proxy {
         id: node,
@@ -320,8 +324,9 @@ pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Resul
             .problems
             .iter()
             .take(PROBLEMS_MAX)
-            .map(printable)
+            .map(|text| printable(text))
             .collect(),
+        addresses: self::address::read_reports(draft.state(), report.addresses),
     };
     match old {
         None => crud::run(draft, Action::Create(new.into())),

@@ -80,6 +80,7 @@ pub fn update(
     validate::node(&spec)?;
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
+    crate::ingress::address::check_label(&spec, &node.spec)?;
     if node.spec.desired_role != spec.desired_role {
         match spec.desired_role {
             NodeRole::Worker => check_demotion(draft.state(), &node, members)?,

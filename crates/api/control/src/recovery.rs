@@ -110,6 +110,7 @@ pub fn restored(
         crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
+    crate::ingress::address::pause_all(&mut draft, now)?;
     crate::volume::generations::begin_epoch(&mut draft)?;
     crate::ingress::dns::pause(&mut draft)?;
     let action = match backup.nodes().get(manager.id) {

@@ -41,6 +41,7 @@ impl World {
             id: IngressId::MIN,
             meta: <_>::default(),
             is_enabled: true,
+            addresses: Vec::new(),
             settings: <_>::default(),
             account: <_>::default(),
             thumbprint: String::new(),
@@ -54,6 +55,7 @@ impl World {
             address: ([127, 0, 0, 1], 1).into(),
             fingerprint: String::new(),
             problems: Vec::new(),
+            addresses: Vec::new(),
         };
         let mut world = Self {
             state: State::default(),

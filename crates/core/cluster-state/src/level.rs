@@ -145,6 +145,7 @@ impl State {
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
         _ if has_generations(object) => Some(types::level::COPY_GENERATIONS),
+        _ if has_floating_addresses(object) => Some(types::level::FLOATING_ADDRESSES),
         Object::Stack(stack) if stack.quota.is_set() => Some(types::level::QUOTAS),
         Object::Webhook(webhook) if webhook.is_text_only || webhook.is_failing => {
             Some(types::level::WEBHOOK_DELIVERY)
@@ -162,6 +163,14 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         _ if has_backup_checks(object) => Some(types::level::BACKUP_CHECKS),
         _ => None,
+    }
+}
+
+fn has_floating_addresses(object: &Object) -> bool {
+    match object {
+        Object::Ingress(ingress) => !ingress.addresses.is_empty(),
+        Object::Proxy(proxy) => !proxy.addresses.is_empty(),
+        _ => false,
     }
 }
 

@@ -4,4 +4,5 @@
 //! ways to send visitors to those nodes.
 
 pub mod eligibility;
+pub mod floating;
 pub mod records;

@@ -244,6 +244,7 @@ pub const TABLE: &[Row] = rows! {
     "swarm.v1.Ingress" {
         VIEWERS Read: Get ListRoutes;
         OPERATORS Leader: Enable Disable PublishConsole SetDnsZone RemoveDnsZone AdoptDnsName;
+        OPERATORS Leader: AddAddress RemoveAddress;
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }

@@ -1,5 +1,6 @@
 //! The HTTP ingress of a cluster: its settings, its proxies and its certificates.
 
+pub mod address;
 pub mod dns;
 pub mod route;
 
@@ -46,6 +47,8 @@ pub struct Ingress {
     pub meta: Meta,
     /// Whether nodes run proxies.
     pub is_enabled: bool,
+    /// The floating addresses, in the order in which they were added.
+    pub addresses: Vec<address::FloatingAddress>,
     /// The operator's settings.
     pub settings: IngressSettings,
     /// The credentials of the ACME account; empty until there is one.
@@ -113,6 +116,8 @@ pub struct Proxy {
     pub fingerprint: String,
     /// The proxy's current problems.
     pub problems: Vec<String>,
+    /// What the node knows about each floating address. Release 0.3.0 reports none.
+    pub addresses: Vec<address::AddressReport>,
 }
 
 /// The automatic certificate of a host, and the attempts to get the next one.

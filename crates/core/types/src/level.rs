@@ -96,6 +96,8 @@ pub const HOST_PATHS: u32 = 4;
 
 /// A service may join the network namespace of another.
 pub const SHARED_NETWORKS: u32 = 4;
+/// The ingress may have floating addresses.
+pub const FLOATING_ADDRESSES: u32 = 4;
 
 /// A stack may have a quota.
 pub const QUOTAS: u32 = 4;

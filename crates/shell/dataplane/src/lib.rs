@@ -15,6 +15,7 @@
 //! | `mtu` | fits packets to a small link |
 //! | `dns` | the DNS server of each network |
 //! | `uplink`, `family` | external IPv6 connectivity |
+//! | `floating` | the floating addresses of the ingress |
 //! | `wireguard` | traffic encryption |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
 //! | `probe`, `firewall`, `problems` | detection of network problems |
@@ -31,6 +32,7 @@ mod dns;
 mod drain;
 mod family;
 mod firewall;
+pub mod floating;
 mod host;
 mod mesh;
 mod mtu;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ingress_routes::{KeyedChain, Table};
 use socket2::{Domain, Socket, Type};
@@ -25,6 +25,11 @@ use crate::{port_owner, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
 const BACKLOG: i32 = 4_096;
+
+/// A proxy that has crashed this often within [`CRASH_WINDOW`] has a problem, which takes visitors
+/// away from its node.
+const CRASHES_MIN: usize = 3;
+const CRASH_WINDOW: Duration = Duration::from_secs(60);
 
 /// Where a node's proxy listens.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +73,8 @@ pub struct Supervisor {
     port_owners: BTreeMap<SocketAddr, Option<String>>,
     /// The current proxy's name, the configuration that it last received, and its errors.
     applied: Option<(String, ProxyConfig, Vec<String>)>,
+    /// When a proxy recently ended by itself.
+    crashes: Vec<Instant>,
 }
 
 fn call(
@@ -136,6 +143,7 @@ impl Supervisor {
             listeners: BTreeMap::new(),
             port_owners: BTreeMap::new(),
             applied: None,
+            crashes: Vec::new(),
         }
     }
 
@@ -163,6 +171,7 @@ impl Supervisor {
                     if fs::remove_file(pid_file(&self.dir, name)).is_ok() {
                         let output = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
                         tracing::warn!(output, "the ingress proxy has ended; restarting it");
+                        self.crashes.push(Instant::now());
                     }
                     let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
                     return false;
@@ -223,6 +232,10 @@ impl Supervisor {
             }
         }
         problems.extend(proxy_problems.iter().cloned());
+        self.crashes.retain(|at| at.elapsed() < CRASH_WINDOW);
+        if self.crashes.len() >= CRASHES_MIN {
+            problems.push("the proxy crashes repeatedly; see the daemon's log".to_owned());
+        }
         self.applied = Some((name, desired.clone(), proxy_problems));
         Ok(ProxyStatus {
             fingerprint,

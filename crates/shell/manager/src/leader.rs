@@ -38,6 +38,8 @@ use self::learners::LearnerPromotion;
 use self::roles::RoleManager;
 use self::root_rotation::RootRotation;
 use crate::controller::{Controller, drive};
+use crate::ingress::addresses::AddressHolders;
+use crate::ingress::addresses::providers::AddressProviders;
 use crate::ingress::certificates::RouteCertificates;
 use crate::ingress::dns::DnsRecords;
 use crate::seed::{self, Seed};
@@ -191,6 +193,8 @@ impl Leader {
         self.spawn(components, CertificateExpiry::default());
         self.spawn(components, RootRotation::new());
         self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
+        self.spawn(components, AddressHolders);
+        self.spawn(components, AddressProviders::default());
         self.spawn(components, RouteCertificates::default());
         self.spawn(components, DnsRecords::new(self.own));
         self.spawn(components, self.logs.clone());

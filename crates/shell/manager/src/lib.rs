@@ -13,6 +13,7 @@
 
 mod config;
 mod controller;
+mod external_url;
 mod feature_level;
 pub mod force_new_cluster;
 mod ingress;

@@ -7,6 +7,7 @@ use tokio::net::TcpSocket;
 
 use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
+use crate::ingress::floating::fixed_addresses;
 use crate::saved_state::SavedState;
 
 /// The listen backlog. All nodes of a cluster may connect at once.
@@ -156,7 +157,7 @@ fn bad_address(addr: &str, why: &str) -> NodeError {
 /// Resolves `NAME:PORT` to the first address of that interface, preferring IPv4.
 fn of_interface(named: &str) -> Option<String> {
     let (name, port) = named.rsplit_once(':')?;
-    let all = if_addrs::get_if_addrs().ok()?.into_iter();
+    let all = fixed_addresses().into_iter();
     let own = all.filter(|interface| interface.name == name && !interface.is_link_local());
     let ip = own
         .map(|interface| interface.ip())

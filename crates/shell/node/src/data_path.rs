@@ -19,6 +19,7 @@ use wire::swarm::v1::ReportDataPathRequest;
 use crate::addresses::Addresses;
 use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
+use crate::ingress::floating::fixed_addresses;
 use crate::saved_state::SavedState;
 use crate::session::with_each_session;
 
@@ -34,7 +35,7 @@ const START_PERIOD: Duration = Duration::from_millis(200);
 
 /// Resolves an IP address or interface name to a local address, preferring IPv4.
 fn local_address(given: &str) -> Option<IpAddr> {
-    let all = if_addrs::get_if_addrs().ok()?.into_iter();
+    let all = fixed_addresses().into_iter();
     let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
     let found = usable.filter(|it| it.name == given || given.parse() == Ok(it.ip()));
     found
@@ -44,7 +45,7 @@ fn local_address(given: &str) -> Option<IpAddr> {
 
 /// The machine's own interfaces that have an address, and those addresses.
 fn links() -> Links {
-    let mut own = if_addrs::get_if_addrs().unwrap_or_default();
+    let mut own = fixed_addresses();
     own.retain(|it| dataplane::is_own_interface(&it.name) && !it.is_link_local());
     let names: BTreeSet<_> = own.iter().map(|it| it.name.clone()).collect();
     let addresses = own.iter().filter(|it| !it.is_loopback());
@@ -86,7 +87,7 @@ pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
         let is_usable = it.ip().is_ipv4() && !it.is_loopback() && !it.is_link_local();
         is_free && is_usable && !is_of_containers && Ok(it.ip()) != chosen
     };
-    let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
+    let all = fixed_addresses().into_iter();
     let shown = |it: if_addrs::Interface| format!("{} ({})", it.ip(), it.name);
     all.filter(is_other).map(shown).collect()
 }

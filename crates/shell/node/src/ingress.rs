@@ -1,6 +1,7 @@
 //! Runs the node's ingress proxy: watches its routing table, and reports its status.
 
 mod access_log;
+pub(crate) mod floating;
 pub(crate) mod metrics;
 mod readiness;
 mod tasks;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
+use types::ingress::address::AddressReport;
 use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 
 pub(crate) use self::tasks::Tasks;
@@ -60,14 +62,17 @@ fn addresses(listen: SocketAddr) -> Addresses {
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
     let (config_tx, config) = watch::channel(IngressState::Unknown);
     let (report, reported) = watch::channel(None);
-    let watch = |channel| watch_config(channel, &config_tx);
-    let send = |channel| send_reports(channel, reported.clone());
+    let (assign, assignments) = watch::channel(floating::Assignments::default());
+    let (report_addresses, addresses_reported) = watch::channel(None);
+    let watch = |channel| watch_config(channel, &config_tx, floating::Feed(&assign));
+    let send = |channel| send_reports(channel, reported.clone(), addresses_reported.clone());
     let traffic = &tasks.traffic;
     tokio::select! {
         never = with_each_session(session.clone(), watch) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
         never = traffic.collect(&tasks.dir, config.clone()) => never,
         never = with_each_session(session, send) => never,
+        never = floating::run((&tasks.dir, listen.ip()), assignments, &report_addresses) => never,
         never = supervise(&tasks, addresses(listen), config, &report) => never,
     }
 }
@@ -75,10 +80,12 @@ pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session)
 async fn watch_config(
     channel: Channel,
     config_tx: &watch::Sender<IngressState>,
+    feed: floating::Feed<'_>,
 ) -> Result<(), Status> {
     let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
     let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
     while let Some(message) = tables.message().await? {
+        feed.send(message.addresses);
         match serde_json::from_slice(&message.json) {
             _ if message.json.is_empty() => drop(config_tx.send_replace(IngressState::Disabled)),
             Ok(table) => drop(config_tx.send_replace(IngressState::Table(Arc::new(table)))),
@@ -91,14 +98,22 @@ async fn watch_config(
 async fn send_reports(
     channel: Channel,
     mut reported: watch::Receiver<Option<ProxyReport>>,
+    mut addresses: watch::Receiver<Option<Vec<AddressReport>>>,
 ) -> Result<(), Status> {
     let mut client = IngressClient::new(channel);
     loop {
         let report = reported.borrow_and_update().clone();
-        if let Some(report) = report {
+        let held = addresses.borrow_and_update().clone();
+        // A report without the addresses would make the leader move them after each restart.
+        if let Some((mut report, held)) = report.zip(held) {
+            report.addresses = held.iter().map(Into::into).collect();
             client.report(report).await?;
         }
-        if reported.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = reported.changed() => changed,
+            changed = addresses.changed() => changed,
+        };
+        if changed.is_err() {
             return Ok(());
         }
     }

@@ -73,7 +73,9 @@ pub async fn leave(
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
         departure::announce_leave(credentials, &others, machine).await;
     }
-    ingress_proxy::retire_all(&crate::ingress::dir(&dir.worker()));
+    let proxy_dir = crate::ingress::dir(&dir.worker());
+    crate::ingress::floating::remove_all(&proxy_dir);
+    ingress_proxy::retire_all(&proxy_dir);
     files::remove_logs(&dir)?;
     remove_cluster_files(&dir, tasks_left.is_none())?;
     Ok(Left {

@@ -85,6 +85,7 @@ impl Checker {
                         self.record_creation(after, task, now)?;
                     }
                 }
+                Change::Ingress(diff) => crate::addresses::check_moves(before, diff)?,
                 Change::Claim(diff) => volumes::check_claim(around, diff)?,
                 Change::Node(diff) => access::check_role_change(diff)?,
                 _ => {}

@@ -7,6 +7,7 @@
 //! definition of a slot and the evaluation of constraints with it.
 
 mod access;
+mod addresses;
 mod checker;
 mod convergence;
 mod networks;
@@ -21,6 +22,7 @@ mod testing;
 mod volumes;
 
 pub use access::{Certificate, Certificates, ForeignReports, Proof, admitted};
+pub use addresses::holders_are_eligible;
 pub use checker::Checker;
 pub use convergence::{
     check_converged, history_is_bounded, is_updating, must_run, nothing_misplaced,

@@ -190,6 +190,12 @@ bugs! {
     ForgetOnRestore,
     /// Nodes do not store the generations of their copies.
     ForgetGenerations,
+    /// A floating address returns to a former holder.
+    FailBack,
+    /// A floating address stays on a holder that is no longer eligible.
+    KeepDeadHolder,
+    /// Nodes never remove a floating address.
+    ForgetAddress,
 }
 
 #[cfg(test)]

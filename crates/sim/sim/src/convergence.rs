@@ -177,6 +177,7 @@ impl World {
         self.roots_settled()?;
         self.keys_settled()?;
         self.traffic_keys_settled()?;
+        self.addresses_settled()?;
         for (at, agent) in self.agents.iter().enumerate() {
             if agent.removed || agent.lost {
                 continue;

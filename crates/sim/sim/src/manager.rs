@@ -3,6 +3,7 @@
 mod autoscaler;
 pub(crate) mod dispatch;
 mod expiry;
+pub(crate) mod floating_addresses;
 pub(crate) mod host;
 pub(crate) mod ingress_certificates;
 pub(crate) mod leader;

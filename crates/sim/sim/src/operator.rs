@@ -114,6 +114,7 @@ impl World {
             Act::MoveVolume | Act::BackUpVolume | Act::RestoreVolume => {
                 self.start_operation(at, step)
             }
+            Act::AddAddress => self.add_address(at, step),
             Act::RotateTrafficKeys => self.rotate_traffic_keys(at),
             Act::RemoveDownNodes | Act::ShortenCertificates => self.set_limit(at, step),
             Act::Rotate => self.rotate_tokens(at, &mut rng),

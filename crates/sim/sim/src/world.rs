@@ -14,6 +14,7 @@ use crate::bugs::Bug;
 use crate::bugs::planted::Leadership;
 use crate::clients::Clients;
 use crate::clock::Clock;
+use crate::manager::floating_addresses::FloatingAddresses;
 use crate::manager::host::{Host, ProposalOutcome, Waiter};
 use crate::manager::ingress_certificates::AcmeCa;
 use crate::manager::leader::Planned;
@@ -147,6 +148,7 @@ pub(crate) struct World {
     pub(crate) operations: Operations,
     pub(crate) copies: Copies,
     pub(crate) traffic_keys: TrafficKeys,
+    pub(crate) addresses: FloatingAddresses,
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
@@ -194,6 +196,7 @@ impl World {
             operations: Operations::default(),
             copies: Copies::default(),
             traffic_keys: TrafficKeys::default(),
+            addresses: FloatingAddresses::default(),
             clients: Clients::default(),
             identities: Identities::new(ClusterId::MAX, None),
             recovery: Recovery::default(),
@@ -404,6 +407,7 @@ impl World {
                 self.work_on_operations();
                 self.report_copies();
                 self.work_on_traffic_keys();
+                self.keep_addresses();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();

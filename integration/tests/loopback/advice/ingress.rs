@@ -70,6 +70,8 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     advice("to serve routes, run `swarmctl ingress enable`").run(&mut own, 0)?;
     advice("hint: run `swarmctl ingress enable` first").run(&mut own, 0)?;
     advice("hint: see `swarmctl ingress status`").run(&mut own, 0)?;
+    advice("`swarmctl ingress enable` turns it on").run(&mut own, 0)?;
+    advice("`swarmctl ingress status` shows what keeps the address").run(&mut own, 0)?;
     advice("`swarmctl ingress status` shows every proxy").run(&mut own, 0)?;
     advice("`swarmctl route ls` shows the certificate of every route").run(&mut own, 0)?;
     let cluster = &own;

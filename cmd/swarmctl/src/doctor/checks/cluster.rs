@@ -10,6 +10,7 @@ use super::{listed, name_of};
 use crate::cluster::status::fault_tolerance;
 use crate::doctor::collect::Evidence;
 use crate::doctor::report::{Check, DoctorReport, Severity, counted};
+use crate::ingress::address;
 
 /// The check warns if the root CA expires in fewer than this many days.
 const ROOT_DAYS_MIN: u64 = 90;
@@ -36,7 +37,23 @@ pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
     }
     root(evidence, report);
     versions(evidence, report);
+    site_address(evidence, report);
     report.notes.extend(evidence.worst_case.clone());
+}
+
+/// Checks that visitors still arrive after the loss of a machine.
+fn site_address(evidence: &Evidence, report: &mut DoctorReport) {
+    let Some(ingress) = &evidence.ingress else {
+        return;
+    };
+    for risk in address::risks(ingress) {
+        let mut found = report.check(Check::Network, "");
+        match risk.is_outage {
+            true => found.fail(risk.problem, &risk.hint),
+            false => found.warn(risk.problem, &risk.hint),
+        }
+    }
+    report.notes.extend(address::summaries(ingress));
 }
 
 fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorReport) {

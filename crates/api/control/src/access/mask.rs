@@ -290,6 +290,8 @@ impl<'a> Mask<'a> {
             Object::Ingress(row) => {
                 let mut ingress = types::ingress::Ingress::clone(&row);
                 (ingress.account, ingress.local_ca_key) = <_>::default();
+                let providers = ingress.addresses.iter_mut().flat_map(|a| &mut a.provider);
+                providers.for_each(|provider| provider.url.clear());
                 ingress.into()
             }
             Object::Node(_)

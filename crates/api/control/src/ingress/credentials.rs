@@ -80,6 +80,10 @@ pub fn token(content: &[u8]) -> std::result::Result<String, String> {
 fn user(state: &State, secret: &str) -> Option<String> {
     let ingress = state.ingress()?;
     let is_it = |name: &str| name.eq_ignore_ascii_case(secret);
+    let mut addresses = ingress.addresses.iter();
+    if let Some(row) = addresses.find(|a| a.provider.iter().any(|p| is_it(&p.credentials))) {
+        return Some(format!("floating address {}", row.address));
+    }
     let mut zones = ingress.dns_zones.iter();
     if let Some(zone) = zones.find(|zone| is_it(&zone.access.credentials)) {
         return Some(format!("DNS zone {}", zone.name));

@@ -16,6 +16,9 @@ use super::{Untimely, all_routes, console, dns, examine_secret, hosts};
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
+/// The number of hosts without protection that a status names.
+const UNPROTECTED_HOSTS_MAX: usize = 10;
+
 fn node_state(state: &State, node: &Node) -> &'static str {
     let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
     match state.proxies().get(node.id) {
@@ -48,7 +51,12 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
         })
     });
     let stored = state.ingress();
+    let unprotected = super::address::status::unprotected_hosts(state);
+    let named = unprotected.iter().take(UNPROTECTED_HOSTS_MAX);
     pb::IngressStatus {
+        addresses: super::address::status::list(state),
+        unprotected_hosts: named.map(|host| (*host).to_owned()).collect(),
+        unprotected_count: u32::try_from(unprotected.len()).unwrap_or(u32::MAX),
         enabled: state.enabled_ingress().is_some(),
         settings: Some(stored.map_or(&unset, |ingress| &ingress.settings).into()),
         local_ca: stored

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use cluster_state::{Change, State};
+pub(crate) use ingress_entry::eligibility::is_entry;
 use ingress_routes::{Backend, Entry, KeyedChain, Owner, Peer, Table, Target, Upstream};
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
-use types::{Node, NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
+use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
 
 use super::{all_routes, console, hosts, network};
 
@@ -36,10 +37,6 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
     let mut all: Vec<_> = all_routes(state).map(|(service, _)| service.id).collect();
     all.dedup();
     all
-}
-
-pub(crate) fn is_entry(ingress: &Ingress, node: &Node) -> bool {
-    constraint::check_all(&ingress.settings.constraints, node)
 }
 
 /// The tasks of a service that are to get requests, each with its node.

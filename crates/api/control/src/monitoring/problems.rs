@@ -84,6 +84,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     }
     all.extend(of_data(state, now));
     all.extend(of_ingress(state, now));
+    all.extend(of_addresses(state));
     let violations = crate::access::violations::list(state).into_iter();
     all.extend(violations.map(|found| problem(found.kind, false, found.object, &found.text)));
     all.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
@@ -299,6 +300,17 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         ));
     }
     all
+}
+
+fn of_addresses(state: &State) -> impl Iterator<Item = Problem> {
+    use crate::ingress::address::status::{UNAVAILABLE, list};
+    let troubled = list(state).into_iter().filter(|a| !a.problem.is_empty());
+    troubled.map(|found| {
+        let (address, why, hint) = (&found.address, &found.problem, &found.hint);
+        let text = format!("floating address {address}: {why}\nhint: {hint}");
+        let is_outage = found.state == UNAVAILABLE;
+        problem("floating-address", is_outage, ("address", address), &text)
+    })
 }
 
 fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {

@@ -33,7 +33,9 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
             scope.constraints.join(" and ")
         ));
     };
-    if can_bind(first, &scope.bind) || nodes.any(|node| can_bind(node, &scope.bind)) {
+    let mut floating = state.ingress().into_iter().flat_map(|i| &i.addresses);
+    let floats = floating.any(|row| scope.bind == Bind::Address(row.address));
+    if floats || can_bind(first, &scope.bind) || nodes.any(|node| can_bind(node, &scope.bind)) {
         return None;
     }
     let which = match scope.constraints.is_empty() {

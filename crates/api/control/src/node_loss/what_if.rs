@@ -23,6 +23,7 @@ use self::dry_run::Budget;
 use self::services::Comparison;
 use super::held_volume;
 use crate::error::ControlError;
+use crate::ingress::address::status as address;
 use crate::monitoring::overview::stack;
 use crate::{Member, crud};
 
@@ -75,6 +76,7 @@ pub(super) fn predict_within(
     let before = dry_run::settle(state.clone(), now, &mut budget).ok_or_else(too_large)?;
     let forecast = Forecast {
         copies: Copies::of(&before),
+        has_unprotected_hosts: !address::unprotected_hosts(&before).is_empty(),
         before: &before,
         stack: &request.stack,
         managers,
@@ -125,6 +127,7 @@ fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlEr
 struct Forecast<'a> {
     before: &'a State,
     copies: Copies<'a>,
+    has_unprotected_hosts: bool,
     managers: &'a Managers,
     /// The only stack of interest; empty for all services.
     stack: &'a str,
@@ -163,6 +166,9 @@ impl Forecast<'_> {
             hostname: before.node_name(node.id),
             quorum: quorum.into(),
             is_entry: entries.contains(&node.id),
+            addresses: address::impacts(&after, node.id, has_leader),
+            leaves_dns_records: has_leader && address::can_leave_records(before, node),
+            has_unprotected_hosts: self.has_unprotected_hosts && entries.contains(&node.id),
             services,
             routes,
             volumes: volumes.iter().map(|c| held_volume(before, c)).collect(),

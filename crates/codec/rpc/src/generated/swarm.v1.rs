@@ -6971,6 +6971,56 @@ pub mod ingress_client {
                 .insert(GrpcMethod::new("swarm.v1.Ingress", "AdoptDnsName"));
             self.inner.unary(req, path, codec).await
         }
+        /// Adds or resumes a floating address. `Get` shows the result of the checks that follow. For an
+        /// address in service, it only changes the settings of the provider.
+        pub async fn add_address(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddAddressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddAddressResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/AddAddress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "AddAddress"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn remove_address(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveAddressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveAddressResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/RemoveAddress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "RemoveAddress"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetIngressRequest>,
@@ -7119,6 +7169,22 @@ pub mod ingress_server {
             request: tonic::Request<super::AdoptDnsNameRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AdoptDnsNameResponse>,
+            tonic::Status,
+        >;
+        /// Adds or resumes a floating address. `Get` shows the result of the checks that follow. For an
+        /// address in service, it only changes the settings of the provider.
+        async fn add_address(
+            &self,
+            request: tonic::Request<super::AddAddressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddAddressResponse>,
+            tonic::Status,
+        >;
+        async fn remove_address(
+            &self,
+            request: tonic::Request<super::RemoveAddressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveAddressResponse>,
             tonic::Status,
         >;
         async fn get(
@@ -7486,6 +7552,96 @@ pub mod ingress_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AdoptDnsNameSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/AddAddress" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddAddressSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::AddAddressRequest>
+                    for AddAddressSvc<T> {
+                        type Response = super::AddAddressResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddAddressRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::add_address(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddAddressSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/RemoveAddress" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveAddressSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::RemoveAddressRequest>
+                    for RemoveAddressSvc<T> {
+                        type Response = super::RemoveAddressResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveAddressRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::remove_address(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveAddressSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

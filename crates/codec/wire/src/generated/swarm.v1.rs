@@ -953,6 +953,8 @@ pub struct IngressRecord {
     pub enabled: bool,
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<IngressSettings>,
+    #[prost(message, repeated, tag = "400")]
+    pub addresses: ::prost::alloc::vec::Vec<FloatingAddressRecord>,
     #[prost(bytes = "bytes", tag = "5")]
     pub account: ::prost::bytes::Bytes,
     #[prost(string, tag = "6")]
@@ -1061,7 +1063,7 @@ pub struct IngressSettings {
     pub acme_eab_secret: ::prost::alloc::string::String,
 }
 /// The ingress proxy of a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProxyRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub node_id: ::prost::bytes::Bytes,
@@ -1070,7 +1072,7 @@ pub struct ProxyRecord {
     #[prost(message, optional, tag = "3")]
     pub report: ::core::option::Option<ProxyReport>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProxyReport {
     /// IP:PORT. An unspecified IP address stands for that of the node.
     #[prost(string, tag = "1")]
@@ -1079,6 +1081,68 @@ pub struct ProxyReport {
     pub fingerprint: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "400")]
+    pub addresses: ::prost::alloc::vec::Vec<AddressReport>,
+}
+/// An address that moves to another entry node when its holder fails.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FloatingAddressRecord {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Absent if the holder announces the address on its link.
+    #[prost(message, optional, tag = "2")]
+    pub provider: ::core::option::Option<AddressProvider>,
+    #[prost(enumeration = "AddressPhase", tag = "3")]
+    pub phase: i32,
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub holder_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "6")]
+    pub counter: u64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub former_holder_ids: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "8")]
+    pub changed_at_ns: u64,
+    #[prost(string, tag = "9")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "10")]
+    pub confirmed_counter: u64,
+    #[prost(string, tag = "11")]
+    pub provider_error: ::prost::alloc::string::String,
+    /// The nodes that are not servers of the provider.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub unknown_node_ids: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressProvider {
+    /// "hetzner-cloud" or "webhook".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The name of the secret with the token.
+    #[prost(string, tag = "2")]
+    pub credentials: ::prost::alloc::string::String,
+    /// The URL of the webhook or the API; empty for the provider's own.
+    #[prost(string, tag = "3")]
+    pub url: ::prost::alloc::string::String,
+}
+/// What a node reports about a floating address.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressReport {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(enumeration = "AddressState", tag = "3")]
+    pub state: i32,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    /// The MAC address of another machine that answers for the address.
+    #[prost(string, tag = "5")]
+    pub rival: ::prost::alloc::string::String,
+    /// Whether the node reaches the address on its holder; absent unless it was asked to try.
+    #[prost(bool, optional, tag = "6")]
+    pub reachable: ::core::option::Option<bool>,
 }
 /// The automatic certificate of a host.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1515,6 +1579,76 @@ impl ImageKind {
             "IMAGE_KIND_TAGGED" => Some(Self::Tagged),
             "IMAGE_KIND_UNTAGGED" => Some(Self::Untagged),
             "IMAGE_KIND_COPY" => Some(Self::Copy),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AddressPhase {
+    Probing = 0,
+    Verifying = 1,
+    Active = 2,
+    Paused = 3,
+    Refused = 4,
+}
+impl AddressPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Probing => "ADDRESS_PHASE_PROBING",
+            Self::Verifying => "ADDRESS_PHASE_VERIFYING",
+            Self::Active => "ADDRESS_PHASE_ACTIVE",
+            Self::Paused => "ADDRESS_PHASE_PAUSED",
+            Self::Refused => "ADDRESS_PHASE_REFUSED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADDRESS_PHASE_PROBING" => Some(Self::Probing),
+            "ADDRESS_PHASE_VERIFYING" => Some(Self::Verifying),
+            "ADDRESS_PHASE_ACTIVE" => Some(Self::Active),
+            "ADDRESS_PHASE_PAUSED" => Some(Self::Paused),
+            "ADDRESS_PHASE_REFUSED" => Some(Self::Refused),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AddressState {
+    OffLink = 0,
+    Own = 1,
+    Failed = 2,
+    Standby = 3,
+    Holding = 4,
+}
+impl AddressState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::OffLink => "ADDRESS_STATE_OFF_LINK",
+            Self::Own => "ADDRESS_STATE_OWN",
+            Self::Failed => "ADDRESS_STATE_FAILED",
+            Self::Standby => "ADDRESS_STATE_STANDBY",
+            Self::Holding => "ADDRESS_STATE_HOLDING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADDRESS_STATE_OFF_LINK" => Some(Self::OffLink),
+            "ADDRESS_STATE_OWN" => Some(Self::Own),
+            "ADDRESS_STATE_FAILED" => Some(Self::Failed),
+            "ADDRESS_STATE_STANDBY" => Some(Self::Standby),
+            "ADDRESS_STATE_HOLDING" => Some(Self::Holding),
             _ => None,
         }
     }
@@ -3711,6 +3845,52 @@ pub struct AdoptDnsNameResponse {
     #[prost(string, repeated, tag = "2")]
     pub records: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddAddressRequest {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Absent to announce the address on its link.
+    #[prost(message, optional, tag = "2")]
+    pub provider: ::core::option::Option<AddressProvider>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddAddressResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveAddressRequest {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveAddressResponse {}
+/// A floating address.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressStatus {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// "hetzner-cloud" or "webhook"; empty if the address is announced on its link.
+    #[prost(string, tag = "2")]
+    pub provider: ::prost::alloc::string::String,
+    /// "active", "moving", "unavailable", "probing", "verifying", "paused", "refused" or "disabled".
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// The name of the node that receives the traffic; empty if there is none.
+    #[prost(string, tag = "4")]
+    pub holder: ::prost::alloc::string::String,
+    /// The names of the nodes that could take over.
+    #[prost(string, repeated, tag = "5")]
+    pub standby: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "6")]
+    pub changed_at_ns: u64,
+    /// Why the holder or the state last changed.
+    #[prost(string, tag = "7")]
+    pub reason: ::prost::alloc::string::String,
+    /// What needs attention; empty if all is well.
+    #[prost(string, tag = "8")]
+    pub problem: ::prost::alloc::string::String,
+    /// How to fix the problem.
+    #[prost(string, tag = "9")]
+    pub hint: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetIngressRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3726,6 +3906,15 @@ pub struct IngressStatus {
     pub nodes: ::prost::alloc::vec::Vec<ProxyStatus>,
     #[prost(message, repeated, tag = "420")]
     pub dns_zones: ::prost::alloc::vec::Vec<DnsZone>,
+    #[prost(message, repeated, tag = "400")]
+    pub addresses: ::prost::alloc::vec::Vec<AddressStatus>,
+    /// The first routed hosts that no floating address, managed DNS record or trusted load balancer
+    /// protects against the loss of a machine. Empty in a cluster of one node.
+    #[prost(string, repeated, tag = "401")]
+    pub unprotected_hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of all such hosts.
+    #[prost(uint32, tag = "402")]
+    pub unprotected_count: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyStatus {
@@ -3781,14 +3970,64 @@ pub struct RouteStatus {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProxyTable {
     /// `routes::Table` as JSON, which the daemon forwards to its proxy. Empty if the ingress is off.
     #[prost(bytes = "bytes", tag = "1")]
     pub json: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "400")]
+    pub addresses: ::prost::alloc::vec::Vec<AddressAssignment>,
+}
+/// What a node does with a floating address.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressAssignment {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(enumeration = "AddressDuty", tag = "3")]
+    pub duty: i32,
+    /// IP:PORT of the holder's proxy, if the node is to check that it reaches the address.
+    #[prost(string, tag = "4")]
+    pub verify_holder: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportProxyResponse {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AddressDuty {
+    Keep = 0,
+    Probe = 1,
+    Standby = 2,
+    Hold = 3,
+    Accept = 4,
+}
+impl AddressDuty {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Keep => "ADDRESS_DUTY_KEEP",
+            Self::Probe => "ADDRESS_DUTY_PROBE",
+            Self::Standby => "ADDRESS_DUTY_STANDBY",
+            Self::Hold => "ADDRESS_DUTY_HOLD",
+            Self::Accept => "ADDRESS_DUTY_ACCEPT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADDRESS_DUTY_KEEP" => Some(Self::Keep),
+            "ADDRESS_DUTY_PROBE" => Some(Self::Probe),
+            "ADDRESS_DUTY_STANDBY" => Some(Self::Standby),
+            "ADDRESS_DUTY_HOLD" => Some(Self::Hold),
+            "ADDRESS_DUTY_ACCEPT" => Some(Self::Accept),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Transaction {
     /// Of the tables after it.
@@ -4303,6 +4542,16 @@ pub struct NodeImpact {
     /// What would help most; empty if the loss is harmless.
     #[prost(string, tag = "11")]
     pub remedy: ::prost::alloc::string::String,
+    /// The floating addresses that the node holds.
+    #[prost(message, repeated, tag = "400")]
+    pub addresses: ::prost::alloc::vec::Vec<AddressImpact>,
+    /// Managed DNS records list the node, and would be changed to list only other nodes.
+    #[prost(bool, tag = "401")]
+    pub leaves_dns_records: bool,
+    /// Some routed host has no floating address, managed DNS record or trusted load balancer, and so
+    /// fails with this entry node if its name points here.
+    #[prost(bool, tag = "402")]
+    pub has_unprotected_hosts: bool,
 }
 /// Nested message and enum types in `NodeImpact`.
 pub mod node_impact {
@@ -4349,6 +4598,17 @@ pub mod node_impact {
             }
         }
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressImpact {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The name of the node that takes over; empty if the address stops answering.
+    #[prost(string, tag = "2")]
+    pub successor: ::prost::alloc::string::String,
+    /// Why it stops answering.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServiceImpact {

@@ -15,6 +15,10 @@ fn bytes(secret: &SecretBytes) -> Bytes {
     Bytes::copy_from_slice(secret.expose())
 }
 
+fn read_all<R, T: TryFrom<R, Error = RecordError>>(records: Vec<R>) -> Result<Vec<T>> {
+    records.into_iter().map(T::try_from).collect()
+}
+
 impl From<&IngressSettings> for v1::IngressSettings {
     fn from(settings: &IngressSettings) -> Self {
         Self {
@@ -68,6 +72,7 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
         id: id_bytes(row.id.to_bytes()),
         meta: meta(&row.meta),
         enabled: row.is_enabled,
+        addresses: row.addresses.iter().map(Into::into).collect(),
         settings: Some((&row.settings).into()),
         account: bytes(&row.account),
         thumbprint: row.thumbprint.clone(),
@@ -86,6 +91,7 @@ pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
         id: id("id", &record.id, IngressId::from_bytes)?,
         meta: read_meta(record.meta)?,
         is_enabled: record.enabled,
+        addresses: read_all(record.addresses)?,
         settings: record.settings.unwrap_or_default().into(),
         account: SecretBytes::new(&record.account[..]),
         thumbprint: record.thumbprint,
@@ -104,6 +110,7 @@ pub(crate) fn proxy(row: &Proxy) -> v1::ProxyRecord {
             address: row.address.to_string(),
             fingerprint: row.fingerprint.clone(),
             problems: row.problems.clone(),
+            addresses: row.addresses.iter().map(Into::into).collect(),
         }),
     }
 }
@@ -119,6 +126,7 @@ pub(crate) fn read_proxy(record: v1::ProxyRecord) -> Result<Proxy> {
             .map_err(|_| RecordError::Unknown("address"))?,
         fingerprint: report.fingerprint,
         problems: report.problems,
+        addresses: read_all(report.addresses)?,
     })
 }
 

@@ -8,6 +8,7 @@ mod dns_zone;
 mod field;
 mod image;
 mod ingress;
+mod ingress_address;
 mod object;
 mod release;
 mod task;

@@ -1,7 +1,10 @@
 //! Random rows of the ingress.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use types::ingress::address::{
+    AddressReport, AddressState, FloatingAddress, Phase, ProviderKind, Routing,
+};
 use types::ingress::dns::{ManagedName, Provider, Zone, ZoneAccess};
 use types::ingress::{
     Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
@@ -18,6 +21,7 @@ impl Gen {
             id: IngressId::random(self.entropy()),
             meta: self.meta(),
             is_enabled: self.flip(),
+            addresses: self.list(Self::floating_address),
             settings: IngressSettings {
                 http_port: self.number() as u16,
                 https_port: self.number() as u16,
@@ -86,6 +90,51 @@ impl Gen {
             address: SocketAddr::from(([10, 0, 0, 1], self.number() as u16)),
             fingerprint: self.text(),
             problems: self.list(Self::text),
+            addresses: self.list(Self::address_report),
+        }
+    }
+
+    fn floating_ip(&mut self) -> IpAddr {
+        self.pick(&[
+            [192, 0, 2, 1].into(),
+            [0xfd00_u16, 0, 0, 0, 0, 0, 0, 1].into(),
+        ])
+    }
+
+    fn floating_address(&mut self) -> FloatingAddress {
+        use Phase::{Active, Paused, Probing, Refused, Verifying};
+        let node = |g: &mut Self| NodeId::random(g.entropy());
+        FloatingAddress {
+            address: self.floating_ip(),
+            provider: self.maybe(|g| types::ingress::address::Provider {
+                kind: g.pick(&ProviderKind::ALL),
+                credentials: g.text(),
+                url: g.text(),
+            }),
+            phase: self.pick(&[Probing, Verifying, Active, Paused, Refused]),
+            generation: self.number(),
+            holder: self.maybe(node),
+            counter: self.number(),
+            former_holders: self.list(node),
+            changed_at: self.timestamp(),
+            reason: self.text(),
+            routing: Routing {
+                confirmed: self.number(),
+                error: self.text(),
+                unknown_nodes: self.list(node),
+            },
+        }
+    }
+
+    fn address_report(&mut self) -> AddressReport {
+        use AddressState::{Failed, Holding, OffLink, Own, Standby};
+        AddressReport {
+            address: self.floating_ip(),
+            generation: self.number(),
+            state: self.pick(&[OffLink, Own, Failed, Standby, Holding]),
+            error: self.text(),
+            rival: self.text(),
+            is_reachable: self.maybe(Self::flip),
         }
     }
 

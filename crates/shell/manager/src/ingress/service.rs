@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, State};
-use control::ingress::{self, status, table};
+use control::ingress::{self, address, status, table};
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
 use replicated_store::offload::blocking_if_large;
@@ -21,6 +21,7 @@ use wire::swarm::v1 as pb;
 use super::certificates::external_account;
 use super::dns;
 use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::error_status;
 use crate::services::scaling::{Scaling, ScalingApi};
 
 /// Changes within this interval are sent as one routing table.
@@ -64,10 +65,15 @@ impl IngressApi {
     }
 }
 
-fn encode_table(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
+fn encode_table(state: &State, node: NodeId) -> Result<pb::ProxyTable, Status> {
     let json = table::of_node(state, node).map(|table| serde_json::to_vec(&table));
     let json = json.unwrap_or(Ok(Vec::new()));
-    json.map_err(|error| Status::internal(error.to_string()))
+    let json = json.map_err(|error| Status::internal(error.to_string()))?;
+    let addresses = ingress_entry::floating::assignments(state, node);
+    Ok(pb::ProxyTable {
+        json: json.into(),
+        addresses: addresses.iter().map(Into::into).collect(),
+    })
 }
 
 /// Sends a node its routing table after every change.
@@ -80,12 +86,11 @@ async fn stream_tables(
     loop {
         let routed = state.enabled_ingress().map(|_| table::routed(&state));
         let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
-        let json = blocking_if_large(rows, || encode_table(&state, node));
+        let message = blocking_if_large(rows, || encode_table(&state, node));
         // Do not retain an old state while waiting.
         drop(state);
-        if sent.as_ref() != json.as_ref().ok() {
-            sent = json.as_ref().ok().cloned();
-            let message = json.map(|json| pb::ProxyTable { json: json.into() });
+        if sent.as_ref() != message.as_ref().ok() {
+            sent = message.as_ref().ok().cloned();
             if out.send(message).await.is_err() {
                 return;
             }
@@ -176,6 +181,30 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         let adopt = |draft: &mut _| ingress::dns::adopt(draft, &host, clock::now());
         self.control.edit(adopt).await?;
         Ok(Response::new(found))
+    }
+
+    async fn add_address(
+        &self,
+        request: Request<pb::AddAddressRequest>,
+    ) -> Reply<pb::AddAddressResponse> {
+        let new = address::NewAddress::try_from(request.into_inner()).map_err(error_status)?;
+        let state = self.control.read().await?;
+        address::check(&state, &new).map_err(error_status)?;
+        let checked = Box::pin(super::addresses::providers::check(&state, &new)).await;
+        checked.map_err(|error| Status::failed_precondition(error.message))?;
+        let add = |draft: &mut _| address::add(draft, new, clock::now());
+        self.control.edit(add).await?;
+        Ok(Response::new(pb::AddAddressResponse {}))
+    }
+
+    async fn remove_address(
+        &self,
+        request: Request<pb::RemoveAddressRequest>,
+    ) -> Reply<pb::RemoveAddressResponse> {
+        let text = request.into_inner().address;
+        let remove = |draft: &mut _| address::remove(draft, &text);
+        self.control.edit(remove).await?;
+        Ok(Response::new(pb::RemoveAddressResponse {}))
     }
 
     async fn get(&self, _: Request<pb::GetIngressRequest>) -> Reply<pb::IngressStatus> {

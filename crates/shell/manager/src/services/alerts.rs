@@ -1,7 +1,5 @@
 //! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 
-mod webhook_url;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,7 +21,7 @@ use types::id::WebhookId;
 use types::webhook::Webhook;
 use wire::swarm::v1 as pb;
 
-use self::webhook_url::{Url, unanswered};
+use crate::external_url::{Url, unanswered};
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrStatus;
 use crate::services::observations::Observations;
@@ -209,7 +207,7 @@ async fn send(webhook: &Webhook, report: &Value) -> Result<(), DeliveryError> {
         true => json!({"text": report["text"]}).to_string(),
         false => report.to_string(),
     };
-    url_of(webhook).map_err(unanswered)?.post(body).await
+    url_of(webhook).map_err(unanswered)?.post(body, None).await
 }
 
 /// Returns the message of a failed test, with the usual fix for a rejected payload.

@@ -103,6 +103,8 @@ impl FirstMessage {
             | "Ingress/SetDnsZone"
             | "Ingress/RemoveDnsZone"
             | "Ingress/AdoptDnsName"
+            | "Ingress/AddAddress"
+            | "Ingress/RemoveAddress"
             | "NodeLoss/Abandon"
             | "NodeLoss/Recover"
             | "Releases/Start"

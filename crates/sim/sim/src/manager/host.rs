@@ -398,6 +398,7 @@ impl World {
             self.report_forced_cluster(at);
             self.reconcile_keys(at);
             self.drive_rotation(at);
+            self.choose_holders(at);
             self.remove_down_nodes(at);
             self.shorten_certificates(at);
         }

@@ -71,6 +71,14 @@ const TRAFFIC_KEYS: &[Part] = &[
     (Act::Heal, 10_000, 10_000, 0),
 ];
 
+const ADDRESSES: &[Part] = &[
+    (Act::AddAddress, 10_000, 0, 0),
+    (Act::CutAgent, 6_000, 15_000, 0),
+    (Act::RebootNode, 6_000, 5_000, 20_000),
+    (Act::CrashManager, 4_000, 7_000, 5_000),
+    (Act::Heal, 10_000, 20_000, 0),
+];
+
 /// How many seeds in 10,000 have episodes of each kind.
 const SHARE: u64 = 3_000;
 
@@ -82,7 +90,8 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = Vec::new();
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
-    for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES] {
+    let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
+    for parts in [rotation].into_iter().chain(all) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

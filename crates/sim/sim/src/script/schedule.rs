@@ -185,6 +185,8 @@ acts! {
     RestoreVolume = "restore-volume",
     /// Traffic encryption is enabled. If it already is, the nodes rotate their keys.
     RotateTrafficKeys = "rotate-traffic-keys",
+    /// The floating address that `how` selects is added, or resumed after a restore.
+    AddAddress = "add-address",
     /// Workers without data are removed once they have been down for `ms`.
     RemoveDownNodes = "remove-down-nodes",
     /// Certificates live for `ms` from now on. Every manager must be an agent too.

@@ -90,6 +90,7 @@ fn enable_ingress(draft: &mut Draft, rng: &mut Rng) -> Edited {
         address: "127.0.0.1:2378".to_owned(),
         fingerprint: "simulated".to_owned(),
         problems: Vec::new(),
+        addresses: Vec::new(),
     };
     control::ingress::report(draft, node, report)
 }

@@ -67,6 +67,7 @@ impl World {
             id: types::IngressId::MIN,
             meta: <_>::default(),
             is_enabled: true,
+            addresses: Vec::new(),
             settings: <_>::default(),
             account: <_>::default(),
             thumbprint: String::new(),

@@ -15,9 +15,10 @@ use crate::{Member, hint};
 const MANAGERS_MIN: usize = 3;
 
 /// Orders losses. Data that cannot be restored counts most, because an outage ends.
-pub(super) fn severity(impact: &pb::NodeImpact) -> [usize; 7] {
+pub(super) fn severity(impact: &pb::NodeImpact) -> [usize; 8] {
     [
         usize::from(!unprotected(impact).is_empty()),
+        dead_addresses(impact).len(),
         impact.routes.len(),
         impact.services.iter().filter(|one| is_down(one)).count(),
         usize::from(impact.quorum() == Quorum::Lost),
@@ -34,6 +35,12 @@ fn unprotected(impact: &pb::NodeImpact) -> Vec<&str> {
     found.map(|volume| volume.name.as_str()).collect()
 }
 
+/// The floating addresses that no other node takes over.
+fn dead_addresses(impact: &pb::NodeImpact) -> Vec<&str> {
+    let dead = impact.addresses.iter().filter(|a| a.successor.is_empty());
+    dead.map(|impact| impact.address.as_str()).collect()
+}
+
 /// The services with an outcome. One that stops counts only if it has no task elsewhere.
 fn with(impact: &pb::NodeImpact, outcome: Outcome) -> Vec<&str> {
     let all = impact.services.iter().filter(|s| s.outcome() == outcome);
@@ -48,6 +55,11 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
     let is_lost = impact.quorum() == Quorum::Lost;
     let clauses = [
         is_lost.then(|| "the cluster loses its quorum".to_owned()),
+        clause(
+            "floating IP",
+            &dead_addresses(impact),
+            ["stops answering", "stop answering"],
+        ),
         clause("route", &routes, ["fails", "fail"]),
         services(Outcome::Waits, ["waits for it", "wait for it"]),
         services(Outcome::NoRoom, ["has no room", "have no room"]),
@@ -89,6 +101,8 @@ pub(super) fn remedy(
     }
     let remedy = if is_only_entry {
         "let a second node satisfy the constraints of the ingress"
+    } else if !dead_addresses(impact).is_empty() {
+        "`swarmctl ingress status` shows what keeps the address from moving"
     } else if has(Outcome::NoRoom) {
         "add a node, or relax the service's constraints or reservations"
     } else if has(Outcome::Waits) {

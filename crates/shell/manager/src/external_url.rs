@@ -1,12 +1,12 @@
-//! Posts JSON to a URL. It follows no redirect.
+//! The URL of a webhook or of a provider's API, and requests to it.
 
 use std::str::FromStr;
 use std::time::Duration;
 
 use control::monitoring::webhook::DeliveryError;
-use http::Request;
-use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::uri::{Authority, Uri};
+use http::{Method, Request};
 use https_client::Client;
 use tokio::time::{Instant, timeout_at};
 
@@ -24,7 +24,7 @@ const EXPLANATION_CHARS_MAX: usize = 200;
 const SECRET_CHARS_MIN: usize = 6;
 
 /// An HTTP or HTTPS URL. No error quotes its path, which may be secret.
-pub(super) struct Url {
+pub(crate) struct Url {
     is_tls: bool,
     authority: Authority,
     path: String,
@@ -54,15 +54,21 @@ impl FromStr for Url {
 
 impl Url {
     /// Scheme, host and port.
-    pub(super) fn origin(&self) -> String {
+    pub(crate) fn origin(&self) -> String {
         let scheme = if self.is_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.authority)
     }
 
-    /// Posts `json`. Fails unless the receiver returns a success status in time.
-    pub(super) async fn post(&self, json: String) -> Result<(), DeliveryError> {
+    /// Posts `json`, with a bearer token if there is one. Fails unless the receiver returns a
+    /// success status in time.
+    pub(crate) async fn post(
+        &self,
+        json: String,
+        token: Option<&str>,
+    ) -> Result<(), DeliveryError> {
         let (origin, deadline) = (self.origin(), Instant::now() + POST_TIMEOUT);
-        let response = timeout_at(deadline, Box::pin(self.send(json))).await;
+        let sent = Box::pin(self.send(Method::POST, "", token, json));
+        let response = timeout_at(deadline, sent).await;
         let (head, body) = response
             .map_err(|_| unanswered(format!("{origin} did not answer in time")))?
             .map_err(|error| unanswered(format!("cannot reach {origin}: {error}")))?
@@ -73,7 +79,9 @@ impl Url {
         let mut message = format!("{origin} answered {}", head.status);
         let body = https_client::read_body(body, RESPONSE_BYTES_MAX);
         if let Ok(Ok(body)) = timeout_at(deadline, body).await
-            && let Some(text) = self.explanation(&String::from_utf8_lossy(&body))
+            && let body = String::from_utf8_lossy(&body)
+            && let hidden = token.map(|token| body.replace(token, "(hidden)"))
+            && let Some(text) = self.explanation(hidden.as_deref().unwrap_or(&body))
         {
             message = format!("{message}: {text}");
         }
@@ -101,8 +109,23 @@ impl Url {
         (!line.is_empty()).then(|| line.chars().take(EXPLANATION_CHARS_MAX).collect())
     }
 
-    async fn send(&self, json: String) -> Result<https_client::Response, https_client::Error> {
-        let request = Request::post(&self.path)
+    /// Sends a request to this URL, or to a path below it. The caller sets the timeout.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        below: &str,
+        token: Option<&str>,
+        json: String,
+    ) -> Result<https_client::Response, https_client::Error> {
+        let path = match below {
+            "" => self.path.clone(),
+            _ => self.path.trim_end_matches('/').to_owned() + below,
+        };
+        let mut request = Request::builder().method(method).uri(path);
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))
             .body(json.into())?;
@@ -115,7 +138,7 @@ impl Url {
 }
 
 /// The error of a delivery that got no response.
-pub(super) fn unanswered(message: String) -> DeliveryError {
+pub(crate) fn unanswered(message: String) -> DeliveryError {
     DeliveryError {
         message,
         ..DeliveryError::default()

@@ -1,0 +1,225 @@
+//! The leader's decisions about floating addresses. See `design/floating-addresses.md`.
+//!
+//! [`plan`] reads only the cluster state, so a new leader continues where the old one stopped.
+
+mod admission;
+mod fitness;
+pub mod keeper;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+
+use cluster_state::State;
+use types::ingress::Ingress;
+use types::ingress::address::{
+    AddressAssignment, AddressState, Duty, FloatingAddress, Phase, Provider,
+};
+use types::{Node, NodeId, Timestamp};
+
+use self::fitness::{Tier, tier};
+pub use self::fitness::{Unfit, check, report_of};
+use crate::eligibility::{is_connected, is_entry};
+
+/// The number of former holders that an address remembers.
+const FORMER_HOLDERS_MAX: usize = 8;
+
+/// Returns a new address, which has not passed its checks yet.
+pub fn probing(
+    address: IpAddr,
+    provider: Option<Provider>,
+    generation: u64,
+    now: Timestamp,
+) -> FloatingAddress {
+    FloatingAddress {
+        address,
+        provider,
+        phase: Phase::Probing,
+        generation,
+        holder: None,
+        counter: 0,
+        former_holders: Vec::new(),
+        changed_at: now,
+        reason: "added".to_owned(),
+        routing: <_>::default(),
+    }
+}
+
+/// Returns the ingress with the changes that are due, or `None` if there are none.
+pub fn plan(state: &State, now: Timestamp) -> Option<Ingress> {
+    let old = state.enabled_ingress()?;
+    let mut addresses = old.addresses.clone();
+    // Each decision sees the earlier ones, so that addresses that move together spread out.
+    for at in 0..addresses.len() {
+        let mut address = addresses[at].clone();
+        advance(state, &addresses, &mut address, now);
+        addresses[at] = address;
+    }
+    (addresses != old.addresses).then(|| Ingress {
+        addresses,
+        ..Ingress::clone(old)
+    })
+}
+
+/// Returns whether a timeout may make a change due, even if the cluster state does not change.
+pub fn is_waiting(state: &State) -> bool {
+    let mut all = state
+        .enabled_ingress()
+        .into_iter()
+        .flat_map(|i| &i.addresses);
+    all.any(|address| matches!(address.phase, Phase::Probing | Phase::Verifying))
+}
+
+fn advance(state: &State, all: &[FloatingAddress], address: &mut FloatingAddress, now: Timestamp) {
+    match address.phase {
+        Phase::Probing => admission::probe(state, all, address, now),
+        Phase::Verifying => {
+            fail_over(state, all, address, now);
+            admission::verify(state, address, now);
+        }
+        Phase::Active => fail_over(state, all, address, now),
+        Phase::Paused => resume_if_held(state, address, now),
+        Phase::Refused => {}
+    }
+}
+
+/// Moves the address if another node is in a better tier than its holder. Nothing else moves it.
+fn fail_over(
+    state: &State,
+    all: &[FloatingAddress],
+    address: &mut FloatingAddress,
+    now: Timestamp,
+) {
+    let holder = address.holder.and_then(|id| state.nodes().get(id));
+    let current = holder.map_or(Tier::Unusable, |node| tier(state, address, node));
+    if current == Tier::Eligible {
+        return;
+    }
+    let better = successor(state, all, address).filter(|n| tier(state, address, n) < current);
+    let Some(next) = better else {
+        return;
+    };
+    let reason = match holder.map(|node| (node.id, check(state, address, node))) {
+        Some((id, Err(why))) => format!("{} {why}", state.node_name(id)),
+        _ => "its holder was removed".to_owned(),
+    };
+    assign(address, next.id, reason, now);
+}
+
+/// Returns the node that would take an address over from its holder.
+///
+/// A node that has lost the address ranks behind all that have not. So flapping nodes cannot pass
+/// it back and forth while a stable node exists.
+pub fn successor<'a>(
+    state: &'a State,
+    all: &[FloatingAddress],
+    address: &FloatingAddress,
+) -> Option<&'a Node> {
+    let others = state.nodes().iter().map(|node| &**node);
+    let others = others.filter(|node| is_connected(node) && Some(node.id) != address.holder);
+    let rank = |node: &Node| {
+        let lost = address.former_holders.iter().position(|id| *id == node.id);
+        let held = all.iter().filter(|other| other.holder == Some(node.id));
+        (tier(state, address, node), lost, held.count(), node.id)
+    };
+    let best = others.min_by_key(|node| rank(node))?;
+    (tier(state, address, best) != Tier::Unusable).then_some(best)
+}
+
+/// Returns the eligible nodes that could take an address over from its holder.
+pub fn standby<'a>(
+    state: &'a State,
+    address: &'a FloatingAddress,
+) -> impl Iterator<Item = &'a Node> {
+    let nodes = state.nodes().iter().map(|node| &**node);
+    nodes.filter(move |node| Some(node.id) != address.holder && check(state, address, node).is_ok())
+}
+
+fn assign(address: &mut FloatingAddress, node: NodeId, reason: String, now: Timestamp) {
+    let former = &mut address.former_holders;
+    former.extend(address.holder.replace(node));
+    former.retain(|id| *id != node);
+    former.drain(..former.len().saturating_sub(FORMER_HOLDERS_MAX));
+    count(address, now);
+    (address.changed_at, address.reason) = (now, reason);
+}
+
+/// Raises the counter. It follows the clock, so that it also grows across a restore or a removal.
+fn count(address: &mut FloatingAddress, now: Timestamp) {
+    address.counter = address.counter.saturating_add(1).max(now.secs());
+}
+
+fn enter(address: &mut FloatingAddress, phase: Phase, reason: &str, now: Timestamp) {
+    (address.phase, address.changed_at) = (phase, now);
+    reason.clone_into(&mut address.reason);
+}
+
+/// Pauses an address in a restored cluster state, because the original cluster may still run.
+pub fn pause(address: &mut FloatingAddress, now: Timestamp) {
+    if address.phase != Phase::Refused {
+        enter(address, Phase::Paused, "the cluster was restored", now);
+        address.generation += 1;
+    }
+}
+
+/// Resumes a paused address that a provider routes, and has the provider told again.
+pub fn resume(address: &mut FloatingAddress, now: Timestamp) {
+    enter(address, Phase::Active, "resumed", now);
+    count(address, now);
+}
+
+/// A node that has the address on its link and a session here proves that this is not a copy.
+fn resume_if_held(state: &State, address: &mut FloatingAddress, now: Timestamp) {
+    let holds = |node: &Node| {
+        let report = report_of(state, address, node.id);
+        is_connected(node) && report.is_some_and(|report| report.state == AddressState::Holding)
+    };
+    let found = state.nodes().iter().find(|node| holds(node));
+    if let (Some(node), None) = (found, &address.provider) {
+        let reason = format!("{} kept it during the restore", state.node_name(node.id));
+        assign(address, node.id, reason, now);
+        address.phase = Phase::Active;
+    }
+}
+
+/// Returns what a node does with each floating address. It removes all others.
+pub fn assignments(state: &State, node: NodeId) -> Vec<AddressAssignment> {
+    let (Some(ingress), Some(node)) = (state.enabled_ingress(), state.nodes().get(node)) else {
+        return Vec::new();
+    };
+    let assignment = |address: &FloatingAddress| {
+        Some(AddressAssignment {
+            address: address.address,
+            generation: address.generation,
+            duty: duty(state, ingress, address, node)?,
+        })
+    };
+    ingress.addresses.iter().filter_map(assignment).collect()
+}
+
+fn duty(state: &State, ingress: &Ingress, address: &FloatingAddress, node: &Node) -> Option<Duty> {
+    let (is_holder, is_routed) = (address.holder == Some(node.id), address.provider.is_some());
+    Some(match address.phase {
+        Phase::Refused => return None,
+        Phase::Probing => Duty::Probe,
+        Phase::Paused => Duty::Keep,
+        _ if is_holder && is_routed => Duty::Accept,
+        _ if is_holder => Duty::Hold,
+        Phase::Active if is_routed && is_entry(ingress, node) => Duty::Accept,
+        Phase::Verifying if !is_routed && is_served(state, address) => {
+            let holder = address.holder.and_then(|id| state.nodes().get(id));
+            let own = holder.and_then(|holder| holder.status.ip());
+            let port = ingress.settings.https_port;
+            own.map_or(Duty::Standby, |ip| Duty::Verify(SocketAddr::new(ip, port)))
+        }
+        Phase::Verifying | Phase::Active => Duty::Standby,
+    })
+}
+
+/// Returns whether the holder is up and has the address, and a provider has confirmed the holder.
+pub fn is_served(state: &State, address: &FloatingAddress) -> bool {
+    let is_routed = address.provider.is_none() || address.routing.confirmed == address.counter;
+    let holder = address.holder.filter(|id| !state.is_node_lost(*id));
+    let report = holder.and_then(|id| report_of(state, address, id));
+    is_routed && report.is_some_and(|report| report.state == AddressState::Holding)
+}

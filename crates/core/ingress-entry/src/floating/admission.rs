@@ -1,0 +1,129 @@
+//! The checks that a new address passes before it is in service.
+
+use std::time::Duration;
+
+use cluster_state::State;
+use types::Timestamp;
+use types::ingress::address::{AddressReport, AddressState, FloatingAddress, Phase};
+
+use super::fitness::{Unfit, check, report_of};
+use super::{assign, enter, is_served, successor};
+use crate::eligibility::{Ineligible, is_connected};
+
+/// How long a check waits for all nodes. A node of release 0.3.0 never reports.
+const REPORT_WAIT: Duration = Duration::from_secs(8);
+
+/// How long a phase may take before the address is refused.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The number of nodes whose reasons a refusal lists.
+const REASONS_MAX: usize = 3;
+
+const OTHER_ADDRESS: &str = "choose an unused address outside the range of the DHCP server";
+const OTHER_WAYS: &str = "on rented machines, use --provider, or managed DNS records";
+
+/// Returns the reports of the connected nodes, with the names of those nodes.
+fn reports<'a>(state: &'a State, address: &FloatingAddress) -> Vec<(String, &'a AddressReport)> {
+    let connected = state.nodes().iter().filter(|node| is_connected(node));
+    connected
+        .filter_map(|node| {
+            Some((
+                state.node_name(node.id),
+                report_of(state, address, node.id)?,
+            ))
+        })
+        .collect()
+}
+
+fn refuse(address: &mut FloatingAddress, reason: &str, now: Timestamp) {
+    enter(address, Phase::Refused, reason, now);
+    address.holder = None;
+}
+
+/// Gives the address its first holder, unless a machine has it already or no node can hold it.
+pub(super) fn probe(
+    state: &State,
+    all: &[FloatingAddress],
+    address: &mut FloatingAddress,
+    now: Timestamp,
+) {
+    let reports = reports(state, address);
+    let owner = reports.iter().find(|(_, r)| r.state == AddressState::Own);
+    let rival = reports.iter().find(|(_, r)| !r.rival.is_empty());
+    let user = match (owner, rival) {
+        (Some((name, _)), _) => Some(format!("it is an address of node {name}")),
+        (_, Some((_, report))) => Some(format!("another machine ({}) has it", report.rival)),
+        (None, None) => None,
+    };
+    if let Some(user) = user {
+        return refuse(address, &format!("{user}\nhint: {OTHER_ADDRESS}"), now);
+    }
+    let waited = now.since(address.changed_at);
+    let connected = state.nodes().iter().filter(|node| is_connected(node));
+    let is_complete = !reports.is_empty() && reports.len() == connected.count();
+    match successor(state, all, address) {
+        Some(node) if is_complete || waited >= REPORT_WAIT => {
+            assign(address, node.id, "added".to_owned(), now);
+            address.phase = Phase::Verifying;
+        }
+        None if is_complete || waited >= PHASE_TIMEOUT => {
+            let reason = no_holder(state, address);
+            refuse(address, &reason, now);
+        }
+        _ => {}
+    }
+}
+
+/// Explains why no node can hold an address.
+fn no_holder(state: &State, address: &FloatingAddress) -> String {
+    let nodes = state.nodes().iter();
+    let unfit =
+        nodes.filter_map(|n| Some((state.node_name(n.id), check(state, address, n).err()?)));
+    let mut unfit: Vec<_> = unfit.collect();
+    unfit.sort_by_cached_key(|(name, why)| {
+        (*why == Unfit::Node(Ineligible::NotEntry), name.clone())
+    });
+    let shown = unfit.iter().take(REASONS_MAX);
+    let shown: Vec<_> = shown.map(|(name, why)| format!("{name} {why}")).collect();
+    let mut text = format!("no node can hold it: {}", shown.join("; "));
+    if unfit.iter().any(|(_, why)| *why == Unfit::OffLink) {
+        text += &format!("\nhint: choose an address in the nodes' subnet; {OTHER_WAYS}");
+    }
+    text
+}
+
+/// Puts the address in service once traffic arrives at its holder.
+pub(super) fn verify(state: &State, address: &mut FloatingAddress, now: Timestamp) {
+    let is_late = now.since(address.changed_at) >= PHASE_TIMEOUT;
+    let holder = address.holder.and_then(|id| state.nodes().get(id));
+    let cannot_hold = holder.is_some_and(|node| {
+        let verdict = check(state, address, node);
+        matches!(verdict, Err(Unfit::Failed(_) | Unfit::UnknownToProvider))
+    });
+    let reports = reports(state, address);
+    let witnesses = reports.iter().map(|(_, report)| *report);
+    let witnesses = witnesses.filter(|r| r.state == AddressState::Standby);
+    let seen: Vec<_> = witnesses.map(|report| report.is_reachable).collect();
+    let is_unchecked = seen.is_empty() || address.provider.is_some();
+    let refusal = if !address.routing.error.is_empty() {
+        address.routing.error.clone()
+    } else if cannot_hold {
+        no_holder(state, address)
+    } else if !is_served(state, address) {
+        if !is_late {
+            return;
+        }
+        "its holder or its provider did not confirm it in time".to_owned()
+    } else if !is_unchecked && seen.iter().all(|seen| *seen == Some(false)) {
+        format!(
+            "the other nodes cannot reach it on its holder, so the network probably drops \
+             addresses that it did not assign\nhint: {OTHER_WAYS}"
+        )
+    } else {
+        if is_unchecked || is_late || seen.contains(&Some(true)) {
+            address.phase = Phase::Active;
+        }
+        return;
+    };
+    refuse(address, &refusal, now);
+}

@@ -1,0 +1,51 @@
+#!/usr/bin/env python3
+"""Opens a new HTTPS connection ten times a second, until DIR/stop appears.
+
+load.py HOST CA_FILE ADDRESS DIR
+
+Each request adds a line to DIR/ADDRESS.load: its start and end in Unix milliseconds, and "ok",
+"unconnected" if no TCP connection came about, or "broken" if the request failed after that.
+"""
+
+import http.client
+import pathlib
+import socket
+import ssl
+import sys
+import threading
+import time
+
+HOST, CA_FILE, ADDRESS, DIR = sys.argv[1:]
+CONTEXT = ssl.create_default_context(cafile=CA_FILE)
+REQUESTS_MAX = 6_000
+TIMEOUT = 10
+
+
+def request() -> str:
+    try:
+        plain = socket.create_connection((ADDRESS, 443), timeout=TIMEOUT)
+    except OSError:
+        return "unconnected"
+    connection = http.client.HTTPConnection(HOST)
+    try:
+        connection.sock = CONTEXT.wrap_socket(plain, server_hostname=HOST)
+        connection.request("GET", "/")
+        return "ok" if connection.getresponse().status < 400 else "broken"
+    except (OSError, http.client.HTTPException):
+        return "broken"
+    finally:
+        connection.close()
+
+
+def record() -> None:
+    start = time.time_ns() // 1_000_000
+    outcome = request()
+    with pathlib.Path(DIR, f"{ADDRESS}.load").open("a") as log:
+        log.write(f"{start} {time.time_ns() // 1_000_000} {outcome}\n")
+
+
+for _ in range(REQUESTS_MAX):
+    if pathlib.Path(DIR, "stop").exists() or not pathlib.Path(DIR).exists():
+        break
+    threading.Thread(target=record).start()
+    time.sleep(0.1)
