@@ -286,6 +286,7 @@ impl Cli {
                 Box::pin(crate::doctor::run(connect().await, is_local, &args)).await
             }
             Command::Version(args) => version::run(connect().await, &args).await,
+            Command::Console(args) => Box::pin(crate::console::run(&selection, args)).await,
             Command::Compose(args) => Box::pin(compose::run(connect, args)).await,
             Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
                 Box::pin(args.preview(connect().await)).await
@@ -311,7 +312,6 @@ impl Command {
             Self::Task(command) => Box::pin(task::run(&client, command)).await,
             Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Self::Console(args) => Box::pin(crate::console::run(&client, args)).await,
             Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
             Self::Names { words } => {
@@ -340,6 +340,7 @@ impl Command {
             | Self::Completion { .. }
             | Self::Doctor(_)
             | Self::Compose(_)
+            | Self::Console(_)
             | Self::Man { .. }
             | Self::Leave(_)
             | Self::Machine(_)

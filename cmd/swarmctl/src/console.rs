@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use manager_client::endpoint::Endpoint;
+use provision::context::Selection;
 use web_console::{LocalConsole, Visitor};
 use wire::swarm::v1::{GetOverviewRequest, PublishConsoleRequest, PublishedConsole, WhoAmIRequest};
 
@@ -41,9 +43,13 @@ enum Command {
 }
 
 /// Runs the command.
-pub(crate) async fn run(client: &Client, args: ConsoleArgs) -> Result<()> {
+pub(crate) async fn run(selection: &Selection, args: ConsoleArgs) -> Result<()> {
+    let client = &Box::pin(selection.connect()).await?;
     let (attempt, console) = match args.command {
-        None => return Box::pin(serve(client, args.port.unwrap_or(0))).await,
+        None => {
+            let (managers, port) = (selection.managers()?, args.port.unwrap_or(0));
+            return Box::pin(serve(client, managers, port)).await;
+        }
         Some(Command::Unpublish) => ("unpublish the console", None),
         Some(Command::Publish { cert, host }) => {
             let certificate = cert.unwrap_or_default();
@@ -61,7 +67,7 @@ pub(crate) async fn run(client: &Client, args: ConsoleArgs) -> Result<()> {
 }
 
 /// Prints the link, and serves until the process ends.
-async fn serve(client: &Client, port: u16) -> Result<()> {
+async fn serve(client: &Client, managers: Vec<Endpoint>, port: u16) -> Result<()> {
     // A worker or an older manager should fail here, not in the browser.
     let request = GetOverviewRequest::default();
     call("open the console", client.overview().get(request)).await?;
@@ -70,7 +76,7 @@ async fn serve(client: &Client, port: u16) -> Result<()> {
     // For an unknown user, the console offers all actions. The manager still enforces permissions.
     let user = tokio::time::timeout(LOOKUP_TIMEOUT, user).await.ok();
     let user = user.and_then(Result::ok).unwrap_or_default();
-    let console = LocalConsole::bind(Visitor::new(client.clone(), user), port).await;
+    let console = LocalConsole::bind(Visitor::new(client.clone(), user), managers, port).await;
     let console = console.map_err(|error| {
         CliError::Failed(format!(
             "cannot listen on loopback: {error}\nhint: choose another port with --port"

@@ -1,10 +1,13 @@
-// Keeps a page up to date, and shows live logs. Pages and forms work without it.
+// Keeps a page up to date, and says whether it is. Pages and forms work without it.
 "use strict";
 
 const REFRESH_MS = 5000;
-const LOG_LINES_MAX = 2000;
+const ANSWER_TIMEOUT_MS = 20000;
+// A page is no longer called live when a refresh takes this long.
+const SLOW_MS = 5000;
 const main = document.querySelector("main");
 const status = document.getElementById("live");
+const outage = document.getElementById("outage");
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 // Changes only what differs, so that focus, selection and scroll positions stay.
@@ -13,7 +16,12 @@ function patch(old, fresh) {
     if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
     return;
   }
-  if (old.dataset.logs || old.isEqualNode(fresh)) return;
+  if (old.dataset.logs) {
+    old.dataset.logs = fresh.dataset.logs;
+    return;
+  }
+  if (old.nodeName === "DETAILS") fresh.open = old.open;
+  if (old.isEqualNode(fresh)) return;
   for (const { name } of [...old.attributes]) {
     if (!fresh.hasAttribute(name)) old.removeAttribute(name);
   }
@@ -43,51 +51,6 @@ function patch(old, fresh) {
   while (next) drop();
 }
 
-// A browser has six connections for all tabs, so a hidden tab gives up its streams.
-const streams = new Map();
-function stream(address, listen) {
-  const source = streams.get(address);
-  if (document.hidden || (source && source.readyState !== EventSource.CLOSED)) return;
-  streams.set(address, new EventSource(address));
-  listen(streams.get(address));
-}
-
-function showLogs(source) {
-  const pre = document.querySelector("#logs pre");
-  const isOfService = source.url.includes("/logs/service");
-  const span = (className, textContent) =>
-    Object.assign(document.createElement("span"), { className, textContent });
-  let isScrolling = false;
-  const add = (time, ...parts) => {
-    if (!isScrolling) {
-      const isAtEnd = pre.scrollHeight - pre.scrollTop - pre.clientHeight < 40;
-      isScrolling = true;
-      requestAnimationFrame(() => {
-        isScrolling = false;
-        if (isAtEnd) pre.scrollTop = pre.scrollHeight;
-      });
-    }
-    const line = Object.assign(document.createElement("div"), { time });
-    line.append(...parts);
-    // The past lines of several tasks arrive task by task.
-    let before = pre.lastChild;
-    while (before && before.time > time) before = before.previousSibling;
-    pre.insertBefore(line, before ? before.nextSibling : pre.firstChild);
-    if (pre.childNodes.length > LOG_LINES_MAX) pre.firstChild.remove();
-  };
-  source.onopen = () => pre.replaceChildren();
-  source.onmessage = ({ data }) => {
-    const { time, task, error, text } = JSON.parse(data);
-    const name = document.querySelector(`td a[href="/task?id=${CSS.escape(task)}"]`);
-    const origin = isOfService ? `${name ? name.textContent : task.slice(0, 12)}  ` : "";
-    const clock = new Date(time).toLocaleTimeString([], { hourCycle: "h23" });
-    add(time, span("muted", `${clock}  ${origin}`), span(error ? "stderr" : "", text));
-  };
-  source.addEventListener("problem", ({ data }) =>
-    add(new Date().toISOString(), span("stderr", JSON.parse(data))),
-  );
-}
-
 let wake = () => {};
 let isStale = false;
 function changed() {
@@ -95,45 +58,97 @@ function changed() {
   wake();
 }
 
-function report(isLive) {
-  const text = isLive ? "Live" : "Disconnected";
+// A browser has six connections for all tabs, so a hidden tab gives up its streams.
+let changes = null;
+function openStreams() {
+  if (!document.hidden && (!changes || changes.readyState === EventSource.CLOSED)) {
+    changes = Object.assign(new EventSource("/changes"), { onmessage: changed });
+  }
+  followLogs();
+}
+
+function closeStreams() {
+  changes?.close();
+  closeLogs();
+}
+
+const STATES = {
+  live: ["good", "Live"],
+  "no-quorum": ["warn", "No quorum"],
+  waiting: ["warn", "Waiting"],
+  unanswered: ["bad", "Reconnecting"],
+  static: ["idle", "Not live"],
+};
+
+// When the page's data was read, or null if it has none.
+let readAt = null;
+function report(state, reason) {
+  const [tone, text] = STATES[state];
   if (status.textContent !== text) status.textContent = text;
-  status.className = isLive ? "good" : "bad";
+  status.className = tone;
+  if (state === "live" || state === "no-quorum") readAt = new Date();
+  if (state === "waiting") return;
+  outage.hidden = !(reason && readAt);
+  if (outage.hidden) return;
+  const message = `${reason} This page shows the state at ${readAt.toLocaleTimeString()}.`;
+  if (outage.textContent !== message) outage.textContent = message;
 }
 
 async function refresh() {
+  const slow = setTimeout(() => outage.hidden && readAt && report("waiting"), SLOW_MS);
+  let reason = "The console does not answer.";
   try {
-    const answer = await fetch(location.href, { signal: AbortSignal.timeout(30000) });
+    const answer = await fetch(location.href, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    patch(main, page.querySelector("main"));
-    report(answer.status !== 503 && answer.status !== 403);
+    const fresh = page.querySelector("main");
+    if (fresh && fresh.dataset.freshness !== "unanswered") {
+      patch(main, fresh);
+      return report(fresh.dataset.freshness);
+    }
+    reason = "No manager answers.";
   } catch {
-    report(false);
+    // The reason is reported below.
+  } finally {
+    clearTimeout(slow);
   }
+  // A stream to a machine that has lost power never ends by itself.
+  closeStreams();
+  report("unanswered", reason);
 }
 
 async function follow() {
-  report(true);
-  for (;;) {
-    stream("/changes", (source) => (source.onmessage = changed));
-    const logs = document.getElementById("logs");
-    if (logs) stream(logs.dataset.logs, showLogs);
+  report(main.dataset.freshness);
+  while (main.dataset.freshness !== "static") {
+    if (status.className !== "bad") openStreams();
     if (!isStale) await Promise.race([sleep(REFRESH_MS), new Promise((go) => (wake = go))]);
     isStale = false;
     if (document.hidden) continue;
     const start = performance.now();
     await refresh();
     // A busy cluster must not spend its time on open pages.
-    await sleep(Math.max(300, 3 * (performance.now() - start)));
+    await sleep(Math.min(2 * REFRESH_MS, Math.max(300, 3 * (performance.now() - start))));
   }
+  closeStreams();
 }
 
-function closeStreams() {
-  streams.forEach((source) => source.close());
+// Keeps a form's equivalent command in step with its inputs.
+function showFlags(form) {
+  const { replicas, name, to, allow_empty: allowEmpty } = form.elements;
+  const quote = (word) => (/^[\w.-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  form.querySelector("output").textContent = [
+    replicas?.value,
+    name?.value.trim() && ` --as ${quote(name.value.trim())}`,
+    to?.value && ` --to ${quote(to.selectedOptions[0].text)}`,
+    allowEmpty?.checked ? " --allow-empty" : "",
+  ].join("");
 }
-document.addEventListener("visibilitychange", () => (document.hidden ? closeStreams() : changed()));
-addEventListener("pagehide", closeStreams);
-document.addEventListener("input", ({ target }) => {
-  if (target.name === "replicas") target.form.querySelector("output").textContent = target.value;
+
+document.addEventListener("visibilitychange", () => {
+  if (!document.hidden) return changed();
+  closeStreams();
+  // Nothing is refreshed while the tab is hidden.
+  if (status?.className === "good") report("waiting");
 });
-if (main.hasAttribute("data-live")) follow();
+addEventListener("pagehide", closeStreams);
+document.addEventListener("input", ({ target }) => target.form && showFlags(target.form));
+if (main.dataset.freshness !== "static") follow();

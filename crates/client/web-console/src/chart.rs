@@ -6,46 +6,64 @@ use wire::swarm::v1::UsagePoint;
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 100.0;
 
+/// The age, in half minutes, up to which a point counts as the present value.
+const CURRENT_AGE_MAX: u32 = 2;
+
 pub(crate) struct Chart {
     pub(crate) title: &'static str,
+    /// Empty if the last figure is out of date.
     pub(crate) latest: String,
-    /// The value at the upper edge.
-    pub(crate) top: String,
+    /// The values at the upper edge, in the middle and at the lower edge.
+    pub(crate) scale: [String; 3],
     pub(crate) minutes: u32,
     pub(crate) line: String,
     pub(crate) area: String,
 }
 
 pub(crate) fn cores(nano_cpus: u64) -> String {
-    match nano_cpus as f64 / 1e9 {
-        few if few < 0.1 => format!("{few:.3} cores"),
-        many => format!("{many:.2} cores"),
+    let count = match nano_cpus as f64 / 1e9 {
+        few if few < 0.1 => format!("{few:.3}"),
+        many => format!("{many:.2}"),
+    };
+    match count.trim_end_matches('0').trim_end_matches('.') {
+        "1" => "1 core".into(),
+        count => format!("{count} cores"),
     }
 }
 
-/// The graphs of CPU and memory.
-pub(crate) fn both(points: &[UsagePoint]) -> Vec<Chart> {
+/// The graphs of CPU and memory. A scale ends at a round number, or at a capacity that is not 0.
+pub(crate) fn both(points: &[UsagePoint], [cpus, bytes]: [u64; 2]) -> Vec<Chart> {
     let cpu: Vec<_> = points.iter().map(|p| (p.age, p.nano_cpus)).collect();
     let memory: Vec<_> = points.iter().map(|p| (p.age, p.memory_bytes)).collect();
+    let decimal = (7..15).flat_map(|power| [1, 2, 4, 8].map(|digit| digit * 10_u64.pow(power)));
+    let binary = (20..64).map(|power| 1_u64 << power);
     vec![
-        chart("CPU", &cpu, 10_000_000, cores),
-        chart("Memory", &memory, 1 << 20, human::bytes),
+        chart("CPU", &cpu, top(&cpu, decimal, cpus), cores),
+        chart("Memory", &memory, top(&memory, binary, bytes), human::bytes),
     ]
 }
 
-/// Builds one chart. Each point is an age in half minutes and a value, oldest first. A missing
-/// point leaves a gap. `least` is the minimum value of the upper edge.
-fn chart(title: &'static str, points: &[(u32, u64)], least: u64, show: fn(u64) -> String) -> Chart {
-    let oldest = points.first().map_or(0, |(age, _)| *age);
-    let minutes = [5, 15, 30].into_iter().find(|span| oldest <= span * 2);
-    let minutes = minutes.unwrap_or(60);
+/// Returns the first of `steps` that is above all points, but at most a capacity that is not 0.
+fn top(points: &[(u32, u64)], mut steps: impl Iterator<Item = u64>, capacity: u64) -> u64 {
     let peak = points.iter().map(|(_, value)| *value).max().unwrap_or(0);
-    let top = peak.saturating_add(peak / 4).max(least);
+    let top = steps.find(|step| *step > peak).unwrap_or(peak);
+    match capacity {
+        0 => top,
+        capacity => top.min(capacity),
+    }
+}
+
+/// Builds one chart. Each point is an age in half minutes and a value, oldest first. A missing
+/// point leaves a gap. `top` is the value of the upper edge.
+fn chart(title: &'static str, points: &[(u32, u64)], top: u64, show: fn(u64) -> String) -> Chart {
+    let oldest = points.first().map_or(0, |(age, _)| *age);
+    let minutes = [4, 10, 30].into_iter().find(|span| oldest <= span * 2);
+    let minutes = minutes.unwrap_or(60);
     let x = |age: f64| (WIDTH * (1.0 - age / f64::from(minutes * 2))).clamp(0.0, WIDTH);
     let (mut line, mut area) = (String::new(), String::new());
     for run in points.chunk_by(|older, newer| older.0.saturating_sub(newer.0) == 1) {
         let (first, last) = (run[0], run[run.len() - 1]);
-        let y = |value: u64| HEIGHT * (1.0 - value as f64 / top as f64);
+        let y = |value: u64| HEIGHT * (1.0 - value.min(top) as f64 / top as f64);
         let (start, end) = (x(first.0.into()), x(f64::from(last.0) - 1.0));
         let middle = |(age, value): &(u32, u64)| {
             format!("L{:.1} {:.1}", x(f64::from(*age) - 0.5), y(*value))
@@ -56,10 +74,11 @@ fn chart(title: &'static str, points: &[(u32, u64)], least: u64, show: fn(u64) -
         area += &format!("{stroke}V{HEIGHT}H{start:.1}Z");
         line += &stroke;
     }
+    let latest = points.last().filter(|(age, _)| *age <= CURRENT_AGE_MAX);
     Chart {
         title,
-        latest: points.last().map(|p| show(p.1)).unwrap_or_default(),
-        top: show(top),
+        latest: latest.map(|p| show(p.1)).unwrap_or_default(),
+        scale: [show(top), show(top / 2), "0".into()],
         minutes,
         line,
         area,

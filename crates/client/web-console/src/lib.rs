@@ -5,24 +5,27 @@
 //! only the browser that used its link. [`published`] serves users behind the ingress, on a
 //! manager.
 //!
-//! `app` fetches the data, `pages` turns it into a `view` without any I/O, and the templates render
-//! the view as HTML, escaping every value.
+//! `app` routes a request, `load` fetches the data, `pages` turns it into a `view` without any I/O,
+//! and the templates render the view as HTML, escaping every value.
 
 mod actions;
 mod app;
 mod chart;
+mod failover;
+mod load;
 mod local;
 mod login;
 mod pages;
-mod problems;
 pub mod published;
 mod reply;
 mod server;
+mod shell;
 mod streams;
 #[cfg(test)]
 mod tests;
 mod view;
 mod visitor;
+mod websocket;
 
 pub use local::LocalConsole;
 pub use visitor::Visitor;

@@ -8,13 +8,17 @@ use std::time::Instant;
 
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
+use manager_client::endpoint::Endpoint;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::failover::{self, Connection};
 use crate::login::{self, Login};
 use crate::reply::{self, Fields, Reply};
 use crate::server::{ACCEPT_RETRY, serve_connection};
 use crate::view::Page;
+use crate::visitor::Account;
 use crate::{Visitor, app};
 
 const CONNECTIONS_MAX: usize = 128;
@@ -24,20 +28,23 @@ pub struct LocalConsole {
     v4: TcpListener,
     v6: Option<TcpListener>,
     link: String,
+    managers: Vec<Endpoint>,
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    visitor: Visitor,
+    account: Account,
+    connection: watch::Sender<Connection>,
     login: Mutex<Login>,
 }
 
 impl LocalConsole {
     /// Listens on `port`, or on a free port if it is 0. The browser that logs in acts as `visitor`.
+    /// If the visitor's manager stops answering, the console connects to one of `managers`.
     ///
     /// # Errors
     /// If the port is taken.
-    pub async fn bind(visitor: Visitor, port: u16) -> io::Result<Self> {
+    pub async fn bind(visitor: Visitor, managers: Vec<Endpoint>, port: u16) -> io::Result<Self> {
         let v4 = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let port = v4.local_addr()?.port();
         // Bind `::1` too. Browsers try it first, so another program that listened there would
@@ -48,12 +55,16 @@ impl LocalConsole {
         };
         let login = Login::new(Instant::now()).map_err(|e| io::Error::other(e.to_string()))?;
         let link = format!("http://{}:{port}/login?token={}", login.host, login.token);
-        let login = Mutex::new(login);
-        let shared = Arc::new(Shared { visitor, login });
+        let shared = Arc::new(Shared {
+            account: visitor.account,
+            connection: watch::Sender::new(Connection::new(visitor.client)),
+            login: Mutex::new(login),
+        });
         Ok(Self {
             v4,
             v6,
             link,
+            managers,
             shared,
         })
     }
@@ -65,6 +76,13 @@ impl LocalConsole {
 
     /// Serves until it is dropped.
     pub async fn serve(self) -> Infallible {
+        tokio::select! {
+            never = Box::pin(failover::run(&self.shared.connection, &self.managers)) => never,
+            never = self.accept() => never,
+        }
+    }
+
+    async fn accept(&self) -> Infallible {
         let mut connections = JoinSet::new();
         loop {
             let v6 = self.v6.as_ref().unwrap_or(&self.v4);
@@ -106,8 +124,27 @@ impl Shared {
         match (request.uri().path() == "/login", is_known) {
             (true, true) => reply::redirect("/"),
             (true, false) => self.log_in(request).await.unwrap_or_else(refusal),
-            (false, true) => Box::pin(app::respond(&self.visitor, request)).await,
+            (false, true) => Box::pin(self.respond(request)).await,
             (false, false) => refusal(),
+        }
+    }
+
+    /// Answers through the current connection. A read does not wait for a manager that is gone.
+    async fn respond(&self, request: Request<Incoming>) -> Reply {
+        let mut changes = self.connection.subscribe();
+        let connection = changes.borrow().clone();
+        let visitor = Visitor {
+            client: connection.client,
+            account: self.account.clone(),
+            disconnected: connection.replaced,
+        };
+        let is_read = request.method() == Method::GET;
+        if !connection.answers {
+            return app::unanswered(&visitor, is_read);
+        }
+        tokio::select! {
+            reply = Box::pin(app::respond(&visitor, request)) => reply,
+            _ = changes.changed(), if is_read => app::unanswered(&visitor, is_read),
         }
     }
 

@@ -11,7 +11,7 @@ use http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest, Sha256};
 
 use crate::reply::{self, Reply};
-use crate::view::{Form, Page, Part};
+use crate::view::{Form, Freshness, Page, Part};
 
 const LINK_VALIDITY: Duration = Duration::from_secs(15 * 60);
 const COOKIE: &str = "swarm-console=";
@@ -50,7 +50,8 @@ pub(crate) fn is_same_origin(
     let name = host.split_once(':').map_or(host, |(name, _)| name);
     let is_own_origin = match header(headers, "origin") {
         Some(origin) => origin.strip_prefix(scheme) == Some(host),
-        None => method == Method::GET,
+        // A WebSocket begins with `GET`, but it can change things as a form does.
+        None => method == Method::GET && !headers.contains_key("upgrade"),
     };
     is_same(name, own) && is_own_origin
 }
@@ -70,8 +71,10 @@ pub(crate) fn form(text: String, token: String) -> Reply {
         button: "Open the console",
         ..Form::default()
     };
-    let mut page = Page::new("", "Log in", vec![Part::Form(form)]);
-    page.is_live = false;
+    let page = Page {
+        freshness: Freshness::Static,
+        ..Page::new("", "Log in", vec![Part::Form(form)])
+    };
     reply::page(StatusCode::OK, &page)
 }
 

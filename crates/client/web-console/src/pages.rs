@@ -1,8 +1,17 @@
 //! Turns control API responses into pages. This module does no I/O and reads no clock.
 
 pub(crate) mod cluster;
-pub(crate) mod resources;
-pub(crate) mod workloads;
+mod entry;
+pub(crate) mod networks;
+pub(crate) mod operations;
+pub(crate) mod problems;
+pub(crate) mod releases;
+pub(crate) mod routes;
+pub(crate) mod services;
+pub(crate) mod settings;
+pub(crate) mod stacks;
+pub(crate) mod tasks;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +32,7 @@ pub(crate) struct Snapshot {
     /// The resource usage of nodes, services and tasks, by ID.
     pub(crate) usage: BTreeMap<String, pb::UsageReading>,
     pub(crate) history: Vec<pb::UsagePoint>,
+    pub(crate) disks: Vec<pb::DiskUsage>,
     /// Oldest first.
     pub(crate) events: Vec<pb::Event>,
 }
@@ -38,11 +48,30 @@ impl Snapshot {
         all.find(|node| node.id == key || node.name == key)
     }
 
+    pub(crate) fn task(&self, id: &str) -> Option<&pb::TaskSummary> {
+        self.overview.tasks.iter().find(|task| task.id == id)
+    }
+
+    pub(crate) fn services_of<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> impl Iterator<Item = &'a pb::ServiceSummary> + Clone {
+        let all = self.overview.services.iter();
+        all.filter(move |service| service.stack == stack)
+    }
+
     /// The button of an action on an object, if the visitor can use it.
     fn button(&self, text: &str, action: &str, (name, key): (&str, &str)) -> Option<Cell> {
         let account = &self.account;
         let is_offered = account.may_use(&format!("/{action}")) && account.seems_to_own(name);
         is_offered.then(|| Cell::styled("button", text).to(path(action, key)))
+    }
+
+    /// The button that opens a shell in a task, if it runs and the visitor can use it.
+    fn shell_button(&self, task: &pb::TaskSummary) -> Option<Cell> {
+        let runs = matches!(task_state(task).0, tone::GOOD | tone::OLD) && self.status.has_quorum;
+        let button = self.button("Shell", "task/shell", (&task.service, &task.id));
+        button.filter(|_| runs)
     }
 
     /// The live logs of a service or of one of its tasks, if the visitor can read them.
@@ -56,6 +85,11 @@ impl Snapshot {
         Cell::styled("muted nowrap", text)
     }
 
+    /// A moment in UTC, with how long ago it was.
+    fn moment(&self, at_ns: u64) -> Cell {
+        Cell::styled("nowrap", utc(at_ns)).note(self.ago(at_ns).text)
+    }
+
     /// CPU in percent of one core, and memory.
     fn used(&self, id: &str) -> [Cell; 2] {
         let used = self.usage.get(id);
@@ -64,8 +98,11 @@ impl Snapshot {
         [cpu, memory].map(|text| Cell::styled("nowrap", text.unwrap_or_default()))
     }
 
-    fn charts(&self) -> Part {
-        Part::Charts(crate::chart::both(&self.history))
+    /// The graphs of CPU and memory. Those of a node end at its capacity.
+    fn charts(&self, node: Option<&pb::NodeSummary>) -> Part {
+        let capacity = node.map(|node| [node.nano_cpus, node.memory_bytes]);
+        let charts = crate::chart::both(&self.history, capacity.unwrap_or_default());
+        Part::Charts(charts)
     }
 
     fn task_table(&self) -> Part {
@@ -79,11 +116,12 @@ impl Snapshot {
                 memory,
                 Cell::text(task.restarts),
                 self.ago(task.since_ns),
+                self.shell_button(task).unwrap_or_default(),
             ]
         };
         let mut tasks: Vec<_> = self.overview.tasks.iter().collect();
         tasks.sort_by_key(|task| has_ended(task));
-        let head = ("Tasks", "Task,State,Node,CPU,Memory,Restarts,Since");
+        let head = ("Tasks", "Task,State,Node,CPU,Memory,Restarts,Since,");
         let mut table = Table::new(head, tasks.into_iter().map(row), ("No tasks.", ""));
         if let more @ 1.. = self.overview.tasks_omitted {
             let text = format!("{more} more tasks are not listed.");
@@ -106,17 +144,25 @@ impl Snapshot {
                 tone::IDLE
             };
             vec![
-                self.ago(event.at_ns),
-                Cell::styled("muted", &event.kind),
-                name,
+                name.note(&event.kind),
                 Cell::badge(tone, &event.action),
-                Cell::text(&event.message),
+                Cell::styled("wide", &event.message),
+                self.ago(event.at_ns),
             ]
         };
-        let (head, rows) = ("When,Type,Object,Event,Details", self.events.iter().rev());
+        let (head, rows) = ("Object,Event,Details,When", self.events.iter().rev());
         let empty = ("No recent events.", "swarmctl events --follow");
         Part::Table(Table::new((title, head), rows.map(row), empty))
     }
+}
+
+/// Formats a time to the minute, such as `2026-03-01 14:05 UTC`.
+fn utc(at_ns: u64) -> String {
+    format!("{:.16} UTC", Timestamp(at_ns).to_string().replace('T', " "))
+}
+
+fn is_job(service: &pb::ServiceSummary) -> bool {
+    service.mode.ends_with("job")
 }
 
 pub(crate) fn has_ended(task: &pb::TaskSummary) -> bool {
@@ -146,11 +192,24 @@ fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
     match service.update.as_str() {
         _ if service.canary_waits => (tone::OLD, "canary"),
         paused if paused.ends_with("paused") => (tone::WARN, paused),
-        "" if service.mode.ends_with("job") => (tone::IDLE, "job"),
+        "" if is_job(service) => job_state(service),
         "" if service.desired == 0 => (tone::IDLE, "stopped"),
         "" if service.running >= service.desired => (tone::GOOD, "healthy"),
         "" if service.running == 0 => (tone::BAD, "down"),
         "" => (tone::WARN, "degraded"),
         update => (tone::BUSY, update),
+    }
+}
+
+/// The state of a job's current run.
+fn job_state(job: &pb::ServiceSummary) -> (&'static str, &'static str) {
+    match (job.running, job.completed, job.failed) {
+        (1.., _, 0) => (tone::BUSY, "running"),
+        (1.., _, _) => (tone::WARN, "retrying"),
+        (_, 1.., 0) => (tone::GOOD, "completed"),
+        (_, 1.., _) => (tone::IDLE, "completed, with failures"),
+        (_, _, 1..) => (tone::BAD, "failed"),
+        _ if job.next_run_ns > 0 => (tone::IDLE, "scheduled"),
+        _ => (tone::IDLE, "waiting"),
     }
 }

@@ -9,6 +9,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use manager_client::error::{CliError, Result};
 
 use crate::view::Page;
 
@@ -38,6 +39,16 @@ pub(crate) fn with_body(kind: &'static str, body: UnsyncBoxBody<Bytes, Infallibl
             HeaderValue::from_static(value),
         );
         reply.headers_mut().insert(name, value);
+    }
+    reply
+}
+
+/// Allows inline styles, which xterm.js needs. Inline scripts stay forbidden.
+pub(crate) fn with_inline_styles(mut reply: Reply) -> Reply {
+    let policy = POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'");
+    if let Ok(policy) = HeaderValue::from_str(&policy) {
+        let headers = reply.headers_mut();
+        headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
     reply
 }
@@ -73,11 +84,25 @@ pub(crate) fn with_cookie(mut reply: Reply, cookie: &str) -> Reply {
     reply
 }
 
+/// The terminal emulator with its add-on, behind the license that must accompany them.
+const XTERM: &str = concat!(
+    "/*\n",
+    include_str!("../assets/xterm/LICENSE"),
+    "*/\n",
+    include_str!("../assets/xterm/xterm.js"),
+    "\n",
+    include_str!("../assets/xterm/xterm-addon-fit.js"),
+);
+
 /// The files that are embedded in the program. They need no login.
 pub(crate) fn asset(path: &str) -> Option<Reply> {
     let (kind, body) = match path {
         "/console.css" => ("text/css", include_str!("../assets/console.css")),
         "/console.js" => ("text/javascript", include_str!("../assets/console.js")),
+        "/logs.js" => ("text/javascript", include_str!("../assets/logs.js")),
+        "/shell.js" => ("text/javascript", include_str!("../assets/shell.js")),
+        "/xterm.css" => ("text/css", include_str!("../assets/xterm/xterm.css")),
+        "/xterm.js" => ("text/javascript", XTERM),
         "/icons.svg" => ("image/svg+xml", include_str!("../assets/icons.svg")),
         _ => return None,
     };
@@ -108,5 +133,17 @@ impl Fields {
     pub(crate) fn get(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Result<u64> {
+        let invalid = |_| CliError::Usage(format!("{name} must be a whole number of at least 0"));
+        self.get(name).parse().map_err(invalid)
+    }
+
+    /// Returns the fields as a query string, except for one.
+    pub(crate) fn encode_without(&self, name: &str) -> String {
+        let others = self.0.iter().filter(|(key, _)| key != name);
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs(others).finish()
     }
 }

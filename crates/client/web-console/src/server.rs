@@ -17,7 +17,7 @@ const HEADER_BYTES_MAX: usize = 32 << 10;
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn serve_connection<F: Future<Output = Reply>>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     answer: impl Fn(Request<Incoming>) -> F,
 ) {
     let service = hyper::service::service_fn(move |request| {
@@ -31,5 +31,6 @@ pub(crate) async fn serve_connection<F: Future<Output = Reply>>(
         .max_buf_size(HEADER_BYTES_MAX);
     let _browser_left = builder
         .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades()
         .await;
 }

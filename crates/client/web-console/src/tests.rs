@@ -5,11 +5,16 @@ use std::time::{Duration, Instant};
 use askama::Template;
 use http::{HeaderMap, Method};
 use manager_client::worst_case::WorstCase;
+use wire::api;
 use wire::swarm::v1 as pb;
 
 use crate::login::Login;
-use crate::pages::{Snapshot, cluster, workloads};
-use crate::view::Page;
+use crate::pages::routes::Ingress;
+use crate::pages::volumes::Storage;
+use crate::pages::{
+    Snapshot, cluster, operations, problems, releases, services, settings, stacks, tasks, volumes,
+};
+use crate::view::{Page, Part};
 use crate::visitor::Account;
 
 /// A cluster in which everything that users can name is called `name`.
@@ -53,20 +58,87 @@ fn sample(name: &str) -> Snapshot {
     snapshot
 }
 
-fn pages(snapshot: &Snapshot) -> [Page; 7] {
+fn ingress(name: &str) -> Ingress {
+    let mut ingress = Ingress::default();
+    ingress.status.settings = Some(pb::IngressSettings {
+        http_port: 8080,
+        https_port: 443,
+        ..<_>::default()
+    });
+    ingress.status.nodes.push(pb::ProxyStatus {
+        entry: true,
+        state: "ready".into(),
+        ..<_>::default()
+    });
+    ingress.routes.push(pb::RouteStatus {
+        route: format!("shop.test/{name}"),
+        service: name.into(),
+        target: ":80".into(),
+        ready_tasks: 1,
+        ..<_>::default()
+    });
+    ingress
+}
+
+/// Two releases that have succeeded, newest first.
+fn kept(name: &str) -> [pb::Release; 2] {
+    [2, 1].map(|number| pb::Release {
+        stack: name.into(),
+        number,
+        user: name.into(),
+        revision: name.into(),
+        state: pb::ReleaseState::Deployed.into(),
+        outcome: "deployed".into(),
+        notes: vec![name.into()],
+        is_current: number == 2,
+        ..<_>::default()
+    })
+}
+
+fn spec(variable: &str) -> api::ServiceSpec {
+    let container = api::ContainerSpec {
+        env: vec!["KEPT=1".into(), variable.into()],
+        ..<_>::default()
+    };
+    let mut spec = api::ServiceSpec::default();
+    let task = spec.task.get_or_insert_default();
+    task.runtime = Some(api::task_spec::Runtime::Container(container));
+    spec
+}
+
+fn pages(snapshot: &Snapshot) -> [Page; 11] {
     let all = &snapshot.overview;
+    let name = all.nodes[0].name.as_str();
     let worst_case = WorstCase {
-        line: format!("Worst case: if {} fails; run `this`", all.nodes[0].name),
+        line: format!("Worst case: if {name} fails; run `this`"),
         is_notable: true,
+    };
+    let (ingress, kept, spec) = (ingress(name), kept(name), spec(name));
+    let stack = &all.services[0].stack;
+    let storage = Storage {
+        backups: vec![pb::BackupHealth {
+            volume: name.into(),
+            target: name.into(),
+            ..<_>::default()
+        }],
+        ..<_>::default()
+    };
+    let operation = pb::OperationStatus {
+        volume: name.into(),
+        ..<_>::default()
     };
     [
         cluster::overview(snapshot, Vec::new(), Some(worst_case)),
+        cluster::node(snapshot, &all.nodes[0], None, &[]),
+        stacks::one(snapshot, stack, &ingress, &kept, &storage),
         cluster::nodes(snapshot),
-        cluster::node(snapshot, &all.nodes[0]),
-        workloads::stacks(snapshot),
-        workloads::stack(snapshot, &all.services[0].stack),
-        workloads::service(snapshot, &all.services[0], None, &[]),
-        workloads::task(snapshot, &all.tasks[0], None),
+        stacks::list(snapshot, &ingress),
+        releases::one(snapshot, &kept[1], false, &<_>::default()),
+        volumes::list(snapshot, &storage),
+        operations::one(snapshot, &operation),
+        tasks::shell(&all.tasks[0]),
+        services::one(snapshot, &all.services[0], None, &ingress, Some(&spec)),
+        tasks::one(snapshot, &all.tasks[0], None),
     ]
 }
 
@@ -90,11 +162,109 @@ fn escapes_names_errors_and_log_lines() {
         assert!(html.contains("blink"), "{html}");
         assert!(!html.contains("<blink") && !html.contains("\"x="), "{html}");
     }
-    let line = crate::streams::line(&wire::api::LogMessage {
-        data: "a\n\nevent: problem\rdata: b\n".into(),
+    let message = api::LogMessage {
+        data: "a\n\nevent: Problem\rdata: b\n".into(),
         ..<_>::default()
-    });
-    assert_eq!(line.matches(['\n', '\r']).count(), 2);
+    };
+    let line = |search| crate::streams::line(&message, &<_>::default(), search);
+    assert_eq!(line("").unwrap().matches(['\n', '\r']).count(), 2);
+    assert!(line("problem").is_some() && line("absent").is_none());
+}
+
+#[test]
+fn a_route_is_ok_only_while_it_answers() {
+    let snapshot = sample("web");
+    let state = |change: fn(&mut Ingress)| {
+        let mut ingress = ingress("web");
+        ingress.routes[0].responses = 10;
+        change(&mut ingress);
+        ingress.state(&snapshot, &ingress.routes[0]).text
+    };
+    assert_eq!(state(|_| {}), "ok");
+    assert_eq!(state(|i| i.routes[0].errors = 1), "errors");
+    assert_eq!(state(|i| i.routes[0].errors = 10), "failing");
+    assert_eq!(state(|i| i.routes[0].ready_tasks = 0), "no ready task");
+    assert_eq!(state(|i| i.status.nodes.clear()), "no entry node");
+    assert_eq!(state(|i| i.routes[0].problem = "x".into()), "problem");
+}
+
+#[test]
+fn a_route_links_to_its_scheme_and_port() {
+    for (route, expected) in [
+        ("a.test/api", Some("https://a.test/api")),
+        (
+            "http://a.test/b Method(`GET`)",
+            Some("http://a.test:8080/b"),
+        ),
+        ("*.a.test", None),
+    ] {
+        let route = pb::RouteStatus {
+            route: route.into(),
+            ..<_>::default()
+        };
+        assert_eq!(ingress("").url(&route).as_deref(), expected);
+    }
+}
+
+#[test]
+fn one_cause_is_one_problem_and_as_bad_as_its_consequences() {
+    let problem = |kind: &str, object_kind: &str, cause: &str| pb::Problem {
+        kind: kind.into(),
+        object_kind: object_kind.into(),
+        object_name: "web".into(),
+        critical: kind == "replicas-missing",
+        cause: cause.into(),
+        ..<_>::default()
+    };
+    let all = [
+        problem("replicas-missing", "service", "node-down node web"),
+        problem("crash-loop", "service", "a cause that was left out"),
+        problem("node-down", "node", ""),
+        problem("volume-waiting", "volume", "node-down node web"),
+    ];
+    let mut snapshot = sample("web");
+    snapshot.status.has_quorum = true;
+    let groups = problems::grouped(&snapshot, &all);
+    let shape = groups.iter().map(|g| (g.tone, g.consequences.len()));
+    assert_eq!(shape.collect::<Vec<_>>(), [("bad", 2), ("warn", 0)]);
+    assert_eq!(groups[0].buttons[0].href, "/node/recover?id=web");
+}
+
+#[test]
+fn a_job_shows_its_result_and_its_next_run() {
+    let mut snapshot = sample("report");
+    let job = &mut snapshot.overview.services[0];
+    (job.mode, job.next_run_ns) = ("replicated job".into(), 7_200_000_000_000);
+    for (completed, failed, state) in [(0, 0, "scheduled"), (1, 0, "completed"), (0, 2, "failed")] {
+        let job = &mut snapshot.overview.services[0];
+        (job.completed, job.failed) = (completed, failed);
+        let html = services::list(&snapshot).render().unwrap();
+        assert!(html.contains(&format!(">{state}<")), "{html}");
+        assert!(html.contains("next run in 2 hours") && !html.contains("0/2"));
+    }
+}
+
+#[test]
+fn a_rollback_says_what_it_changes() {
+    let Part::Table(table) = settings::differences(&spec("A=2"), &spec("A=1")) else {
+        panic!("no table");
+    };
+    let cells = table.rows.iter().flatten().map(|cell| cell.text.as_str());
+    assert_eq!(cells.collect::<Vec<_>>(), ["Variables", "A=2", "A=1"]);
+}
+
+#[test]
+fn a_graph_ends_at_the_capacity_and_shows_no_stale_figure() {
+    let cpu = |age| {
+        let point = pb::UsagePoint {
+            age,
+            nano_cpus: 2_010_000_000,
+            memory_bytes: 1,
+        };
+        crate::chart::both(&[point], [2_000_000_000, 0]).remove(0)
+    };
+    assert_eq!(cpu(1).scale, ["2 cores", "1 core", "0"]);
+    assert_eq!([cpu(1).latest, cpu(3).latest], ["2.01 cores", ""]);
 }
 
 #[test]
@@ -102,21 +272,28 @@ fn a_page_offers_only_what_its_visitor_may_use() {
     for (role, stack, buttons, has_logs) in [
         ("viewer", None, 0, false),
         ("deployer", Some("blog"), 0, false),
-        ("deployer", Some("shop"), 2, true),
-        ("admin", None, 2, true),
+        ("deployer", Some("shop"), 3, true),
+        ("admin", None, 3, true),
     ] {
         let mut snapshot = sample("shop_web");
         snapshot.overview.services[0].can_promote = true;
+        snapshot.overview.tasks[0].state = "running".into();
+        snapshot.status.has_quorum = true;
         snapshot.account = Account::of(pb::UserSummary {
             name: "alice".into(),
             role: role.into(),
             stacks: stack.map(String::from).into_iter().collect(),
             ..<_>::default()
         });
-        let [_, _, node, .., service, _] = pages(&snapshot);
+        let [_, node, .., service, _] = pages(&snapshot);
         assert_eq!(node.buttons.len(), usize::from(role == "admin"), "{role}");
         assert_eq!(service.buttons.len(), buttons, "{role}");
         assert_eq!(service.render().unwrap().contains("data-logs"), has_logs);
+        snapshot.overview.services[0].stack = "shop".into();
+        let (ingress, storage) = (Ingress::default(), Storage::default());
+        let stack = stacks::one(&snapshot, "shop", &ingress, &kept("shop"), &storage);
+        let rollbacks = stack.render().unwrap().matches("/stack/rollback").count();
+        assert_eq!(rollbacks, usize::from(has_logs), "{role}");
     }
 }
 
@@ -168,4 +345,17 @@ fn other_hosts_and_origins_are_refused() {
         &own,
         Some(&format!("{own}80"))
     ));
+}
+
+#[test]
+fn a_websocket_must_name_the_console_as_its_origin() {
+    let login = Login::new(Instant::now()).unwrap();
+    let mut headers = HeaderMap::new();
+    headers.insert("host", login.host.parse().unwrap());
+    headers.insert("upgrade", "websocket".parse().unwrap());
+    assert!(!login.is_same_origin(&Method::GET, &headers));
+    for (origin, is_own) in [("app.localhost", false), (login.host.as_str(), true)] {
+        headers.insert("origin", format!("http://{origin}").parse().unwrap());
+        assert_eq!(login.is_same_origin(&Method::GET, &headers), is_own);
+    }
 }

@@ -42,9 +42,32 @@ pub(crate) struct Page {
     pub(crate) buttons: Vec<Cell>,
     pub(crate) parts: Vec<Part>,
     pub(crate) account: Account,
-    /// Whether the browser refreshes the page automatically. Forms are not refreshed, because they
-    /// must submit the object version that the user saw.
-    pub(crate) is_live: bool,
+    pub(crate) freshness: Freshness,
+}
+
+/// Whether the browser refreshes a page, and what it says about the page's data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// Not refreshed. A form must submit the version of the object that the user saw.
+    #[default]
+    Static,
+    Live,
+    /// The manager answers, but its state may be out of date.
+    NoQuorum,
+    /// No manager answers.
+    Unanswered,
+}
+
+impl Freshness {
+    /// The value for `console.js`.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Static => "static",
+            Self::Live => "live",
+            Self::NoQuorum => "no-quorum",
+            Self::Unanswered => "unanswered",
+        }
+    }
 }
 
 pub(crate) enum Part {
@@ -56,7 +79,12 @@ pub(crate) enum Part {
     Facts(&'static str, Vec<(&'static str, Cell)>),
     /// Live logs, with the URL of their event stream.
     Logs(String),
+    /// A terminal, with the URL of its WebSocket.
+    Shell(String),
+    Settings(Vec<Setting>),
     Form(Form),
+    /// A tone and a message, in which backticks mark commands.
+    Banner(&'static str, String),
     Text(String),
     /// One line, in which backticks mark commands.
     Remark(String),
@@ -68,7 +96,7 @@ impl Page {
             section,
             title: title.into(),
             parts,
-            is_live: true,
+            freshness: Freshness::Live,
             ..Self::default()
         }
     }
@@ -76,8 +104,23 @@ impl Page {
     /// Creates a page with only a message.
     pub(crate) fn notice(section: &'static str, title: &str, text: impl Into<String>) -> Self {
         Self {
-            is_live: false,
+            freshness: Freshness::Static,
             ..Self::new(section, title, vec![Part::Text(text.into())])
+        }
+    }
+
+    /// Creates the page that confirms an action on `subject`. `parts` come before the form.
+    pub(crate) fn form(
+        section: &'static str,
+        subject: &str,
+        mut parts: Vec<Part>,
+        form: Form,
+    ) -> Self {
+        let title = format!("{} {subject}", form.button);
+        parts.push(Part::Form(form));
+        Self {
+            freshness: Freshness::Static,
+            ..Self::new(section, title, parts)
         }
     }
 
@@ -110,6 +153,8 @@ pub(crate) struct Cell {
     pub(crate) href: String,
     pub(crate) note: String,
     pub(crate) percent: Option<u64>,
+    /// If there are any, the cell is a button that posts these fields to `href`.
+    pub(crate) fields: Vec<(&'static str, String)>,
 }
 
 impl Cell {
@@ -136,6 +181,16 @@ impl Cell {
             "" => Self::text(""),
             _ => Self::text(text).to(path(section, key)),
         }
+    }
+
+    /// Whether the cell says nothing. A narrow screen leaves it out.
+    fn is_blank(&self) -> bool {
+        matches!(self.text.as_str(), "" | "–") && self.note.is_empty()
+    }
+
+    /// Whether the cell links to another site, which opens in another tab.
+    fn is_external(&self) -> bool {
+        self.href.starts_with("http")
     }
 
     pub(crate) fn meter(text: impl ToString, part: u64, all: u64) -> Self {
@@ -190,6 +245,15 @@ impl Table {
         }
     }
 
+    /// Returns the table as a part of a page, unless it has no rows.
+    pub(crate) fn unless_empty(
+        head: (&'static str, &'static str),
+        rows: impl Iterator<Item = Vec<Cell>>,
+    ) -> Option<Part> {
+        let table = Self::new(head, rows, ("", ""));
+        (!table.rows.is_empty()).then_some(Part::Table(table))
+    }
+
     fn paginate(&mut self, number: usize, query: &str) {
         let (count, last) = (self.rows.len(), self.rows.len().div_ceil(PAGE_ROWS));
         if last < 2 {
@@ -212,14 +276,20 @@ impl Table {
 pub(crate) struct Problem {
     pub(crate) tone: &'static str,
     pub(crate) subject: Cell,
+    /// Backticks mark commands.
     pub(crate) hint: String,
+    pub(crate) buttons: Vec<Cell>,
+    /// The problems that follow from this one.
+    pub(crate) consequences: Vec<Problem>,
 }
 
-impl Problem {
-    /// Splits the hint into parts, each with whether it is in backticks.
-    fn hint_pieces(&self) -> impl Iterator<Item = (&str, bool)> {
-        self.hint.split('`').zip([false, true].into_iter().cycle())
-    }
+/// A setting of a service, with one line for each of its values.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Setting {
+    pub(crate) name: &'static str,
+    pub(crate) lines: Vec<String>,
+    /// Whether the lines are shown only on request, because they may hold passwords.
+    pub(crate) is_sensitive: bool,
 }
 
 pub(crate) struct Stat {
@@ -254,8 +324,31 @@ pub(crate) struct Form {
     pub(crate) warnings: Vec<String>,
     pub(crate) hidden: Vec<(&'static str, String)>,
     pub(crate) replicas: Option<u64>,
+    pub(crate) fields: Vec<Field>,
     /// The equivalent command; the number of replicas follows it.
     pub(crate) command: String,
     pub(crate) button: &'static str,
+    /// Whether the action replaces data or gives it up.
+    pub(crate) is_dangerous: bool,
     pub(crate) back: String,
+}
+
+/// An input of a form.
+pub(crate) enum Field {
+    Text {
+        name: &'static str,
+        label: &'static str,
+        is_required: bool,
+    },
+    Check {
+        name: &'static str,
+        label: String,
+        is_required: bool,
+    },
+    Select {
+        name: &'static str,
+        label: &'static str,
+        /// Each has a value and a text.
+        options: Vec<(String, String)>,
+    },
 }

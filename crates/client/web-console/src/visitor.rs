@@ -2,6 +2,7 @@
 
 use manager_client::client::Client;
 use policy::CallerKind;
+use tokio_util::sync::CancellationToken;
 use types::access::Role;
 use wire::swarm::v1 as pb;
 
@@ -12,6 +13,8 @@ pub struct Visitor {
     pub client: Client,
     /// The visitor's account.
     pub account: Account,
+    /// Cancelled when the console gives up the client's connection. That ends its streams.
+    pub(crate) disconnected: CancellationToken,
 }
 
 /// A user, or a client of the control socket.
@@ -26,8 +29,11 @@ impl Visitor {
     /// Creates a visitor whose client acts as `user`. An empty user name means a client of the
     /// control socket.
     pub fn new(client: Client, user: pb::UserSummary) -> Self {
-        let account = Account::of(user);
-        Self { client, account }
+        Self {
+            client,
+            account: Account::of(user),
+            disconnected: CancellationToken::new(),
+        }
     }
 }
 
@@ -62,6 +68,11 @@ impl Account {
     /// Returns whether the account's role may use the page or action at `path`.
     pub(crate) fn may_use(&self, path: &str) -> bool {
         policy::console_row(path).is_some_and(|row| row.allows(CallerKind::User(self.role())))
+    }
+
+    /// Returns whether the visitor is an admin, or a deployer of the stack.
+    pub(crate) fn owns_stack(&self, stack: &str) -> bool {
+        self.role() == Role::Admin || self.user.stacks.iter().any(|own| own == stack)
     }
 
     /// Guesses from an object's name whether the visitor owns it. The manager checks the stored

@@ -10,6 +10,7 @@ const READ: &str = "/swarm.v1.Overview/Get";
 const EVENTS: &str = "/swarm.v1.Events/Watch";
 const LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs";
 const SERVICE: &str = "/docker.swarmkit.v1.Control/UpdateService";
+const OPERATION: &str = "/swarm.v1.Backups/Start";
 const NODE: &str = "/docker.swarmkit.v1.Control/UpdateNode";
 
 /// Every route that needs a login, with the RPC that it exists for.
@@ -18,6 +19,7 @@ pub const CONSOLE_TABLE: &[(&str, &str)] = &[
     ("/overview", READ),
     ("/stacks", READ),
     ("/stack", READ),
+    ("/release", "/swarm.v1.Releases/Compare"),
     ("/services", READ),
     ("/service", READ),
     ("/task", READ),
@@ -25,18 +27,26 @@ pub const CONSOLE_TABLE: &[(&str, &str)] = &[
     ("/node", READ),
     ("/networks", "/docker.swarmkit.v1.Control/ListNetworks"),
     ("/volumes", "/swarm.v1.Volumes/List"),
+    ("/volume", "/swarm.v1.Volumes/List"),
+    ("/operation", "/swarm.v1.Backups/ListOperations"),
     ("/routes", "/swarm.v1.Ingress/ListRoutes"),
     ("/events", EVENTS),
     ("/changes", EVENTS),
+    ("/logs/stack", LOGS),
     ("/logs/service", LOGS),
     ("/logs/task", LOGS),
+    ("/task/shell", "/swarm.v1.Exec/Run"),
+    ("/stack/rollback", "/swarm.v1.Releases/Rollback"),
     ("/service/scale", SERVICE),
     ("/service/restart", SERVICE),
     ("/service/rollback", SERVICE),
     ("/service/promote", "/swarm.v1.Scaling/Promote"),
-    ("/volume/backup", "/swarm.v1.Backups/Start"),
+    ("/volume/backup", OPERATION),
+    ("/volume/snapshots", OPERATION),
+    ("/volume/restore", OPERATION),
     ("/node/drain", NODE),
     ("/node/activate", NODE),
+    ("/node/recover", "/swarm.v1.NodeLoss/Recover"),
 ];
 
 /// Returns the policy row of a route's RPC. The console does not serve a route that has no row.

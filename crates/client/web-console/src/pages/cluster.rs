@@ -6,7 +6,7 @@ use manager_client::out::human;
 use manager_client::worst_case::WorstCase;
 use wire::swarm::v1::{self as pb, member::Reachability};
 
-use super::{Snapshot, service_state, task_state};
+use super::{Snapshot, is_job, operations, service_state, services, task_state};
 use crate::chart::cores;
 use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
 
@@ -25,9 +25,9 @@ pub(crate) fn overview(
     parts.extend(worst_case.map(|worst| Part::Remark(worst.line)));
     parts.extend([stats(snapshot), map(snapshot)]);
     if snapshot.overview.services.is_empty() {
-        parts.push(super::workloads::service_table(snapshot, ""));
+        parts.push(services::table(snapshot, "", std::iter::empty()));
     }
-    parts.extend([snapshot.charts(), snapshot.event_table("Recent events")]);
+    parts.extend([snapshot.charts(None), snapshot.event_table("Recent events")]);
     let status = &snapshot.status;
     Page {
         subtitle: format!(
@@ -49,7 +49,7 @@ fn stats(snapshot: &Snapshot) -> Part {
     let is_healthy =
         |s: &&pb::ServiceSummary| ![tone::BAD, tone::WARN].contains(&service_state(s).0);
     let healthy = services.iter().filter(is_healthy).count();
-    let lasting = || services.iter().filter(|s| !s.mode.ends_with("job"));
+    let lasting = || services.iter().filter(|s| !is_job(s));
     let running = lasting().map(|s| s.running).sum();
     let members = &snapshot.status.members;
     let is_reached = |member: &&pb::Member| match member.reachability() {
@@ -92,7 +92,9 @@ pub(super) fn map(snapshot: &Snapshot) -> Part {
     let nodes = &snapshot.overview.nodes;
     let column = |node: &pb::NodeSummary| {
         let ((tone, state), [cpu, memory]) = (node_state(node), meters(snapshot, node));
-        let meters = [("CPU", cpu), ("Mem", memory)].map(|(label, value)| Stat { label, value });
+        let disk = disk(snapshot, node).note("");
+        let meters = [("CPU", cpu), ("Mem", memory), ("Disk", disk)];
+        let meters = meters.map(|(label, value)| Stat { label, value });
         let about = format!("{} · {state}", role(snapshot, node));
         Column {
             head: Cell::link(&node.name, "node", &node.id).note(about),
@@ -144,6 +146,16 @@ fn meters(snapshot: &Snapshot, node: &pb::NodeSummary) -> [Cell; 2] {
     }
 }
 
+/// The used share of the disk that holds a node's images and volumes.
+fn disk(snapshot: &Snapshot, node: &pb::NodeSummary) -> Cell {
+    let Some(disk) = snapshot.disks.iter().find(|disk| disk.node_id == node.id) else {
+        return Cell::text("");
+    };
+    let (free, total) = (disk.free_bytes, disk.total_bytes);
+    let note = format!("{} free of {}", human::bytes(free), human::bytes(total));
+    share(total.saturating_sub(free), total).note(note)
+}
+
 fn node_badge(node: &pb::NodeSummary) -> Cell {
     let (tone, state) = node_state(node);
     Cell::badge(tone, state)
@@ -161,26 +173,34 @@ pub(crate) fn nodes(snapshot: &Snapshot) -> Page {
             share(node.reserved_nano_cpus, node.nano_cpus),
             memory,
             share(node.reserved_memory_bytes, node.memory_bytes),
+            disk(snapshot, node),
         ]
     };
-    let head = "Node,Status,Role,Tasks,CPU used,CPU reserved,Memory used,Memory reserved";
+    let head = "Node,Status,Role,Tasks,CPU used,CPU reserved,Memory used,Memory reserved,Disk used";
     let rows = snapshot.overview.nodes.iter().map(row);
     let table = Table::new(("", head), rows, ("No nodes.", ""));
     Page::new(
         "nodes",
         "Nodes",
-        vec![Part::Table(table), snapshot.charts()],
+        vec![Part::Table(table), snapshot.charts(None)],
     )
 }
 
-pub(crate) fn node(snapshot: &Snapshot, node: &pb::NodeSummary) -> Page {
+/// Returns the page of a node. For one that is lost, `plan` says how its volumes can be recovered.
+pub(crate) fn node(
+    snapshot: &Snapshot,
+    node: &pb::NodeSummary,
+    plan: Option<&pb::RecoveryPlan>,
+    recent: &[pb::OperationStatus],
+) -> Page {
     let labels: Vec<_> = node
         .labels
         .iter()
         .map(|(k, v)| format!("{k}={v}"))
         .collect();
-    let reserved = |show: fn(u64) -> String, part, all| {
-        Cell::meter(format!("{} of {}", show(part), show(all)), part, all)
+    let reserved = |show: fn(u64) -> String, part: u64, all: u64| {
+        let text = if part == 0 { "none".into() } else { show(part) };
+        Cell::meter(format!("{text} of {}", show(all)), part, all)
     };
     let cpu = reserved(cores, node.reserved_nano_cpus, node.nano_cpus);
     let memory = reserved(human::bytes, node.reserved_memory_bytes, node.memory_bytes);
@@ -190,20 +210,55 @@ pub(crate) fn node(snapshot: &Snapshot, node: &pb::NodeSummary) -> Page {
         ("Engine", Cell::text(&node.engine)),
         ("Reserved CPU", cpu),
         ("Reserved memory", memory),
+        ("Disk used", disk(snapshot, node)),
         ("Labels", Cell::styled("mono", labels.join(" "))),
-        ("Last report", Cell::text(&node.message)),
     ];
-    let mut parts = vec![Part::Facts("Details", facts), snapshot.charts()];
+    let (mut parts, object) = (Vec::new(), (node.name.as_str(), node.id.as_str()));
+    let mut buttons = Vec::from_iter(match &*node.availability {
+        "active" => snapshot.button("Drain", "node/drain", object),
+        _ => snapshot.button("Activate", "node/activate", object),
+    });
+    if node.state != "ready" {
+        let why = match node.message.as_str() {
+            "heartbeat failure" | "" => "it has stopped answering the managers",
+            message => message,
+        };
+        let text = format!("The state of this node is {}: {why}.", node.state);
+        parts.push(Part::Banner(node_state(node).0, text));
+    }
+    if let Some(plan) = plan {
+        parts.extend(recovery(snapshot, plan, recent));
+        let recover = snapshot.button("Recover volumes", "node/recover", object);
+        buttons.extend(recover.filter(|_| !plan.groups.is_empty()));
+    }
+    parts.extend([Part::Facts("Details", facts), snapshot.charts(Some(node))]);
     parts.extend([snapshot.task_table(), snapshot.event_table("Events")]);
     Page {
         subtitle: format!("{} · {}", role(snapshot, node), node.id),
         badge: Some(node_badge(node)),
-        buttons: Vec::from_iter(match &*node.availability {
-            "active" => snapshot.button("Drain", "node/drain", (&node.name, &node.id)),
-            _ => snapshot.button("Activate", "node/activate", (&node.name, &node.id)),
-        }),
+        buttons,
         ..Page::new("nodes", &node.name, parts)
     }
+}
+
+/// Shows what is left of a lost node's recovery, with the restores of those volumes.
+fn recovery(
+    snapshot: &Snapshot,
+    plan: &pb::RecoveryPlan,
+    recent: &[pb::OperationStatus],
+) -> Vec<Part> {
+    if plan.groups.is_empty() {
+        let text = "This node holds no volume that needs a recovery. If it is gone for good, run";
+        return vec![Part::Remark(format!("{text} {}.", plan.next_step))];
+    }
+    let names = plan.groups.iter().flat_map(manager_client::recovery::names);
+    let names: Vec<_> = names.collect();
+    let is_own = |one: &&pb::OperationStatus| one.kind == "restore" && names.contains(&one.volume);
+    let mut parts = vec![operations::recovery_plan(snapshot, plan)];
+    if recent.iter().any(|one| is_own(&one)) {
+        parts.push(operations::table(snapshot, recent.iter().filter(is_own)));
+    }
+    parts
 }
 
 pub(crate) fn events(snapshot: &Snapshot, chosen: &str) -> Page {

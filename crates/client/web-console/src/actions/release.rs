@@ -1,0 +1,89 @@
+//! Rolls a stack back to one of its releases.
+
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use wire::swarm::v1 as pb;
+
+use super::word;
+use crate::load::{compare, list_releases};
+use crate::pages::releases;
+use crate::reply::Fields;
+use crate::view::{Form, Page, path};
+
+async fn roll_back(
+    client: &Client,
+    fields: &Fields,
+    dry_run: bool,
+) -> Result<pb::RollbackReleaseResponse> {
+    let request = pb::RollbackReleaseRequest {
+        stack: fields.get("id").into(),
+        number: fields.number("number")?,
+        dry_run,
+        // The manager records this only for a local console that has no user of the cluster.
+        local_user: std::env::var("USER").unwrap_or_default(),
+    };
+    call("roll back", client.releases().rollback(request)).await
+}
+
+pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
+    let stack = query.get("id");
+    let kept = list_releases(client, stack).await?;
+    let preview = roll_back(client, query, true).await?;
+    let Some(planned) = preview.release else {
+        let text = preview.warnings.join("\n");
+        return Ok(Page::notice(
+            "stacks",
+            "There is nothing to roll back",
+            text,
+        ));
+    };
+    let (number, newest) = (planned.rollback_to, kept.first().map_or(0, |r| r.number));
+    let mut before = Vec::new();
+    let running = releases::applied(&kept);
+    if let Some(running) = running.filter(|running| running.number != number) {
+        let compared = compare(client, stack, running.number, number).await?;
+        let head = ("What changes", "Service,Setting,Now,After the rollback");
+        before.push(releases::differences(head, &compared));
+    }
+    let changes = |one: &&pb::ReleaseService| one.action() != pb::ReleaseAction::Keep;
+    let changed = planned.services.iter().filter(changes);
+    let changed = changed.map(|one| format!("{} {}", releases::action(one), one.name));
+    let form = Form {
+        text: format!(
+            "The stack returns to release {number}. This will {}. The data in its volumes stays \
+             as it is.",
+            changed.collect::<Vec<_>>().join(", ")
+        ),
+        warnings: [planned.notes, preview.warnings].concat(),
+        hidden: vec![
+            ("id", stack.to_owned()),
+            ("number", number.to_string()),
+            ("newest", newest.to_string()),
+        ],
+        command: format!(
+            "swarmctl compose -p {} rollback {number}",
+            word(stack, "STACK")
+        ),
+        button: "Roll back",
+        back: path("stack", stack),
+        ..Form::default()
+    };
+    let subject = format!("{stack} to release {number}");
+    Ok(Page::form("stacks", &subject, before, form))
+}
+
+pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
+    let (stack, seen) = (form.get("id"), form.number("newest")?);
+    let kept = list_releases(client, stack).await?;
+    if let Some(newest) = kept.first().filter(|newest| newest.number != seen) {
+        return Err(CliError::Failed(format!(
+            "release {} has started since you opened the form, so nothing was done",
+            newest.number
+        )));
+    }
+    let answer = roll_back(client, form, false).await?;
+    match answer.release {
+        Some(started) => Ok(releases::address("release", &started)),
+        None => Err(CliError::Failed(answer.warnings.join("\n"))),
+    }
+}

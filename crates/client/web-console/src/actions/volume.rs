@@ -1,0 +1,143 @@
+//! Backs up a volume, lists its snapshots, and restores one. Each starts an operation on a node.
+
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::operation::origin;
+use wire::swarm::v1::{self as pb, start_operation_request::Kind};
+
+use super::{is_plain, word};
+use crate::app::no_such;
+use crate::load::one_operation;
+use crate::pages::{Snapshot, operations};
+use crate::reply::Fields;
+use crate::view::{Field, Form, Page, path};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeAction {
+    BackUp,
+    ListSnapshots,
+    Restore,
+}
+
+/// Returns a form for the repository of one volume, whose command begins with `verb`.
+fn repository_form(verb: &str, volume: &str, slot: u64, target: &str) -> Result<Form> {
+    if !is_plain(volume) {
+        return Err(no_such("volume", volume));
+    }
+    let mut command = format!("swarmctl {verb}");
+    if slot > 0 {
+        command += &format!(" --slot {slot}");
+    }
+    if !target.is_empty() {
+        command += &format!(" --target {}", word(target, "TARGET"));
+    }
+    Ok(Form {
+        hidden: vec![
+            ("id", volume.to_owned()),
+            ("slot", slot.to_string()),
+            ("target", target.to_owned()),
+        ],
+        command: format!("{command} {volume}"),
+        back: path("volume", volume),
+        ..Form::default()
+    })
+}
+
+impl VolumeAction {
+    pub(super) async fn form(
+        self,
+        client: &Client,
+        snapshot: &Snapshot,
+        query: &Fields,
+    ) -> Result<Page> {
+        let id = query.get("id");
+        let [button, verb, text] = match self {
+            Self::BackUp => [
+                "Back up",
+                "volume backup",
+                "The volume is copied to its backup target. Its containers may pause briefly.",
+            ],
+            Self::ListSnapshots => [
+                "List snapshots of",
+                "backup ls",
+                "A node reads the list of snapshots from the backup target.",
+            ],
+            Self::Restore => {
+                let list = one_operation(client, id).await?;
+                return restore_form(snapshot, &list, query.get("snapshot"));
+            }
+        };
+        let form = Form {
+            text: text.into(),
+            button: button.trim_end_matches(" of"),
+            ..repository_form(verb, id, query.number("slot")?, query.get("target"))?
+        };
+        Ok(Page {
+            title: format!("{button} {id}"),
+            ..Page::form("volumes", id, Vec::new(), form)
+        })
+    }
+
+    pub(super) async fn perform(self, client: &Client, form: &Fields) -> Result<String> {
+        let mut request = pb::StartOperationRequest {
+            volume: form.get("id").into(),
+            slot: form.number("slot")?,
+            target: form.get("target").into(),
+            ..<_>::default()
+        };
+        // An empty name would mean the cluster state.
+        if !is_plain(&request.volume) {
+            return Err(no_such("volume", &request.volume));
+        }
+        let (kind, attempt) = match self {
+            Self::BackUp => (Kind::Backup, "start the backup"),
+            Self::ListSnapshots => (Kind::List, "list the snapshots"),
+            // An empty ID would mean the newest snapshot, which nobody has chosen.
+            Self::Restore if form.get("snapshot").is_empty() => {
+                return Err(CliError::Usage("choose a snapshot to restore".into()));
+            }
+            Self::Restore => {
+                request.snapshot = form.get("snapshot").into();
+                request.new_name = form.get("name").trim().into();
+                (Kind::Restore, "start the restore")
+            }
+        };
+        request.set_kind(kind);
+        let started = call(attempt, client.backups().start(request)).await?;
+        Ok(path("operation", &started.id))
+    }
+}
+
+/// Returns the form that restores one of the snapshots that the operation `list` has found.
+fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Result<Page> {
+    let mut found = list.outcome.iter().flat_map(|outcome| &outcome.snapshots);
+    let chosen = found.find(|one| one.id == id);
+    let chosen = chosen.ok_or_else(|| no_such("snapshot", id))?;
+    let verb = format!("volume restore --snapshot {:.8}", word(id, "ID"));
+    let mut form = repository_form(&verb, &list.volume, list.slot, &list.target)?;
+    form.hidden.push(("snapshot", id.to_owned()));
+    let (text, label) = match chosen.dump {
+        true => (
+            "This snapshot is the output of a backup command, and cannot replace the volume's \
+             files. Restore it into a new volume, and load it from there.",
+            "Name of the new volume",
+        ),
+        false => (
+            "The snapshot is downloaded first. The volume's tasks then stop, and start again on \
+             the restored data. The present data is kept in another volume.",
+            "Or restore into a new volume of this name, and leave this one as it is",
+        ),
+    };
+    if origin(chosen, &list.origin) == "other" {
+        let text = "This snapshot was taken of another volume that had the same name.";
+        form.warnings.push(text.into());
+    }
+    form.fields.push(Field::Text {
+        name: "name",
+        label,
+        is_required: chosen.dump,
+    });
+    (form.text, form.button, form.is_dangerous) = (text.into(), "Restore", true);
+    let before = vec![operations::snapshot_facts(snapshot, chosen)];
+    Ok(Page::form("volumes", &list.volume, before, form))
+}

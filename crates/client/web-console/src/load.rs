@@ -1,0 +1,374 @@
+//! Fetches the data of each page.
+
+use std::time::Duration;
+
+use manager_client::client::{CALL_TIMEOUT, Client, call, map_transport_error};
+use manager_client::error::{CliError, Result};
+use manager_client::out::human;
+use manager_client::{operation, worst_case};
+use tonic::{Response, Status, Streaming};
+use wire::api;
+use wire::swarm::v1 as pb;
+
+use crate::app::no_such;
+use crate::pages::routes::Ingress;
+use crate::pages::volumes::Storage;
+use crate::pages::{
+    Snapshot, cluster, networks, operations, problems, releases, routes, services, stacks, tasks,
+    volumes,
+};
+use crate::reply::Fields;
+use crate::shell;
+use crate::view::{Freshness, Page};
+
+/// The maximum number of tasks to fetch for a page.
+pub(crate) const TASKS_MAX: u32 = 2_000;
+
+/// The timeout for optional parts of a page.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) const READ: &str = "read the cluster state";
+
+/// All messages of a stream.
+pub(crate) async fn all<T>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+) -> Result<Vec<T>> {
+    let mut stream = call(READ, opened).await?;
+    let mut messages = Vec::new();
+    loop {
+        let next = tokio::time::timeout(CALL_TIMEOUT, stream.message()).await;
+        match next.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
+            Ok(Some(message)) => messages.push(message),
+            Ok(None) => return Ok(messages),
+            Err(status) => return Err(CliError::call(READ, &map_transport_error(status))),
+        }
+    }
+}
+
+/// Fetches optional data from the leader. Returns `None` on an error, a timeout or quorum loss.
+pub(crate) fn optional<T>(
+    snapshot: &Snapshot,
+    request: impl Future<Output = Result<T>>,
+) -> impl Future<Output = Option<T>> {
+    let request = snapshot.status.has_quorum.then(|| Box::pin(request));
+    async move {
+        tokio::time::timeout(OPTIONAL_TIMEOUT, request?)
+            .await
+            .ok()?
+            .ok()
+    }
+}
+
+/// Fetches the connected manager's overview, with the tasks that the page shows.
+pub(crate) async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
+    let mut request = pb::GetOverviewRequest {
+        tasks_max: TASKS_MAX,
+        with_ended: matches!(path, "/service" | "/task" | shell::PATH),
+        ..<_>::default()
+    };
+    match path {
+        "/" | "/overview" => {}
+        "/stack" => request.stack = id.into(),
+        "/service" => request.service = id.into(),
+        "/node" => request.node_id = id.into(),
+        "/task" | shell::PATH => request.task_id = id.into(),
+        _ => request.tasks_max = 0,
+    }
+    let (mut cluster, mut summaries) = (client.cluster(), client.overview());
+    let (status, overview) = tokio::try_join!(
+        call(READ, cluster.status(pb::StatusRequest {})),
+        call(READ, summaries.get(request.clone())),
+    )?;
+    let mut snapshot = Snapshot {
+        now: human::now(),
+        status,
+        overview,
+        ..<_>::default()
+    };
+    // Some links identify a node by name. The request needs the node's ID, so repeat it.
+    let named = snapshot.node(id).filter(|n| path == "/node" && n.id != id);
+    if let Some(node) = named {
+        request.node_id.clone_from(&node.id);
+        snapshot.overview = call(READ, summaries.get(request)).await?;
+    }
+    Ok(snapshot)
+}
+
+/// Adds the resource usage and the events of the page's object.
+async fn add_usage_and_events(
+    client: &Client,
+    snapshot: &mut Snapshot,
+    path: &str,
+    id: &str,
+) -> Result<()> {
+    let (mut usage, mut filter) = (pb::GetUsageRequest::default(), pb::EventFilter::default());
+    let mut tail = 10;
+    match (path, snapshot.service(id), snapshot.node(id)) {
+        ("/service", Some(service), _) => {
+            (usage.service_id, usage.tasks_max) = (service.id.clone(), TASKS_MAX);
+            filter.services.push(service.name.clone());
+        }
+        ("/node", _, Some(node)) => {
+            (usage.node_id, usage.tasks_max) = (node.id.clone(), TASKS_MAX);
+            filter.nodes.push(node.name.clone());
+        }
+        ("/task", ..) => (usage.task_id, filter.objects) = (id.into(), vec![id.into()]),
+        ("/stack", ..) => filter.stacks.push(id.into()),
+        ("/events", ..) => {
+            (tail, filter.warnings_only) = (1_000, id == "warnings");
+            let is_kind = !id.is_empty() && !filter.warnings_only;
+            filter.kinds.extend(is_kind.then(|| id.to_owned()));
+        }
+        ("/" | "/overview" | "/nodes" | "/services", ..) => {}
+        _ => return Ok(()),
+    }
+    usage.history = true;
+    let events = pb::WatchEventsRequest {
+        filter: Some(filter),
+        tail: Some(tail),
+        ..<_>::default()
+    };
+    let batches = all(client.events().watch(events)).await?;
+    snapshot.events = batches.into_iter().flat_map(|batch| batch.events).collect();
+    let used = optional(snapshot, async {
+        call(READ, client.usage().get(usage)).await
+    })
+    .await;
+    let used = used.unwrap_or_default();
+    let readings = used
+        .nodes
+        .into_iter()
+        .chain(used.services)
+        .chain(used.tasks);
+    snapshot.usage = readings.map(|one| (one.id.clone(), one)).collect();
+    (snapshot.history, snapshot.disks) = (used.history, used.disks);
+    Ok(())
+}
+
+/// Fetches the rest of a page's data, and builds the page.
+pub(crate) async fn page(
+    client: &Client,
+    snapshot: &mut Snapshot,
+    path: &str,
+    query: &Fields,
+) -> Result<Page> {
+    let id = query.get("id");
+    Box::pin(add_usage_and_events(client, snapshot, path, id)).await?;
+    let snapshot = &*snapshot;
+    Ok(match path {
+        "/" | "/overview" => Box::pin(overview(client, snapshot)).await?,
+        "/nodes" => cluster::nodes(snapshot),
+        "/node" => Box::pin(node(client, snapshot, id)).await?,
+        "/events" => cluster::events(snapshot, id),
+        "/stacks" => {
+            let ingress = optional(snapshot, ingress(client)).await;
+            stacks::list(snapshot, &ingress.unwrap_or_default())
+        }
+        "/stack" if !id.is_empty() => Box::pin(stack(client, snapshot, id)).await?,
+        "/services" => services::list(snapshot),
+        "/service" => Box::pin(service(client, snapshot, id)).await?,
+        "/task" => Box::pin(task(client, snapshot, id)).await?,
+        shell::PATH => tasks::shell(snapshot.task(id).ok_or_else(|| no_such("task", id))?),
+        _ if !snapshot.status.has_quorum => {
+            let text = "This page comes from the leader. It returns with the quorum.";
+            Page {
+                freshness: Freshness::Live,
+                ..Page::notice("none", "No leader", text)
+            }
+        }
+        _ => Box::pin(page_of_leader(client, snapshot, path, query)).await?,
+    })
+}
+
+async fn page_of_leader(
+    client: &Client,
+    snapshot: &Snapshot,
+    path: &str,
+    query: &Fields,
+) -> Result<Page> {
+    let id = query.get("id");
+    Ok(match path {
+        "/networks" => {
+            let all = manager_client::list::networks(client, <_>::default());
+            networks::list(snapshot, Box::pin(all).await?)
+        }
+        "/volumes" => volumes::list(snapshot, &Box::pin(storage(client, "")).await?),
+        "/volume" if !id.is_empty() => {
+            let storage = Box::pin(storage(client, id)).await?;
+            volumes::one(snapshot, id, &storage).ok_or_else(|| no_such("volume", id))?
+        }
+        "/operation" => operations::one(snapshot, &one_operation(client, id).await?),
+        "/routes" => routes::list(snapshot, &Box::pin(ingress(client)).await?),
+        "/release" => {
+            let number = query.number("number")?;
+            let kept = list_releases(client, id).await?;
+            let release = kept.iter().find(|release| release.number == number);
+            let release = release.ok_or_else(|| no_such("release", query.get("number")))?;
+            let runs = releases::applied(&kept).is_some_and(|one| one.number == number);
+            releases::one(
+                snapshot,
+                release,
+                runs,
+                &compare(client, id, 0, number).await?,
+            )
+        }
+        _ => return Err(no_such("page", path)),
+    })
+}
+
+async fn ingress(client: &Client) -> Result<Ingress> {
+    let (mut first, mut second) = (client.ingress(), client.ingress());
+    let (status, routes) = tokio::try_join!(
+        call(READ, first.get(pb::GetIngressRequest {})),
+        all(second.list_routes(pb::ListRoutesRequest {})),
+    )?;
+    Ok(Ingress { status, routes })
+}
+
+/// Fetches one volume with its backups and operations, or all of them if `name` is empty.
+async fn storage(client: &Client, name: &str) -> Result<Storage> {
+    let request = pb::ListLocalVolumesRequest {
+        name: name.to_owned(),
+        ..<_>::default()
+    };
+    let (mut listed, mut health) = (client.volumes(), client.backups());
+    let (volumes, mut backups, mut operations) = tokio::try_join!(
+        all(listed.list(request)),
+        all(health.list_health(pb::ListBackupHealthRequest {})),
+        operation::list(client, ""),
+    )?;
+    backups.retain(|one| name.is_empty() || one.volume == name);
+    operations.retain(|one| name.is_empty() || one.volume == name);
+    Ok(Storage {
+        volumes,
+        backups,
+        operations,
+    })
+}
+
+pub(crate) async fn one_operation(client: &Client, id: &str) -> Result<pb::OperationStatus> {
+    let hint = "a list of snapshots is kept for 10 minutes; list them again on the volume's page";
+    let found = match id {
+        "" => Vec::new(),
+        _ => (operation::list(client, id).await)
+            .map_err(|error| error.with_hint(tonic::Code::NotFound, hint))?,
+    };
+    (found.into_iter().next()).ok_or_else(|| no_such("operation", id))
+}
+
+/// Lists the kept releases of a stack, newest first.
+pub(crate) async fn list_releases(client: &Client, stack: &str) -> Result<Vec<pb::Release>> {
+    let stack = stack.to_owned();
+    let request = pb::ListReleasesRequest { stack };
+    Ok(call(READ, client.releases().list(request)).await?.releases)
+}
+
+pub(crate) async fn compare(
+    client: &Client,
+    stack: &str,
+    from: u64,
+    to: u64,
+) -> Result<pb::CompareReleasesResponse> {
+    let stack = stack.to_owned();
+    let request = pb::CompareReleasesRequest { stack, from, to };
+    call(READ, client.releases().compare(request)).await
+}
+
+/// Fetches a service with its current and previous specs.
+pub(crate) async fn specs(client: &Client, id: &str) -> Result<api::Service> {
+    Box::pin(manager_client::resolve::service(client, id)).await
+}
+
+pub(crate) async fn recovery_plan(
+    client: &Client,
+    request: &pb::RecoveryRequest,
+) -> Result<pb::RecoveryPlan> {
+    let mut service = client.node_loss();
+    call("plan the recovery", service.plan_recovery(request.clone())).await
+}
+
+async fn overview(client: &Client, snapshot: &Snapshot) -> Result<Page> {
+    let request = pb::ListProblemsRequest {};
+    let listed = call("list the problems", client.alerts().list_problems(request)).await?;
+    let worst_case = match snapshot.status.has_quorum {
+        true => worst_case::of(client, "").await,
+        false => None,
+    };
+    let problems = problems::grouped(snapshot, &listed.problems);
+    Ok(cluster::overview(snapshot, problems, worst_case))
+}
+
+async fn stack(client: &Client, snapshot: &Snapshot, name: &str) -> Result<Page> {
+    let (ingress, releases, storage) = tokio::join!(
+        optional(snapshot, ingress(client)),
+        optional(snapshot, list_releases(client, name)),
+        optional(snapshot, storage(client, "")),
+    );
+    let releases = releases.unwrap_or_default();
+    if snapshot.services_of(name).next().is_none() && releases.is_empty() {
+        return Err(no_such("stack", name));
+    }
+    let (ingress, storage) = (ingress.unwrap_or_default(), storage.unwrap_or_default());
+    Ok(stacks::one(snapshot, name, &ingress, &releases, &storage))
+}
+
+async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
+    let service = snapshot.service(id).ok_or_else(|| no_such("service", id))?;
+    let request = pb::WatchServiceRequest {
+        service_id: service.id.clone(),
+        tasks_max: 1,
+        until_settled: false,
+    };
+    let progress = async {
+        if !snapshot.account.seems_to_own(&service.name) {
+            return Ok(None);
+        }
+        let mut stream = call(READ, client.cluster().watch_service(request)).await?;
+        stream.message().await.map_err(|e| CliError::call(READ, &e))
+    };
+    let (progress, ingress, specs) = tokio::join!(
+        optional(snapshot, progress),
+        optional(snapshot, ingress(client)),
+        optional(snapshot, specs(client, &service.id)),
+    );
+    let (ingress, spec) = (ingress.unwrap_or_default(), specs.and_then(|s| s.spec));
+    let page = services::one(
+        snapshot,
+        service,
+        progress.flatten(),
+        &ingress,
+        spec.as_ref(),
+    );
+    Ok(page)
+}
+
+async fn task(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
+    let task = snapshot.task(id).ok_or_else(|| no_such("task", id))?;
+    let request = pb::ExplainRequest {
+        task_id: id.into(),
+        examples_max: 20,
+    };
+    let explained = async { call(READ, client.cluster().explain(request)).await };
+    Ok(tasks::one(
+        snapshot,
+        task,
+        optional(snapshot, explained).await,
+    ))
+}
+
+async fn node(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
+    let node = snapshot.node(id).ok_or_else(|| no_such("node", id))?;
+    if node.state == "ready" || !snapshot.account.may_use("/node/recover") {
+        return Ok(cluster::node(snapshot, node, None, &[]));
+    }
+    let request = pb::RecoveryRequest {
+        node_id: node.id.clone(),
+        ..<_>::default()
+    };
+    let (plan, operations) = tokio::join!(
+        optional(snapshot, recovery_plan(client, &request)),
+        optional(snapshot, operation::list(client, "")),
+    );
+    let operations = operations.unwrap_or_default();
+    Ok(cluster::node(snapshot, node, plan.as_ref(), &operations))
+}

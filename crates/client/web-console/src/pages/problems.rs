@@ -1,0 +1,75 @@
+//! The problems on the overview page, each with its consequences. Alerts use the same list.
+
+use wire::swarm::v1 as pb;
+
+use super::Snapshot;
+use crate::view::{Cell, Problem, path, tone};
+
+fn key(problem: &pb::Problem) -> String {
+    let (kind, name) = (&problem.object_kind, &problem.object_name);
+    format!("{} {kind} {name}", problem.kind)
+}
+
+/// Returns the problems that have no cause in the list, critical ones first. One whose consequence
+/// is critical is critical itself.
+pub(crate) fn grouped(snapshot: &Snapshot, all: &[pb::Problem]) -> Vec<Problem> {
+    // A list that was cut may lack the cause.
+    let keys: Vec<_> = all.iter().map(key).collect();
+    let roots = all.iter().filter(|one| !keys.contains(&one.cause));
+    let group = |root: &pb::Problem| {
+        let own_key = key(root);
+        let following: Vec<_> = all.iter().filter(|one| one.cause == own_key).collect();
+        let mut shown = to_view(snapshot, root);
+        if following.iter().any(|one| one.critical) {
+            shown.tone = tone::BAD;
+        }
+        if root.kind == "node-down" && following.iter().any(|one| one.kind == "volume-waiting") {
+            let name = root.object_name.as_str();
+            let button = snapshot.button("Recover volumes", "node/recover", (name, name));
+            let button = button.filter(|_| snapshot.status.has_quorum);
+            shown.buttons.extend(button);
+        }
+        // The remedy is that of the cause.
+        let consequence = |one: &pb::Problem| Problem {
+            hint: String::new(),
+            buttons: Vec::new(),
+            ..to_view(snapshot, one)
+        };
+        shown.consequences = following.into_iter().map(consequence).collect();
+        shown
+    };
+    let mut groups: Vec<_> = roots.map(group).collect();
+    groups.sort_by_key(|group| group.tone != tone::BAD);
+    groups
+}
+
+fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
+    let (kind, name) = (problem.object_kind.as_str(), problem.object_name.as_str());
+    let href = match kind {
+        "service" | "node" | "volume" => path(kind, name),
+        "backup" => "/volumes".to_owned(),
+        "route" | "address" | "dns" => "/routes".to_owned(),
+        "cluster" => "/nodes".to_owned(),
+        _ => String::new(),
+    };
+    let (mut hint, mut buttons) = (problem.hint.clone(), Vec::new());
+    // The pages of tasks and services show what that command prints.
+    if kind == "service" && hint.contains("task explain") {
+        let explains = |task: &&pb::TaskSummary| task.service == name && !task.error.is_empty();
+        let task = snapshot.overview.tasks.iter().find(explains);
+        hint = task.map(|task| task.error.clone()).unwrap_or_default();
+        let page = task.map_or(href.clone(), |task| path("task", &task.id));
+        buttons.push(Cell::styled("button", "See why").to(page));
+    }
+    let tone = match problem.critical {
+        true => tone::BAD,
+        false => tone::WARN,
+    };
+    Problem {
+        tone,
+        subject: Cell::styled("strong", &problem.message).to(href),
+        hint,
+        buttons,
+        consequences: Vec::new(),
+    }
+}

@@ -1,0 +1,148 @@
+//! Routes with their traffic and certificates, and the nodes at which visitors reach them.
+
+use manager_client::out::human;
+use types::Timestamp;
+use wire::swarm::v1 as pb;
+
+use super::{Snapshot, entry};
+use crate::view::{Cell, Page, Part, Table, tone};
+
+/// What the leader knows about the ingress.
+#[derive(Default)]
+pub(crate) struct Ingress {
+    pub(crate) status: pb::IngressStatus,
+    pub(crate) routes: Vec<pb::RouteStatus>,
+}
+
+const COLUMNS: &str = "Route,Status,Service,Requests a minute,Errors,Certificate";
+
+impl Ingress {
+    /// Returns a route's URL, unless its host is a wildcard. The name of a route begins with
+    /// `http://` if it has no HTTPS, and may end in a rule.
+    pub(crate) fn url(&self, route: &pb::RouteStatus) -> Option<String> {
+        let name = route.route.split(' ').next().unwrap_or_default();
+        let settings = self.status.settings.as_ref()?;
+        let (scheme, rest, port, usual) = match name.strip_prefix("http://") {
+            Some(rest) => ("http", rest, settings.http_port, 80),
+            None => ("https", name, settings.https_port, 443),
+        };
+        let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let port = Some(format!(":{port}")).filter(|_| port != usual);
+        let url = format!("{scheme}://{host}{}{path}", port.unwrap_or_default());
+        (!host.starts_with('*')).then_some(url)
+    }
+
+    /// Returns the routes of these services, those that redirect last.
+    pub(super) fn of(&self, services: &[&pb::ServiceSummary]) -> Vec<&pb::RouteStatus> {
+        let is_own = |route: &&pb::RouteStatus| services.iter().any(|s| s.name == route.service);
+        let mut own: Vec<_> = self.routes.iter().filter(is_own).collect();
+        own.sort_by_key(|route| (is_redirect(route), route.route.len()));
+        own
+    }
+
+    /// A link to the route's site.
+    pub(super) fn link(&self, route: &pb::RouteStatus) -> Cell {
+        let rule = route.route.split_once(' ').map_or("", |(_, rule)| rule);
+        match self.url(route) {
+            Some(url) => Cell::styled("external", &url).to(url).note(rule),
+            None => Cell::styled("strong", &route.route),
+        }
+    }
+
+    /// A route is `ok` only if a request would reach a task, and recent ones have not failed.
+    pub(crate) fn state(&self, snapshot: &Snapshot, route: &pb::RouteStatus) -> Cell {
+        let serves = |proxy: &pb::ProxyStatus| proxy.entry && proxy.state == "ready";
+        let lacks_task = route.ready_tasks == 0 && !is_redirect(route);
+        let is_stopped = (snapshot.service(&route.service)).is_some_and(|s| s.desired == 0);
+        let badge = match route.errors {
+            _ if !route.problem.is_empty() => {
+                return Cell::badge(tone::BAD, "problem").note(&route.problem);
+            }
+            _ if !self.status.nodes.iter().any(serves) => Cell::badge(tone::BAD, "no entry node"),
+            0 if lacks_task && is_stopped => Cell::badge(tone::IDLE, "no replicas"),
+            _ if lacks_task => Cell::badge(tone::BAD, "no ready task"),
+            0 => Cell::badge(tone::GOOD, "ok"),
+            errors if errors >= route.responses.div_ceil(2) => Cell::badge(tone::BAD, "failing"),
+            _ => Cell::badge(tone::WARN, "errors"),
+        };
+        badge.note(&route.last_error)
+    }
+
+    fn row(&self, snapshot: &Snapshot, route: &pb::RouteStatus) -> Vec<Cell> {
+        let left = Timestamp(route.not_after_ns).since(snapshot.now);
+        let expiry = match route.not_after_ns {
+            0 => String::new(),
+            _ if left.is_zero() => "expired".into(),
+            _ => format!("expires in {}", human::duration(left).to_lowercase()),
+        };
+        let target = match (is_redirect(route), route.weight) {
+            (true, _) => format!("redirects to {}", route.target),
+            (_, None) => format!("{} ready", route.ready_tasks),
+            (_, Some(weight)) => format!("{} ready, weight {weight}", route.ready_tasks),
+        };
+        let share = 100.0 * route.errors as f64 / route.responses.max(1) as f64;
+        let errors = match route.errors {
+            0 => Cell::text(0),
+            count => Cell::text(format!("{count} ({share:.1}%)")),
+        };
+        let (service, requests, errors) = match route.service.as_str() {
+            // Nobody counts the console's requests.
+            "" => (Cell::text("web console"), Cell::text(""), Cell::text("")),
+            name => (
+                Cell::link(name, "service", name),
+                Cell::text(route.responses),
+                errors,
+            ),
+        };
+        vec![
+            self.link(route),
+            self.state(snapshot, route),
+            service.note(target),
+            requests,
+            errors,
+            Cell::text(&route.issuer).note(expiry),
+        ]
+    }
+}
+
+fn is_redirect(route: &pb::RouteStatus) -> bool {
+    !route.service.is_empty() && !route.target.starts_with(':')
+}
+
+/// The routes of these services.
+pub(super) fn of_services(
+    snapshot: &Snapshot,
+    ingress: &Ingress,
+    services: &[&pb::ServiceSummary],
+) -> Option<Part> {
+    let own = ingress.of(services).into_iter();
+    Table::unless_empty(("URLs", COLUMNS), own.map(|r| ingress.row(snapshot, r)))
+}
+
+pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
+    let empty = match ingress.status.enabled {
+        true => ("No service has a route yet.", ""),
+        false => ("The HTTPS ingress is off.", "swarmctl ingress enable"),
+    };
+    let rows = ingress.routes.iter().map(|r| ingress.row(snapshot, r));
+    let mut parts = vec![Part::Table(Table::new(("", COLUMNS), rows, empty))];
+    parts.extend(entry::parts(snapshot, &ingress.status));
+    let proxy = |proxy: &pb::ProxyStatus| {
+        let tone = match proxy.state.as_str() {
+            "ready" => tone::GOOD,
+            "down" | "failing" => tone::BAD,
+            _ => tone::WARN,
+        };
+        vec![
+            Cell::link(&proxy.node, "node", &proxy.node),
+            Cell::badge(tone, &proxy.state).note(proxy.problems.join("; ")),
+            Cell::text(if proxy.entry { "yes" } else { "no" }),
+        ]
+    };
+    let proxies = ingress.status.nodes.iter().map(proxy);
+    parts.extend(Table::unless_empty(
+        ("Proxies", "Node,Status,Entry node"),
+        proxies,
+    ));
+    Page::new("routes", "Routes and certificates", parts)
+}

@@ -1,0 +1,95 @@
+//! The list of stacks, and the page of one.
+
+use std::collections::BTreeSet;
+
+use wire::swarm::v1 as pb;
+
+use super::routes::{self, Ingress};
+use super::volumes::{self, Storage};
+use super::{Snapshot, cluster, is_job, releases, service_state, services};
+use crate::view::{Cell, Page, Part, Table, path, tone};
+
+/// The worst state among a stack's services and routes.
+fn badge(snapshot: &Snapshot, ingress: &Ingress, services: &[&pb::ServiceSummary]) -> Cell {
+    let of_routes = ingress.of(services).into_iter();
+    let of_routes: Vec<_> = of_routes.map(|r| ingress.state(snapshot, r)).collect();
+    let with_tone = |tone: &str| {
+        let mut states = services.iter().map(|service| service_state(service));
+        let of_service = states.find(|state| state.0 == tone).map(|state| state.1);
+        let has_route = of_routes.iter().any(|state| state.class.ends_with(tone));
+        match (tone, of_service) {
+            (tone::GOOD, Some(_)) => Some(Cell::badge(tone, "healthy")),
+            (_, Some(state)) => Some(Cell::badge(tone, state)),
+            (tone::BAD | tone::WARN, None) if has_route => Some(Cell::badge(tone, "route errors")),
+            _ => None,
+        }
+    };
+    let order = [
+        tone::BAD,
+        tone::WARN,
+        tone::BUSY,
+        tone::OLD,
+        tone::GOOD,
+        tone::IDLE,
+    ];
+    let worst = order.into_iter().find_map(with_tone);
+    worst.unwrap_or_else(|| Cell::badge(tone::IDLE, "no services"))
+}
+
+pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
+    let all = snapshot.overview.services.iter();
+    let mut names: BTreeSet<&str> = all.map(|service| service.stack.as_str()).collect();
+    names.remove("");
+    let row = |name: &str| {
+        let services: Vec<_> = snapshot.services_of(name).collect();
+        let lasting = || services.iter().filter(|service| !is_job(service));
+        let running = lasting().map(|service| service.running).sum();
+        let desired = lasting().map(|service| service.desired).sum();
+        let site = ingress.of(&services).first().map(|r| ingress.link(r));
+        vec![
+            Cell::link(name, "stack", name),
+            badge(snapshot, ingress, &services),
+            site.unwrap_or_else(|| Cell::text("")),
+            Cell::text(services.len()),
+            Cell::meter(format!("{running}/{desired}"), running, desired),
+        ]
+    };
+    let empty = "No stacks yet. Deploy a compose file to get one.";
+    let head = ("", "Stack,Status,URL,Services,Tasks");
+    let table = Table::new(head, names.into_iter().map(row), (empty, services::DEPLOY));
+    Page::new("stacks", "Stacks", vec![Part::Table(table)])
+}
+
+pub(crate) fn one(
+    snapshot: &Snapshot,
+    name: &str,
+    ingress: &Ingress,
+    kept: &[pb::Release],
+    storage: &Storage,
+) -> Page {
+    let own: Vec<_> = snapshot.services_of(name).collect();
+    let mut parts = Vec::from_iter(kept.first().and_then(releases::banner));
+    parts.extend(routes::of_services(snapshot, ingress, &own));
+    parts.push(services::table(snapshot, "Services", own.iter().copied()));
+    parts.extend(releases::table(snapshot, kept));
+    if snapshot.account.owns_stack(name) && !own.is_empty() {
+        // The browser opens the stream again when this changes, and then gets a new service's logs.
+        let services = own.iter().map(|s| format!("{:.4}", s.id));
+        let services: String = services.collect();
+        parts.push(Part::Logs(format!(
+            "{}&of={services}",
+            path("logs/stack", name)
+        )));
+    }
+    parts.extend(volumes::of_services(snapshot, storage, &own));
+    parts.extend([cluster::map(snapshot), snapshot.event_table("Events")]);
+    let site = ingress.of(&own).into_iter().find_map(|r| ingress.url(r));
+    let site = site.map(|url| Cell::styled("button external", "Open the site").to(url));
+    let current = kept.iter().find(|release| release.is_current);
+    Page {
+        subtitle: current.map_or("Stack".into(), |r| releases::summary(snapshot, r)),
+        badge: Some(badge(snapshot, ingress, &own)),
+        buttons: Vec::from_iter(site),
+        ..Page::new("stacks", name, parts)
+    }
+}

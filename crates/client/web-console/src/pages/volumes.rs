@@ -1,0 +1,170 @@
+//! Volumes with their backups.
+
+use wire::swarm::v1::{self as pb, volume_location::Status};
+
+use super::{Snapshot, operations};
+use crate::view::{Cell, Page, Part, Table, tone};
+
+/// Volumes, and what is known about their backups.
+#[derive(Default)]
+pub(crate) struct Storage {
+    pub(crate) volumes: Vec<pb::LocalVolume>,
+    pub(crate) backups: Vec<pb::BackupHealth>,
+    pub(crate) operations: Vec<pb::OperationStatus>,
+}
+
+const COLUMNS: &str = "Volume,Status,Node,Services,Last backup,";
+
+pub(crate) fn list(snapshot: &Snapshot, storage: &Storage) -> Page {
+    let empty = ("No volumes yet. They appear when a service mounts one.", "");
+    let all = storage.volumes.iter();
+    let rows = all.flat_map(|volume| copies(snapshot, storage, volume));
+    let parts = vec![
+        Part::Table(Table::new(("", COLUMNS), rows, empty)),
+        backups(snapshot, storage),
+        operations::table(snapshot, storage.operations.iter()),
+    ];
+    Page::new("volumes", "Volumes and backups", parts)
+}
+
+/// Returns the page of a volume, which may exist only in its backups. `storage` has no others.
+pub(crate) fn one(snapshot: &Snapshot, name: &str, storage: &Storage) -> Option<Page> {
+    if storage.volumes.is_empty() && storage.backups.is_empty() && storage.operations.is_empty() {
+        return None;
+    }
+    let problems = storage.volumes.iter().flat_map(|volume| &volume.problems);
+    let banner = |one: &pb::VolumeProblem| {
+        Part::Banner(tone::WARN, format!("{}\n{}", one.message, one.hint))
+    };
+    let mut parts: Vec<_> = problems.map(banner).collect();
+    let all = storage.volumes.iter();
+    let rows = all.flat_map(|volume| copies(snapshot, storage, volume));
+    parts.extend(Table::unless_empty(("Copies", COLUMNS), rows));
+    parts.push(backups(snapshot, storage));
+    parts.push(operations::table(snapshot, storage.operations.iter()));
+    // A target may hold backups of which the cluster has no record.
+    let unrecorded = snapshots_button(snapshot, name, 0, "");
+    Some(Page {
+        subtitle: "Volume".into(),
+        buttons: Vec::from_iter(unrecorded.filter(|_| storage.backups.is_empty())),
+        ..Page::new("volumes", name, parts)
+    })
+}
+
+/// The volumes that these services mount.
+pub(super) fn of_services(
+    snapshot: &Snapshot,
+    storage: &Storage,
+    services: &[&pb::ServiceSummary],
+) -> Option<Part> {
+    let is_used = |volume: &&pb::LocalVolume| {
+        (services.iter()).any(|service| volume.services.contains(&service.name))
+    };
+    let used = storage.volumes.iter().filter(is_used);
+    let rows = used.flat_map(|volume| copies(snapshot, storage, volume));
+    Table::unless_empty(("Volumes", COLUMNS), rows)
+}
+
+/// Returns a row for each node that has the volume.
+fn copies(snapshot: &Snapshot, storage: &Storage, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
+    let name = volume.name.as_str();
+    let problems: Vec<_> = volume.problems.iter().map(|p| p.message.as_str()).collect();
+    let row = |at: &pb::VolumeLocation| {
+        let tone = match at.status() {
+            Status::Pinned | Status::Preferred if at.node_is_up => tone::GOOD,
+            Status::Pinned | Status::Missing => tone::BAD,
+            Status::Unprotected | Status::Current => tone::WARN,
+            _ => tone::IDLE,
+        };
+        let back_up = |slot: &u64| {
+            let mut cell = snapshot.button("Back up now", "volume/backup", (name, name))?;
+            cell.href += &format!("&slot={slot}");
+            Some(cell).filter(|_| at.node_is_up)
+        };
+        let is_own = |one: &&pb::BackupHealth| one.volume == name && at.slots.contains(&one.slot);
+        let own = storage.backups.iter().filter(is_own);
+        let last_backup = match own.map(|one| one.last_success_ns).max() {
+            Some(at_ns @ 1..) => snapshot.ago(at_ns),
+            _ => Cell::styled("muted", "never"),
+        };
+        vec![
+            Cell::link(name, "volume", name).note(problems.join("; ")),
+            Cell::badge(tone, at.status().as_str_name().to_lowercase()),
+            Cell::link(&at.hostname, "node", &at.node_id),
+            Cell::text(volume.services.join(", ")),
+            last_backup,
+            at.slots.first().and_then(back_up).unwrap_or_default(),
+        ]
+    };
+    volume.locations.iter().map(row).collect()
+}
+
+/// Names what a repository holds, and links to its volume.
+pub(super) fn subject(volume: &str, slot: u64) -> Cell {
+    match (volume, slot) {
+        ("", _) => Cell::styled("strong", "cluster state"),
+        (_, ..=1) => Cell::link(volume, "volume", volume),
+        _ => Cell::link(&format!("{volume} (slot {slot})"), "volume", volume),
+    }
+}
+
+fn backup_status(backup: &pb::BackupHealth) -> Cell {
+    match (backup.problem.as_str(), backup.last_success_ns) {
+        ("", 0) => Cell::badge(tone::WARN, "pending").note("no backup has been taken yet"),
+        ("", _) => Cell::badge(tone::GOOD, "ok"),
+        _ => Cell::badge(tone::BAD, "problem").note(&backup.message),
+    }
+}
+
+/// Listing snapshots starts an operation, so the button posts a form. It needs no confirmation.
+fn snapshots_button(snapshot: &Snapshot, volume: &str, slot: u64, target: &str) -> Option<Cell> {
+    let button = snapshot.button("Snapshots", "volume/snapshots", (volume, volume))?;
+    let fields = vec![
+        ("id", volume.to_owned()),
+        ("slot", slot.to_string()),
+        ("target", target.to_owned()),
+    ];
+    (!volume.is_empty()).then_some(Cell { fields, ..button })
+}
+
+fn backups(snapshot: &Snapshot, storage: &Storage) -> Part {
+    let row = |one: &pb::BackupHealth| {
+        vec![
+            subject(&one.volume, one.slot),
+            backup_status(one),
+            Cell::text(&one.target),
+            Cell::styled("mono nowrap", &one.cron),
+            snapshot.ago(one.last_success_ns),
+            snapshot.ago(one.last_check_ns),
+            snapshot.ago(one.last_verified_ns),
+            snapshots_button(snapshot, &one.volume, one.slot, &one.target).unwrap_or_default(),
+        ]
+    };
+    let head = (
+        "Backups",
+        "Of,Status,Target,Schedule,Last success,Checked,Verified,",
+    );
+    let add = "swarmctl backup target add --help";
+    let empty = ("No backups yet. They need a target.", add);
+    Part::Table(Table::new(head, storage.backups.iter().map(row), empty))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_ok_only_after_it_has_succeeded() {
+        let status = |problem: &str, last_success_ns| {
+            let backup = pb::BackupHealth {
+                problem: problem.to_owned(),
+                message: problem.to_owned(),
+                last_success_ns,
+                ..<_>::default()
+            };
+            backup_status(&backup).text
+        };
+        let all = [status("", 0), status("", 1), status("damaged", 1)];
+        assert_eq!(all, ["pending", "ok", "problem"]);
+    }
+}
