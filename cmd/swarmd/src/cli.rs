@@ -72,7 +72,7 @@ pub(crate) enum Command {
     Status(DaemonArgs),
     /// Leave the cluster and stop this node's tasks; the daemon must be stopped first
     Leave(LeaveArgs),
-    /// Run a temporary cluster with a demo service on this machine
+    /// Run a temporary cluster with a demo service and a demo site on this machine
     Dev(DevArgs),
     /// Watch the tasks of a daemon that has stopped; started by that daemon
     #[command(hide = true)]
@@ -80,6 +80,9 @@ pub(crate) enum Command {
     /// Resume containers if the daemon dies during a snapshot; started by that daemon
     #[command(hide = true, name = node::GUARD_COMMAND)]
     PauseGuard(GuardArgs),
+    /// Serve the ports of a task; started by a node of `swarmd dev`
+    #[command(hide = true)]
+    Placeholder(crate::dev::placeholder::PlaceholderArgs),
     /// Serve the routes of the ingress; started by the daemon
     #[command(hide = true)]
     Proxy,
@@ -146,6 +149,9 @@ pub(crate) struct NodeArgs {
     /// choice
     #[arg(long, value_enum, default_value = "auto", env = "SWARMD_EXECUTOR")]
     pub executor: ExecutorKind,
+    /// Let host processes have networks and ports; given by `swarmd dev`
+    #[arg(long, hide = true)]
+    pub dev_node: bool,
     /// Address of the Docker Engine: unix:///PATH or tcp://HOST:PORT
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,

@@ -15,6 +15,7 @@ use node::{ExecutorSettings, LazyPlane, SavedState, Start};
 use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
+use crate::dev::DevExecutor;
 use crate::{open_files, report};
 
 /// The hidden subcommand under which a task of the process executor runs.
@@ -72,6 +73,9 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
             Start::Run { .. } => Arc::new(LazyDockerExecutor::new(docker()?, plane.clone())),
             _ => Arc::new(DockerExecutor::connect(docker()?, &plane).await?),
         },
+        ExecutorKind::Process if args.dev_node => {
+            Arc::new(DevExecutor::new(process(&args.state_dir)?)?)
+        }
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
         ExecutorKind::Sim => Arc::new(sim(args)),
         ExecutorKind::Auto => match DockerExecutor::connect(docker()?, &plane).await {

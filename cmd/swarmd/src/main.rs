@@ -123,6 +123,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Status(args) => stop_and_status::status(&args.state_dir),
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
+        Command::Placeholder(args) => dev::placeholder::main(&args),
         Command::StandIn(args) => keep_alive::main(&args),
         Command::PauseGuard(args) => pause_guard::main(&args),
         Command::Proxy => {

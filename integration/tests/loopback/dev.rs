@@ -1,9 +1,12 @@
 //! `swarmd dev`: the first thing that a new user runs.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use integration::{Binaries, signal, wait_for};
 use nix::sys::signal::Signal;
 
@@ -45,5 +48,73 @@ fn a_closed_terminal_takes_the_throw_away_cluster_down() -> anyhow::Result<()> {
         Ok(dev.try_wait()?)
     })?;
     assert!(status.success() && !dir.exists(), "{status}");
+    Ok(())
+}
+
+/// Waits until a URL on this machine answers with a text.
+fn serves(url: &str, text: &str) -> anyhow::Result<()> {
+    wait_for(url, Duration::from_secs(60), || {
+        let mut curl = Command::new("curl");
+        let answer = curl.args(["-s", "-m5", "--noproxy", "*", url]).output()?;
+        Ok(String::from_utf8(answer.stdout)?
+            .contains(text)
+            .then_some(()))
+    })
+}
+
+/// Deploys an image without a command, and a command that listens on another port than the one
+/// that is published. Returns their URLs.
+fn deploy_with_ports(dir: &Path) -> anyhow::Result<[String; 2]> {
+    let free = || anyhow::Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
+    let (image, published, target) = (free()?, free()?, free()?);
+    let (binaries, file) = (Binaries::built()?, dir.join("compose.yaml"));
+    let program = binaries.swarmd();
+    let compose = format!(
+        "services:
+          web: {{image: nginx, ports: ['{image}:80'], deploy: {{replicas: 3}}}}
+          own:
+            image: none
+            command: [{}, placeholder, --image=own, --serve={target}]
+            ports: ['{published}:{target}']",
+        program.display()
+    );
+    std::fs::write(&file, compose)?;
+    let mut deploy = Command::new(binaries.swarmctl());
+    deploy.env("SWARM_SOCKET", dir.join("manager-1/control.sock"));
+    deploy.args(["stack", "deploy", "--timeout=60s", "site", "-c"]);
+    ensure!(deploy.arg(file).status()?.success());
+    Ok([image, published].map(|port| format!("http://127.0.0.1:{port}")))
+}
+
+#[test]
+#[ignore = "soak: waits for two deploys"]
+fn the_throw_away_cluster_serves_its_site_and_published_ports_until_it_ends() -> anyhow::Result<()>
+{
+    let mut dev = Command::new(Binaries::built()?.swarmd())
+        .args(["dev", "--managers=1", "--workers=1"])
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let dir = std::env::temp_dir().join(format!("swarmd-dev-{}", dev.id()));
+    let output = BufReader::new(dev.stdout.take().context("no output")?);
+    let visit = || {
+        let mut lines = output.lines().map_while(Result::ok);
+        let result = |line: &String| line.contains("serving") || line.contains("cannot");
+        let line = lines.find(result).context("no site")?;
+        let site = line.strip_prefix("demo: serving ").context(line.clone())?;
+        serves(site, "Hello from task demo_web.")?;
+        let [image, own] = deploy_with_ports(&dir)?;
+        serves(&image, "a placeholder runs for nginx")?;
+        serves(&own, "a placeholder runs for own")?;
+        anyhow::Ok([site.to_owned(), image, own])
+    };
+    let urls = visit();
+    signal(dev.id().try_into()?, Signal::SIGTERM);
+    dev.wait()?;
+    for url in urls? {
+        let port = url.rsplit(':').next().unwrap_or_default();
+        wait_for("the port to close", Duration::from_secs(60), || {
+            Ok(std::net::TcpStream::connect(format!("127.0.0.1:{port}")).err())
+        })?;
+    }
     Ok(())
 }

@@ -154,7 +154,7 @@ mod tests {
             "swarmd",
             "init",
             "--executor=sim",
-            &format!("--listen-addr={}", free_address().unwrap()),
+            &format!("--listen-addr={}", free_address(0).unwrap()),
             &format!("--state-dir={}", socket.with_file_name("state").display()),
             &format!("--control-socket={}", socket.display()),
         ])

@@ -1,4 +1,5 @@
-//! `dev`: a throw-away cluster on loopback, as child processes, with a demo service.
+//! `dev`: a throw-away cluster on loopback, as child processes, with a demo service and a
+//! demo stack.
 
 /// Like `println!`, but does not panic on a closed terminal, so that the cluster is still cleaned
 /// up.
@@ -7,15 +8,21 @@ macro_rules! say {
 }
 
 mod demo;
+mod executor;
 mod nodes;
+pub(crate) mod placeholder;
+mod site;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use manager_client::client::Client;
+use manager_client::endpoint::Endpoint;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::DevArgs;
+pub(crate) use self::executor::DevExecutor;
+use crate::cli::{DevArgs, ExecutorKind};
 use crate::exit;
 use demo::DemoOutcome;
 use nodes::Nodes;
@@ -71,6 +78,16 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
             ExitCode::from(exit::NOT_READY)
         });
     }
+    let client = Client::connect(&nodes.control_socket()).await?;
+    // Only host processes are adapted to serve a route here.
+    if args.executor == ExecutorKind::Process {
+        say!("deploying stack {}", site::STACK);
+        let limit = Duration::from_secs(args.timeout);
+        match Box::pin(site::deploy(&client, &args.image, limit)).await {
+            Ok(url) => say!("{}: serving {url}", site::STACK),
+            Err(error) => say!("cannot deploy stack {}: {error:#}", site::STACK),
+        }
+    }
     say!("");
     say!("type next, in another terminal:");
     say!("  export SWARM_SOCKET={}", nodes.control_socket().display());
@@ -80,7 +97,7 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
     say!("  swarmctl service logs {}", demo::NAME);
     let api = crate::sockets::default_socket(&nodes.control_socket());
     say!("  docker -H unix://{} service ls", api.display());
-    match console(nodes).await {
+    match console(client, nodes).await {
         Ok(console) => {
             say!("or open the web console: {}", console.link());
             tokio::spawn(console.serve());
@@ -91,8 +108,8 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
     nodes.watch().await
 }
 
-async fn console(nodes: &Nodes) -> anyhow::Result<web_console::LocalConsole> {
-    let client = manager_client::client::Client::connect(&nodes.control_socket()).await?;
+async fn console(client: Client, nodes: &Nodes) -> std::io::Result<web_console::LocalConsole> {
     let visitor = web_console::Visitor::new(client, <_>::default());
-    Ok(web_console::LocalConsole::bind(visitor, 0).await?)
+    let managers = nodes.manager_sockets().map(Endpoint::Local).collect();
+    web_console::LocalConsole::bind(visitor, managers, 0).await
 }

@@ -1,6 +1,6 @@
 //! The nodes of the throw-away cluster: child processes with their own directories.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -60,6 +60,11 @@ impl Nodes {
         self.dir("manager-1").join("control.sock")
     }
 
+    /// Control sockets of all managers.
+    pub(super) fn manager_sockets(&self) -> impl Iterator<Item = PathBuf> {
+        (1..=self.managers).map(|n| self.dir(&format!("manager-{n}")).join("control.sock"))
+    }
+
     fn dir(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
@@ -72,7 +77,7 @@ impl Nodes {
             self.workers
         );
         say!("everything is in {}", self.root.display());
-        let listen = free_address()?;
+        let listen = free_address(0)?;
         let mut output = self.spawn("manager-1", &["init", "--listen-addr", &listen])?;
         let lines = self.until_ready("manager-1", &mut output).await?;
         let token = |role: &str| -> anyhow::Result<String> {
@@ -97,7 +102,7 @@ impl Nodes {
     }
 
     async fn join(&mut self, name: &str, token: &str, manager: &str) -> anyhow::Result<()> {
-        let listen = free_address()?;
+        let listen = free_address(self.running.len())?;
         let args = ["join", "--token", token, manager, "--listen-addr", &listen];
         let mut output = self.spawn(name, &args)?;
         self.until_ready(name, &mut output).await.map(drop)
@@ -117,7 +122,7 @@ impl Nodes {
             .args(args)
             .args(["--hostname", name, "--executor", self.executor])
             .args(["--log-level", &self.log_level])
-            .arg("--max-absence=0")
+            .args(["--max-absence=0", "--dev-node"])
             .arg("--state-dir")
             .arg(dir.join("state"))
             .arg("--control-socket")
@@ -208,8 +213,21 @@ fn last_line(log: &Path) -> String {
         .to_owned()
 }
 
-/// Returns a free loopback address. If another process takes it first, the node reports an error.
-pub(super) fn free_address() -> anyhow::Result<String> {
+/// Returns a free port of 127.0.0.1. If another process takes it first, its user reports an error.
+pub(super) fn free_port() -> anyhow::Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port on 127.0.0.1")?;
-    Ok(listener.local_addr()?.to_string())
+    Ok(listener.local_addr()?.port())
+}
+
+/// Returns an address for the node with this index. Each node has its own IP address, because their
+/// proxies open the same ports. A proxy also needs the port after its node's.
+pub(super) fn free_address(index: usize) -> anyhow::Result<String> {
+    let ip = Ipv4Addr::new(127, 0, 0, u8::try_from(index + 1)?);
+    let attempt = |_| {
+        let address = TcpListener::bind((ip, 0)).ok()?.local_addr().ok()?;
+        TcpListener::bind((ip, address.port().checked_add(1)?)).ok()?;
+        Some(address.to_string())
+    };
+    let found = (0..100).find_map(attempt);
+    found.with_context(|| format!("no free port on {ip}"))
 }

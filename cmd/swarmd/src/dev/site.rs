@@ -1,0 +1,106 @@
+//! The demo stack: a site behind the ingress and a scheduled job, deployed as a release.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use manager_client::client::{Client, call};
+use types::naming::STACK_LABEL;
+use wire::api::{self, service_spec::Mode};
+use wire::swarm::v1 as pb;
+
+use super::nodes::free_port;
+
+/// Name of the demo stack.
+pub(super) const STACK: &str = "demo";
+
+/// Browsers and `curl` resolve this name to loopback.
+const HOST: &str = "demo.localhost";
+
+fn service(
+    name: &str,
+    mode: Mode,
+    (key, value): (&str, &str),
+    container: api::ContainerSpec,
+) -> pb::ServiceToRelease {
+    let labels = [(STACK_LABEL, STACK), (key, value)];
+    let spec = api::ServiceSpec {
+        annotations: Some(api::Annotations {
+            name: format!("{STACK}_{name}"),
+            labels: labels.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+            ..Default::default()
+        }),
+        task: Some(api::TaskSpec {
+            runtime: Some(api::task_spec::Runtime::Container(container)),
+            ..Default::default()
+        }),
+        mode: Some(mode),
+        ..Default::default()
+    };
+    pb::ServiceToRelease {
+        spec: Some(spec),
+        ..Default::default()
+    }
+}
+
+fn services(image: &str, port: u16) -> Vec<pb::ServiceToRelease> {
+    let container = |command: &[&str]| api::ContainerSpec {
+        image: image.to_owned(),
+        command: command.iter().map(|word| (*word).to_owned()).collect(),
+        ..Default::default()
+    };
+    let replicas = Mode::Replicated(api::ReplicatedService { replicas: 3 });
+    let job = Mode::ReplicatedJob(api::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    });
+    // Without HTTPS, the browser shows no warning about the local CA.
+    let route = format!("host={HOST},port={port},scheme=http");
+    let report = container(&["echo", "the report is done"]);
+    vec![
+        service("web", replicas, ("swarm.route.0", &route), container(&[])),
+        service("report", job, ("swarm.schedule", "*/5 * * * *"), report),
+    ]
+}
+
+/// Enables the ingress on free ports, and deploys the stack. Returns the site's URL once it runs.
+pub(super) async fn deploy(
+    client: &Client,
+    image: &str,
+    limit: Duration,
+) -> anyhow::Result<String> {
+    let http_port = free_port()?;
+    let settings = pb::IngressSettings {
+        http_port: http_port.into(),
+        https_port: free_port()?.into(),
+        ..Default::default()
+    };
+    let request = pb::EnableIngressRequest {
+        settings: Some(settings),
+        ..Default::default()
+    };
+    call("enable the ingress", client.ingress().enable(request)).await?;
+    let request = pb::StartReleaseRequest {
+        stack: STACK.to_owned(),
+        local_user: std::env::var("USER").unwrap_or_default(),
+        services: services(image, free_port()?),
+        ..Default::default()
+    };
+    let mut releases = client.releases();
+    let mut release = call("deploy the stack", releases.start(request)).await?;
+    let request = pb::WatchReleaseRequest {
+        stack: STACK.to_owned(),
+        number: release.number,
+    };
+    let mut states = call("watch the release", releases.watch(request)).await?;
+    let ended = async {
+        while let Some(next) = states.message().await? {
+            release = next;
+        }
+        anyhow::Ok(())
+    };
+    let ended = tokio::time::timeout(limit, Box::pin(ended)).await;
+    ended.context("it did not start in time")??;
+    let is_deployed = release.state() == pb::ReleaseState::Deployed;
+    anyhow::ensure!(is_deployed, "{}", release.failure);
+    Ok(format!("http://{HOST}:{http_port}"))
+}
