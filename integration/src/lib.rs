@@ -15,6 +15,7 @@
 
 mod backup;
 mod binaries;
+mod browser;
 mod clock;
 mod cluster;
 mod ctl;
@@ -28,6 +29,7 @@ mod waiting;
 
 pub use backup::{S3Server, program_or_skip};
 pub use binaries::Binaries;
+pub use browser::{Browser, Console};
 pub use clock::Faketime;
 pub use cluster::{Cluster, Node, Role};
 pub use ctl::{NodeRow, Output, ServiceRow, TaskRow};

@@ -1,121 +1,14 @@
 //! Events, usage and the web console, on real processes and in a real browser.
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use integration::{Cluster, program_or_skip, signal, wait_for};
-use nix::sys::signal::Signal;
+use anyhow::Context;
+use integration::{Binaries, Browser, Cluster, Console, program_or_skip, wait_for};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-/// A process group that is killed on drop.
-struct ProcessGroup(Child);
-
-impl ProcessGroup {
-    fn start(command: &mut Command) -> anyhow::Result<Self> {
-        Ok(Self(command.process_group(0).spawn()?))
-    }
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        signal(-self.0.id().cast_signed(), Signal::SIGKILL);
-        let _ended = self.0.wait();
-    }
-}
-
-/// Headless Chromium, through WebDriver. It resolves only `localhost` and the published console.
-struct Browser {
-    session: String,
-    _driver: ProcessGroup,
-}
-
-fn post(url: &str, body: &Value) -> anyhow::Result<Value> {
-    let mut curl = Command::new("curl");
-    curl.args([
-        "-s",
-        "--noproxy",
-        "*",
-        "-m",
-        "100",
-        "-d",
-        &body.to_string(),
-        url,
-    ]);
-    let mut answer: Value = serde_json::from_slice(&curl.output()?.stdout)?;
-    ensure!(answer["value"]["error"].is_null(), "{answer}");
-    Ok(answer["value"].take())
-}
-
-impl Browser {
-    fn start(cluster: &Cluster) -> anyhow::Result<Self> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut driver = Command::new("chromedriver");
-        let driver =
-            ProcessGroup::start(driver.arg(format!("--port={port}")).stdout(Stdio::null()))?;
-        let args = json!([
-            "--headless",
-            "--no-sandbox",
-            "--no-proxy-server",
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--ignore-certificate-errors",
-            format!(
-                "--host-resolver-rules=MAP console.internal {}, MAP * ~NOTFOUND, \
-                 EXCLUDE *.localhost",
-                cluster.node(0).address
-            ),
-            format!("--user-data-dir={}/browser", cluster.dir().display()),
-        ]);
-        let capabilities =
-            json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": args}}}});
-        let url = format!("http://127.0.0.1:{port}/session");
-        let created = wait_for("a browser", LIMIT, || Ok(post(&url, &capabilities).ok()))?;
-        let id = created["sessionId"].as_str().context("no session")?;
-        Ok(Self {
-            session: format!("{url}/{id}"),
-            _driver: driver,
-        })
-    }
-
-    fn open(&self, url: &str) -> anyhow::Result<()> {
-        post(&format!("{}/url", self.session), &json!({"url": url})).map(drop)
-    }
-
-    /// Waits until an expression is true. It never reloads the page.
-    fn until(&self, expression: &str) -> anyhow::Result<()> {
-        let url = format!("{}/execute/sync", self.session);
-        let call = json!({"script": format!("return Boolean({expression})"), "args": []});
-        wait_for(expression, LIMIT, || {
-            Ok(post(&url, &call)
-                .ok()
-                .filter(|value| *value == true)
-                .map(drop))
-        })
-    }
-
-    fn shows(&self, text: &str) -> anyhow::Result<()> {
-        self.until(&format!("document.body.innerText.includes({text:?})"))
-    }
-
-    fn counts(&self, selector: &str, count: usize) -> anyhow::Result<()> {
-        self.until(&format!(
-            "document.querySelectorAll('{selector}').length == {count}"
-        ))
-    }
-
-    fn click(&self, selector: &str, text: &str) -> anyhow::Result<()> {
-        let all = format!("[...document.querySelectorAll('{selector}')]");
-        self.until(&format!(
-            "!{all}.find(e => e.textContent == {text:?}).click()"
-        ))
-    }
-}
 
 fn ctl(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
     cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
@@ -134,13 +27,9 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
     }
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
-    let mut console =
-        ProcessGroup::start(cluster.ctl_command(0, &["console"]).stdout(Stdio::piped()))?;
-    let output = BufReader::new(console.0.stdout.take().context("no output")?);
-    let link = output.lines().next().context("no link")??;
+    let console = Console::start(&mut cluster.ctl_command(0, &["console"]))?;
     let browser = Browser::start(&cluster)?;
-    browser.open(&link)?;
-    browser.click("button", "Open the console")?;
+    browser.log_in(&console.link)?;
     browser.shows("No services yet")?;
 
     let script = "echo '<b>hello</b>'; exec sleep 600";
@@ -170,7 +59,7 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
     ctl(&cluster, "service scale -d web=3")?;
     browser.click("button", "Scale")?;
     browser.shows("The form is out of date")?;
-    browser.open(&link.replace("login?", "service/scale?id=web&"))?;
+    browser.open(&console.url("/service/scale?id=web"))?;
     browser.shows("swarmctl service scale web=3")?;
     browser.until("document.querySelector('[name=replicas]').value = 6")?;
     browser.click("button", "Scale")?;
@@ -225,7 +114,74 @@ fn visit_the_published_console(cluster: &Cluster, browser: &Browser) -> anyhow::
     browser.click("button", "Log out")?;
     browser.shows("You are logged out")?;
     browser.open(crate::users_console::URL)?;
-    browser.shows("You are not logged in")
+    browser.shows("You are not logged in")?;
+
+    // The shell's WebSocket passes the proxy, and the node's answer comes back through it.
+    ctl(cluster, "user add bob --role admin")?;
+    browser.log_in(ctl(cluster, "user link bob")?.trim())?;
+    browser.click("nav a", "Services")?;
+    browser.click("td a", "web")?;
+    browser.click("header a", "Shell")?;
+    browser.shows("the process executor runs no commands in tasks")
+}
+
+/// Returns `swarmctl console` for a context of all managers. Its `ssh` runs the remote command on
+/// this machine, with the control socket of the node that has the host's name.
+fn console_of_context(cluster: &Cluster) -> anyhow::Result<Command> {
+    let (dir, swarmctl) = (cluster.dir(), Binaries::built()?.swarmctl());
+    let status: Value = serde_json::from_str(&ctl(cluster, "cluster status --format json")?)?;
+    let id = status["ClusterID"].as_str().context("no cluster ID")?;
+    let (mut script, mut machines) = ("#!/bin/sh\ncase \"$*\" in\n".to_owned(), json!({}));
+    for node in cluster.nodes() {
+        let (name, socket) = (&node.name, node.socket.display());
+        let program = swarmctl.display();
+        script += &format!("*//{name}\\ *) exec {program} --socket {socket} dial-stdio;;\n");
+        machines[name] = json!({"login": name, "manager_of": id});
+    }
+    std::fs::write(dir.join("ssh"), script + "esac\n")?;
+    std::fs::set_permissions(dir.join("ssh"), std::fs::Permissions::from_mode(0o755))?;
+    let contexts = json!({"test": {"host": format!("ssh://{}", cluster.node(0).name)}});
+    let config = json!({"contexts": contexts, "machines": machines});
+    std::fs::write(dir.join("contexts.json"), config.to_string())?;
+    let mut command = Command::new(swarmctl);
+    let path = format!("{}:{}", dir.display(), std::env::var("PATH")?);
+    command.env("PATH", path).env("SWARMCTL_CONFIG", dir);
+    command.args(["--context", "test", "console"]);
+    Ok(command)
+}
+
+#[test]
+#[ignore = "soak: drives a browser through the loss of two managers"]
+fn an_open_page_outlasts_its_manager_and_says_when_it_is_not_live() -> anyhow::Result<()> {
+    if program_or_skip("chromedriver")?.is_none() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 0)?;
+    let console = Console::start(&mut console_of_context(&cluster)?)?;
+    let browser = Browser::start(&cluster)?;
+    browser.log_in(&console.link)?;
+    let says = |text: &str| browser.until(&format!("live.textContent == {text:?}"));
+    says("Live")?;
+
+    // A frozen process closes no connection, like a machine without power.
+    cluster.freeze(0, true)?;
+    browser.counts(".column.bad", 1)?;
+    says("Live")?;
+    browser.counts(".problems > li", 1)?;
+    browser.shows("is unreachable")?;
+
+    cluster.freeze(1, true)?;
+    says("No quorum")?;
+    cluster.freeze(2, true)?;
+    says("Reconnecting")?;
+    browser.shows("No manager answers. This page shows the state at")?;
+
+    (0..3).try_for_each(|node| cluster.freeze(node, false))?;
+    says("Live")?;
+    browser.shows("No problems found")?;
+    drop(console);
+    browser.shows("The console does not answer")
 }
 
 #[test]

@@ -163,30 +163,102 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
 }
 
+/// Makes two releases of the stack `shop`, as the deployer `ci`.
+fn deploy_twice(site: &Site) -> Result<()> {
+    site.ok("root user token ci > ci.token; root stack grant shop --port 8080")?;
+    site.eventually("as ci compose -p shop up -d")?;
+    site.ok("sed -i 's/PASSWORD: canary/PASSWORD: other/' compose.yaml")?;
+    site.ok("as ci compose -p shop up -d").map(drop)
+}
+
+fn running_task(site: &Site, service: &str) -> Result<String> {
+    let line = format!("root service ps -q --no-trunc -f desired-state=running {service}");
+    Ok(site.ok(&line)?.trim().to_owned())
+}
+
+#[test]
+fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> Result<()> {
+    let mut console = Published::new()?;
+    // Either manager may serve a request, so both need an audit log.
+    let cluster = &mut console.site.cluster;
+    let flag = format!("--audit-log={}/audit0", cluster.dir().display());
+    cluster.stop(0)?;
+    cluster.node_mut(0).flags.push(flag);
+    cluster.resume(0)?;
+    let site = &console.site;
+    site.eventually("root route ls | grep -E 'console +2'")?;
+    deploy_twice(site)?;
+    console.log_in("ci")?;
+    console.log_in("eye")?;
+    let shell = |jar: &str, service: &str, origin: &str| {
+        let task = running_task(site, service)?;
+        let rest = format!(
+            "/task/shell?id={task} --http1.1 -iN -m3 -H 'Origin: {origin}' \
+             -H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' \
+             -H 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==' | tr -cd '[:print:]'"
+        );
+        site.ok(&console.curl(jar, &rest))
+    };
+    for origin in ["", "https://app.internal:18443"] {
+        assert_has(shell("ci", "shop_web", origin)?, "wrong host or origin");
+    }
+    assert_has(shell("eye", "shop_web", URL)?, "your role is viewer");
+    assert_has(shell("ci", "other", URL)?, "does not belong");
+    assert_has(shell("ci", "shop_web", URL)?, "HTTP/1.1 101");
+
+    // A viewer sees what has changed, but no value.
+    for path in ["/release?id=shop&number=2", "/service?id=shop_web"] {
+        let page = console.get("eye", path)?;
+        assert!(
+            page.contains("PASSWORD") && !page.contains("canary"),
+            "{page}"
+        );
+    }
+    let roll_back = |form| console.post("ci", "/stack/rollback", form);
+    assert_has(roll_back("id=shop&number=1&newest=1")?, "since you opened");
+    assert_has(roll_back("id=shop&number=9&newest=2")?, "release 9");
+    assert_has(roll_back("id=shop&number=1&newest=2")?, "number=3");
+    site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep canary")?;
+    let restore = |form| console.post("ci", "/volume/restore", form);
+    assert_has(restore("id=shop_data&slot=0")?, "choose a snapshot");
+    assert_has(restore("id=other&slot=0&snapshot=1234")?, " 403");
+
+    let audit = site.ok("cat audit audit0")?;
+    for call in ["Exec/Run", "Releases/Rollback", "Backups/Start"] {
+        let is_entry = |line: &str| line.contains("user:ci") && line.contains(call);
+        assert!(audit.lines().any(is_entry), "{call}: {audit}");
+    }
+    Ok(())
+}
+
 #[test]
 fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()> {
     let console = Published::new()?;
     let site = &console.site;
-    site.ok("root user token ci > ci.token")?;
-    site.eventually("as ci service create -d --name shop_web busybox")?;
-    let task = site.ok("root service ps -q --no-trunc shop_web")?;
+    deploy_twice(site)?;
+    let task = running_task(site, "shop_web")?;
     let own = console.inspect("service inspect shop_web", ".ID")?;
     let node = site.cluster.node(0).name.clone();
     for (user, role) in ["eye", "ci", "boss"].into_iter().zip(Role::ALL) {
         console.log_in(user)?;
         for (path, _) in CONSOLE_TABLE {
-            let id = match path
-                .split('/')
-                .rfind(|word| ["task", "node"].contains(word))
-            {
-                Some("task") => task.trim(),
-                Some(_) => &node,
-                None => &own,
+            let id = match *path {
+                "/task" | "/task/shell" | "/logs/task" => task.trim(),
+                "/stack" | "/stack/rollback" | "/logs/stack" | "/release" => "shop",
+                _ if path.starts_with("/node") => node.as_str(),
+                _ if path.starts_with("/volume") => "shop_data",
+                _ => own.as_str(),
             };
             let allows = console_row(path).is_some_and(|r| r.allows(CallerKind::User(role)));
-            let target = format!("{path}?id={id}&slot=0");
+            let target = format!("{path}?id={id}&slot=0&number=1");
             let output = console.status(user, &target)?;
-            let status = if allows { " 200" } else { " 403" };
+            let status = match allows {
+                false => " 403",
+                // This cluster has no such operation, and the node is not down.
+                true if ["/operation", "/volume/restore"].contains(path) => " 404",
+                true if *path == "/node/recover" => " 400",
+                true => " 200",
+            };
             assert!(output.ends_with(status), "{user} {path}: {output}");
             if role == Role::Viewer {
                 assert!(

@@ -9,6 +9,7 @@ mod clients;
 mod cluster_view;
 mod compose;
 mod connections;
+mod console;
 mod containers;
 mod data_differential;
 mod doctor;

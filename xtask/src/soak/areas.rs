@@ -103,7 +103,7 @@ const DATA_MODULES: [&str; 6] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-backups`.
-const BACKUP_MODULES: [&str; 3] = ["backups", "generations", "node_loss"];
+const BACKUP_MODULES: [&str; 4] = ["backups", "console", "generations", "node_loss"];
 
 /// Modules of the rig's tests that depend most on the version of a node's engine.
 const OLD_ENGINE_MODULES: [&str; 11] = [
@@ -205,7 +205,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-backups",
         about: "backups, restores and the recovery of nodes, on hosts",
-        covers: "volume-claims volume-operations volume-runner sandbox \
+        covers: "volume-claims volume-operations volume-runner sandbox web-console \
                  crates/api/control/src/volume crates/api/control/src/node_loss",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
