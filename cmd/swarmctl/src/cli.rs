@@ -76,6 +76,8 @@ pub(crate) enum Command {
     Task(task::Command),
     /// Run a command in a task on any node
     Exec(exec::ExecArgs),
+    /// Forward local ports to a task on any node
+    PortForward(crate::port_forward::PortForwardArgs),
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
     /// Open the web console, or publish it
@@ -311,6 +313,7 @@ impl Command {
             Self::Node(command) => Box::pin(node::run(&client, command)).await,
             Self::Task(command) => Box::pin(task::run(&client, command)).await,
             Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
+            Self::PortForward(args) => Box::pin(crate::port_forward::run(&client, &args)).await,
             Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
             Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,

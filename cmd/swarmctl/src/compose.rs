@@ -1,12 +1,24 @@
 //! `compose …`: runs a compose file with the semantics and flags of `docker compose`.
 
 mod build;
+mod build_command;
 mod config;
+mod cp;
 mod down;
+mod exec;
 mod history;
+mod lifecycle;
+mod ls;
 mod ps;
+mod pull;
+mod replicas;
 pub(crate) mod report;
+mod restart;
 mod rollback;
+mod run;
+mod start;
+mod stop;
+mod streams;
 mod up;
 mod volumes;
 
@@ -19,6 +31,7 @@ use wire::api::Service;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::port_forward::{self, PortForwardArgs};
 use crate::resolve::Named;
 use crate::service::logs::ProjectLogsArgs;
 
@@ -27,9 +40,12 @@ use crate::service::logs::ProjectLogsArgs;
 pub(crate) struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
-    /// Check and show the changes of up or down without making them
+    /// Check and show the changes without making them
     #[arg(long, global = true)]
     dry_run: bool,
+    /// Accepted because scripts have it; the output depends on whether it goes to a terminal
+    #[arg(long, global = true, hide = true, alias = "ansi", value_name = "MODE")]
+    progress: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -74,6 +90,26 @@ enum Command {
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
     },
+    /// Run a one-off command with the image, variables, networks and volumes of a service
+    Run(Box<run::RunArgs>),
+    /// Run a command in a running task of a service
+    Exec(exec::ExecArgs),
+    /// Replace the tasks of services
+    Restart(restart::RestartArgs),
+    /// Stop services, and keep their data and settings
+    Stop(stop::StopArgs),
+    /// Start stopped services
+    Start(start::StartArgs),
+    /// Look for newer images under the same tags, which the next deploy then uses
+    Pull(pull::PullArgs),
+    /// Build the images of services, and push them to the cluster
+    Build(build_command::BuildArgs),
+    /// Copy files between this machine and the containers of a service
+    Cp(cp::CpArgs),
+    /// Forward local ports to a task of a service
+    PortForward(PortForwardArgs),
+    /// List the projects that run on the cluster
+    Ls(ls::LsArgs),
     /// Print the merged compose files with all variables resolved
     Config(config::ConfigArgs),
 }
@@ -94,10 +130,42 @@ pub(crate) async fn run(
     let ComposeArgs {
         project,
         dry_run,
+        progress: _,
         command,
     } = args;
     match command {
         Command::Config(args) => config::run(&project, &args),
+        Command::Run(_) | Command::Exec(_) | Command::Cp(_) | Command::PortForward(_)
+            if dry_run =>
+        {
+            Err(CliError::Usage("this command has no --dry-run".to_owned()))
+        }
+        Command::Run(args) => Box::pin(run::run(&connect().await?, &project, &args)).await,
+        Command::Exec(args) => Box::pin(exec::run(&connect().await?, &project, &args)).await,
+        Command::Cp(args) => Box::pin(cp::run(&connect().await?, &project, &args)).await,
+        Command::Ls(args) => Box::pin(ls::run(&connect().await?, &args)).await,
+        Command::PortForward(args) => Box::pin(project.forward(&connect().await?, args)).await,
+        Command::Restart(args) => {
+            Box::pin(restart::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Stop(args) => {
+            Box::pin(stop::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Start(args) => {
+            Box::pin(start::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Pull(args) => {
+            Box::pin(pull::run(&connect().await?, &project, &args, dry_run)).await
+        }
+        Command::Build(args) => {
+            Box::pin(build_command::run(
+                &connect().await?,
+                &project,
+                &args,
+                dry_run,
+            ))
+            .await
+        }
         Command::Up(args) => Box::pin(up::run(connect().await, &project, &args, dry_run)).await,
         Command::Down(args) => {
             Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
@@ -132,7 +200,64 @@ struct Deployed {
     services: BTreeMap<String, Service>,
 }
 
+impl Deployed {
+    /// Fails if a name is neither that of a deployed service nor in the files.
+    fn require(&self, names: &[String]) -> Result<()> {
+        let declared = self.project.as_ref().map(Project::service_names);
+        let declared = declared.unwrap_or_default();
+        let is_known = |name: &&String| {
+            self.services.contains_key(*name) || declared.values().any(|known| known == *name)
+        };
+        match names.iter().find(|name| !is_known(name)) {
+            Some(unknown) => Err(CliError::NoSuch {
+                kind: "service",
+                wanted: unknown.clone(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the named services or, without names, those that the files and profiles enable.
+    fn enabled(&self, names: &[String]) -> Vec<Service> {
+        let is_selected = |name: &String| match &self.project {
+            _ if !names.is_empty() => names.contains(name),
+            Some(project) => project.services().any(|enabled| enabled == name),
+            None => true,
+        };
+        let selected = self.services.iter().filter(|(name, _)| is_selected(name));
+        selected.map(|(_, service)| service.clone()).collect()
+    }
+
+    /// Returns the name in the cluster of a service in the files.
+    fn full_name(&self, service: &str) -> String {
+        match &self.project {
+            Some(project) => project.service_name(service),
+            None => format!("{}_{service}", self.name),
+        }
+    }
+}
+
 impl ProjectArgs {
+    /// Like [`Self::load`], but an unknown service gives exit code 1, as in Docker Compose.
+    fn load_named(&self, host: &Host, services: &[String], no_deps: bool) -> Result<Project> {
+        self.load(host, services, no_deps)
+            .map_err(|error| match error {
+                CliError::Usage(why) if why.starts_with("no such service") => CliError::Failed(why),
+                error => error,
+            })
+    }
+
+    async fn forward(&self, client: &Client, mut args: PortForwardArgs) -> Result<()> {
+        let deployed = self.deployed(client, &[]).await?;
+        let (name, slot) = match args.target.rsplit_once('.') {
+            Some((name, slot)) if slot.parse::<u64>().is_ok() => (name, format!(".{slot}")),
+            _ => (args.target.as_str(), String::new()),
+        };
+        deployed.require(&[name.to_owned()])?;
+        args.target = deployed.full_name(name) + &slot;
+        port_forward::run(client, &args).await
+    }
+
     fn load(&self, host: &Host, services: &[String], no_deps: bool) -> Result<Project> {
         let options = Options {
             files: self.files.clone(),
@@ -170,19 +295,13 @@ impl ProjectArgs {
                 service,
             );
         }
-        let is_known =
-            |name: &&String| services.contains_key(*name) || names.values().any(|n| n == *name);
-        if let Some(unknown) = wanted.iter().find(|name| !is_known(name)) {
-            return Err(CliError::NoSuch {
-                kind: "service",
-                wanted: unknown.clone(),
-            });
-        }
-        services.retain(|name, _| wanted.is_empty() || wanted.contains(name));
-        Ok(Deployed {
+        let mut deployed = Deployed {
             name,
             project,
             services,
-        })
+        };
+        deployed.require(wanted)?;
+        (deployed.services).retain(|name, _| wanted.is_empty() || wanted.contains(name));
+        Ok(deployed)
     }
 }

@@ -1,27 +1,23 @@
 //! `exec TASK COMMAND`: runs a command in a task on any node.
 
+mod channel;
+mod stdio;
 mod streams;
-mod terminal;
+pub(crate) mod terminal;
 
 use std::io::IsTerminal;
 
 use clap::Args;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use wire::api;
+use wire::swarm::v1::ExecCommand;
 use wire::swarm::v1::exec_input::Input;
-use wire::swarm::v1::exec_output::Output;
-use wire::swarm::v1::{ExecCommand, ExecInput};
 
-use self::streams::{OutputStream, OutputWriter, StdinForwarder};
-use self::terminal::RawMode;
-use crate::client::{Client, call, map_transport_error};
+pub(crate) use self::channel::Channel;
+pub(crate) use self::stdio::Stdio;
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::list;
 use crate::resolve::{self, Named, ServiceOrTask};
-
-/// The capacity of the queue of outgoing messages.
-const QUEUE: usize = 32;
 
 /// Flags of `exec`.
 #[derive(Debug, Args)]
@@ -71,60 +67,33 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
         dir: args.workdir.clone().unwrap_or_default(),
         terminal: args.tty.then(terminal::size),
         takes_input: args.interactive,
+        ..ExecCommand::default()
     };
-    let (sender, inputs) = mpsc::channel(QUEUE);
-    let _never_full = sender.try_send(input(Input::Command(command)));
-    let attempt = format!("run {} in {target}", words[0]);
-    let mut exec = client.exec();
-    let mut outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
-    let _raw = (args.tty && args.interactive)
-        .then(RawMode::start)
-        .transpose()?;
-    let forwarder = args
-        .interactive
-        .then(|| StdinForwarder::start(sender.clone()));
-    let _sizes = args.tty.then(|| terminal::follow_size(sender.clone()));
-    let writer = OutputWriter::start();
+    run_command(client, target, command).await
+}
+
+/// Runs a command in the task that `target` describes, and forwards its streams until it exits.
+pub(crate) async fn run_command(client: &Client, target: &str, command: ExecCommand) -> Result<()> {
+    let program = command.words.first().map_or("", String::as_str);
+    let attempt = format!("run {program} in {target}");
+    let (takes_input, tty) = (command.takes_input, command.terminal.is_some());
+    let mut channel = Channel::open(client, attempt, Input::Command(command)).await?;
+    let mut stdio = Stdio::start(takes_input, tty)?;
     let mut signals = terminal::signals()?;
-    let ended = loop {
-        let message = tokio::select! {
-            message = outputs.message() => message,
-            // Exit immediately, without flushing output to a slow reader.
-            signal = signals.recv() => {
-                return Err(CliError::Ended(128 + signal.unwrap_or_default()));
-            }
-        };
-        let output = match message {
-            Ok(message) => message.and_then(|message| message.output),
-            Err(status) => break Err(CliError::call(&attempt, &map_transport_error(status))),
-        };
-        let is_open = match output {
-            Some(Output::Stdout(data)) => writer.write(OutputStream::Stdout, data).await,
-            Some(Output::Stderr(data)) => writer.write(OutputStream::Stderr, data).await,
-            Some(Output::Taken(_)) => {
-                forwarder.iter().for_each(StdinForwarder::acknowledge);
-                true
-            }
-            Some(Output::ExitCode(0)) => break Ok(()),
-            Some(Output::ExitCode(code)) => break Err(CliError::Ended(code)),
-            Some(Output::Failure(why)) => {
-                break Err(CliError::Failed(format!("cannot {attempt}: {why}")));
-            }
-            Some(Output::OfferId(_) | Output::Answer(_) | Output::Examination(_)) | None => {
-                let text = format!("cannot {attempt}: the node said no more");
-                break Err(CliError::Failed(text));
-            }
-        };
-        if !is_open {
-            break Ok(());
-        }
+    let ended = tokio::select! {
+        ended = stdio.relay(&mut channel) => ended,
+        // Exit immediately, without flushing output to a slow reader.
+        signal = signals.recv() => return Err(CliError::Ended(128 + signal.unwrap_or_default())),
     };
-    writer.finish()?;
-    ended
+    stdio.finish()?;
+    match ended? {
+        None | Some(0) => Ok(()),
+        Some(code) => Err(CliError::Ended(code)),
+    }
 }
 
 /// Resolves a task, or picks a running task of a service.
-async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
+pub(crate) async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     let service = match resolve::service_or_task(client, wanted).await? {
         ServiceOrTask::Task(task) => return Ok(*task),
         ServiceOrTask::Service(service) => service,
@@ -143,13 +112,9 @@ async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
 }
 
 /// Completes a variable without a value from the local environment.
-fn variable(text: &str) -> Option<String> {
+pub(crate) fn variable(text: &str) -> Option<String> {
     match text.contains('=') {
         true => Some(text.to_owned()),
         false => Some(format!("{text}={}", std::env::var(text).ok()?)),
     }
-}
-
-fn input(input: Input) -> ExecInput {
-    ExecInput { input: Some(input) }
 }

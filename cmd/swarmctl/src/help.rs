@@ -35,6 +35,12 @@ context create prod ssh://root@m1
 compose up -d
 compose up -d --build
 compose up --dry-run --remove-orphans
+compose run --rm web ./manage.py migrate
+compose exec db psql -U postgres
+compose stop --timeout 30 worker
+compose cp web:/app/report.csv .
+compose port-forward db 15432:5432
+port-forward shop_db 5432
 compose logs --follow --tail 10 web
 compose history
 compose history 4

@@ -35,11 +35,7 @@ const STACK_CONFIG: &str =
     "there is no command 'config': `swarmctl stack deploy --dry-run` shows what files mean";
 
 /// Commands of `docker compose` that exist for services.
-const COMPOSE_COMMANDS: [(&str, &str); 3] = [
-    ("exec", "swarmctl exec"),
-    ("restart", "swarmctl service update --force"),
-    ("scale", "swarmctl service scale"),
-];
+const COMPOSE_COMMANDS: [(&str, &str); 1] = [("scale", "swarmctl service scale")];
 
 /// Flags of `docker run`, and what services have instead.
 const FLAGS: [(&[&str], &str); 11] = [
@@ -209,8 +205,8 @@ mod tests {
             ("swarm init --advertise-addr a", "`swarmd init`"),
             ("swarm join-token worker", "`swarmctl join-token`"),
             (
-                "compose exec web sh",
-                "`swarmctl exec`, and name the service PROJECT_SERVICE",
+                "compose scale web=3",
+                "`swarmctl service scale`, and name the service PROJECT_SERVICE",
             ),
             ("-s a.sock scale web=3", "`swarmctl service scale`"),
         ] {

@@ -20,6 +20,7 @@ mod listing;
 mod manual;
 mod network;
 mod node;
+mod port_forward;
 mod secret_config;
 mod service;
 mod stack;

@@ -3,7 +3,7 @@
 use clap::Args;
 use wire::api;
 
-use super::{Deployed, ProjectArgs, volumes};
+use super::{Deployed, ProjectArgs, stop, volumes};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::resolve::Named;
@@ -16,6 +16,9 @@ pub(super) struct DownArgs {
     /// Also remove services of the project that the files do not declare
     #[arg(long)]
     remove_orphans: bool,
+    /// Kill tasks after this long (default: their stop_grace_period)
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
     /// Also delete the named and anonymous volumes of the services, on all nodes
     #[arg(short, long)]
     volumes: bool,
@@ -35,7 +38,14 @@ pub(super) async fn run(
         .services
         .iter()
         .partition(|(name, _)| is_removed(&deployed, name, args));
-    let services: Vec<_> = removed.iter().map(|(_, s)| (*s).clone()).collect();
+    let mut services: Vec<_> = removed.iter().map(|(_, s)| (*s).clone()).collect();
+    // The jobs of one-off commands go with their service, or with the whole project.
+    for (origin, job) in deploy::one_offs(client, &deployed.name).await? {
+        let is_named = |name: &String| deployed.full_name(name) == origin;
+        if args.services.is_empty() || args.services.iter().any(is_named) {
+            services.push(job);
+        }
+    }
     let removed: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
     let volumes = match args.volumes {
@@ -48,6 +58,9 @@ pub(super) async fn run(
         return services
             .chain(volumes)
             .try_for_each(|line| out::print(&line));
+    }
+    if args.timeout.is_some() {
+        stop::stop(client, services.clone(), args.timeout, false).await?;
     }
     match remove(client, &deployed.name, (&services, &kept), args).await {
         Err(CliError::NoSuch { kind: "stack", .. }) if volumes.is_empty() => {

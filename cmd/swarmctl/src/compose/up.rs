@@ -85,17 +85,22 @@ fn scale(text: &str) -> Result<(String, u64), &'static str> {
     pair.ok_or("expected SERVICE=N such as web=3")
 }
 
+/// Reads the value of `--pull`.
+pub(super) fn pull_policy(when: Option<&str>) -> Option<Pull> {
+    match when? {
+        "always" => Some(Pull::Always),
+        "missing" => Some(Pull::Changed),
+        "never" => Some(Pull::Never),
+        _ => None,
+    }
+}
+
 impl UpArgs {
     fn options(&self) -> Options {
         Options {
             dialect: Dialect::Compose,
             prune: self.remove_orphans,
-            pull: match self.pull.as_deref() {
-                Some("always") => Some(Pull::Always),
-                Some("missing") => Some(Pull::Changed),
-                Some("never") => Some(Pull::Never),
-                _ => None,
-            },
+            pull: pull_policy(self.pull.as_deref()),
             with_registry_auth: self.with_registry_auth,
             force: self.force_recreate,
             rolls_back: !self.no_rollback,
@@ -202,7 +207,7 @@ async fn read(
     Ok((project, stack))
 }
 
-async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {
+pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {
     let services = deploy::services(client, Some(&project.name)).await?;
     let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
     project.set_deployed(&specs, deploy::feature_level(client).await?);

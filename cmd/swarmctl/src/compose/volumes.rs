@@ -22,7 +22,7 @@ pub(super) async fn to_delete(
     }
     let services: Vec<_> = owners
         .iter()
-        .map(|owner| service_name(deployed, owner))
+        .map(|owner| deployed.full_name(owner))
         .collect();
     let is_owned = |volume: &str| match types::image_volume::parse(volume) {
         Some(name) => services.iter().any(|service| service == name.service),
@@ -42,14 +42,6 @@ pub(super) async fn to_delete(
         }
     }
     Ok(to_delete)
-}
-
-/// The name in the cluster of a service in the files.
-fn service_name(deployed: &Deployed, service: &str) -> String {
-    match &deployed.project {
-        Some(project) => project.service_name(service),
-        None => format!("{}_{service}", deployed.name),
-    }
 }
 
 /// Returns the names of a service's volumes. Compose files take precedence over the deployed spec,

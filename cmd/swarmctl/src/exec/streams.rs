@@ -10,10 +10,10 @@ use wire::swarm::v1::ExecInput;
 use wire::swarm::v1::exec_input::Input;
 
 /// The size of an input chunk.
-const READ_BYTES_MAX: usize = 16 * 1024;
+pub(super) const READ_BYTES_MAX: usize = 16 * 1024;
 
 /// The number of unacknowledged input chunks that `exec.proto` allows.
-const INPUT_WINDOW: usize = 16;
+pub(super) const INPUT_WINDOW: usize = 16;
 
 /// The number of output chunks to queue before applying backpressure.
 const OUTPUT_QUEUE: usize = 16;
@@ -26,7 +26,7 @@ impl StdinForwarder {
     pub(super) fn start(sender: mpsc::Sender<ExecInput>) -> Self {
         let (acks, mut permits) = mpsc::channel(INPUT_WINDOW);
         let forwarder = Self(acks);
-        (0..INPUT_WINDOW).for_each(|_| forwarder.acknowledge());
+        forwarder.open_window();
         std::thread::spawn(move || {
             let mut buffer = vec![0; READ_BYTES_MAX];
             while permits.blocking_recv().is_some() {
@@ -42,6 +42,11 @@ impl StdinForwarder {
             }
         });
         forwarder
+    }
+
+    /// Allows a whole window of chunks to be sent.
+    pub(super) fn open_window(&self) {
+        (0..INPUT_WINDOW).for_each(|_| self.acknowledge());
     }
 
     /// Records that the remote command has consumed a chunk.

@@ -35,7 +35,7 @@ impl Drop for RawMode {
 
 /// Catches termination signals and returns their numbers, so that the terminal can be restored
 /// before exit.
-pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
+pub(crate) fn signals() -> Result<mpsc::Receiver<i32>> {
     let (caught, signals) = mpsc::channel(1);
     let kinds = [
         SignalKind::hangup(),
@@ -53,7 +53,7 @@ pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
 }
 
 /// Returns the terminal's size.
-pub(super) fn size() -> TerminalSize {
+pub(crate) fn size() -> TerminalSize {
     let (rows, columns) = Term::stdout().size();
     TerminalSize {
         rows: rows.into(),

@@ -170,25 +170,19 @@ impl Principal {
     /// Authorizes the first message of `Exec/Run`.
     ///
     /// # Errors
-    /// Unless it is a command in a confined task of the deployer, or deletes one of their volumes.
+    /// Unless it is a command, an attachment, a connection or a copy of files in a confined task of
+    /// the deployer, or deletes one of their volumes.
     pub fn may_run(&self, state: &State, first: &pb::ExecInput) -> Result<()> {
         match &first.input {
             _ if !self.is_confined() => Ok(()),
-            Some(Input::Command(command)) => {
-                let task = task::find(state, &command.task_id)?;
-                self.require_task(state, task)?;
-                let node = task.node_id.and_then(|id| state.nodes().get(id));
-                if node.is_some_and(|node| runs_host_processes(node)) {
-                    return forbid("only an admin may run commands as host processes".to_owned());
-                }
-                let stack = owner(state, |owned| has_task(owned, task));
-                // Routes belong to the service: changing them does not replace its tasks.
-                let mut spec = types::ServiceSpec::clone(&task.service_spec);
-                if let Some(service) = task.service_id.and_then(|id| state.services().get(id)) {
-                    spec.options.routes.clone_from(&service.spec.options.routes);
-                }
-                let mut checked = stack.iter();
-                checked.try_for_each(|stack| ownership::confined(state, stack, &spec))
+            Some(Input::Command(command)) if command.privileged => {
+                forbid("only an admin may run a privileged command".to_owned())
+            }
+            Some(Input::Command(command)) => self.may_enter(state, &command.task_id),
+            Some(Input::Attach(attach)) => self.may_enter(state, &attach.task_id),
+            Some(Input::Connect(connect)) => self.may_enter(state, &connect.task_id),
+            Some(Input::Request(request)) if copies_files(request) => {
+                self.may_enter(state, &request.task_id)
             }
             Some(Input::Request(request)) => match deleted_volume(request) {
                 Some(name) => self.require_volume(state, name),
@@ -196,6 +190,24 @@ impl Principal {
             },
             _ => forbid("only an admin may examine a node".to_owned()),
         }
+    }
+
+    /// Refuses access to the inside of a task, unless the deployer could have created that task.
+    fn may_enter(&self, state: &State, task_id: &str) -> Result<()> {
+        let task = task::find(state, task_id)?;
+        self.require_task(state, task)?;
+        let node = task.node_id.and_then(|id| state.nodes().get(id));
+        if node.is_some_and(|node| runs_host_processes(node)) {
+            return forbid("only an admin may run commands as host processes".to_owned());
+        }
+        let stack = owner(state, |owned| has_task(owned, task));
+        // Routes belong to the service: changing them does not replace its tasks.
+        let mut spec = types::ServiceSpec::clone(&task.service_spec);
+        if let Some(service) = task.service_id.and_then(|id| state.services().get(id)) {
+            spec.options.routes.clone_from(&service.spec.options.routes);
+        }
+        let mut checked = stack.iter();
+        checked.try_for_each(|stack| ownership::confined(state, stack, &spec))
     }
 
     /// Refuses a push before its blobs are sent.
@@ -236,6 +248,22 @@ fn owner(state: &State, is_in: impl Fn(&Owned) -> bool) -> Option<&Arc<Stack>> {
 fn services_of<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a Arc<Service>> {
     let ids = stack.owned.services.iter();
     ids.filter_map(|id| state.services().get(*id))
+}
+
+/// Whether a request only reads or writes files in the container of a task.
+fn copies_files(request: &pb::EngineRequest) -> bool {
+    let pb::EngineRequest {
+        task_id,
+        method,
+        operation,
+        headers,
+        node_id,
+        // It has the path, which the engine resolves inside the container.
+        query: _,
+        api_minor: _,
+    } = request;
+    let is_plain = !task_id.is_empty() && node_id.is_empty() && headers.is_empty();
+    is_plain && operation == "archive" && matches!(method.as_str(), "HEAD" | "GET" | "PUT")
 }
 
 /// The volume that a request deletes, if it does nothing else.

@@ -1,6 +1,7 @@
 //! Creates, updates, lists and removes services.
 
 pub mod check;
+pub mod leases;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
@@ -387,6 +388,7 @@ impl TaskCounts {
     /// The counts of a service before any task is added.
     pub(crate) fn without_tasks(service: &Service) -> Self {
         let desired = match service.spec.mode {
+            _ if service.spec.options.stopped.is_some() => 0,
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
             ServiceMode::Global | ServiceMode::GlobalJob => 0,

@@ -17,7 +17,7 @@ mod tests;
 
 pub use error::{ComposeError, Problem};
 pub use host::Host;
-pub use load::{Dialect, Options, Project};
+pub use load::{Dialect, Options, Overrides, Project};
 pub use spec::{
     Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind, IMAGE_LABEL, Network,
     PLATFORM_LABEL, Pull, STACK_LABEL, Seed, SeedSize, Service, Stack, VolumeName, key_table,

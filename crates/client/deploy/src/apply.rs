@@ -95,6 +95,9 @@ impl Plan {
     /// Does what follows a deploy, and cannot fail it.
     async fn finish(&self, client: &Client) {
         self.warn_of_image_volumes(client).await;
+        if let Err(why) = Box::pin(self.forget_pulls(client)).await {
+            out::note(&format!("warning: {why}"));
+        }
         if self.options.dialect == compose::Dialect::Compose
             && let Err(why) = crate::seeds::remove_unused(client, &self.stack.name).await
         {
@@ -117,7 +120,7 @@ impl Plan {
         }
     }
 
-    async fn create_resources(&mut self, client: &Client) -> Result<()> {
+    pub(crate) async fn create_resources(&mut self, client: &Client) -> Result<()> {
         for compose::Network { name, spec, .. } in &self.stack.networks {
             if !self.networks.contains_key(name) {
                 let id = create_network(client, spec.clone()).await?;

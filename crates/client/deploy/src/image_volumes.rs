@@ -8,6 +8,7 @@ use docker_cli::spec::options;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::{list, node_engine, out};
+use types::container::{Mount, MountKind};
 use types::image_volume::{self, LABEL};
 use types::level::IMAGE_VOLUMES;
 use wire::api::list_tasks_request::Filters;
@@ -228,6 +229,49 @@ async fn unnamed(
         }
     }
     Ok(found)
+}
+
+/// Fails if the tasks of a service have data in volumes that their successors would not get. Only
+/// an admin can ask the nodes, so other users get a warning instead.
+///
+/// # Errors
+/// If there is such a volume, or a request fails.
+pub async fn require_named_volumes(client: &Client, service: &Service) -> Result<()> {
+    let Some(spec) = service.spec.as_ref().and_then(normalized) else {
+        return Ok(());
+    };
+    let is_unnamed = |m: &Mount| m.kind == MountKind::Volume && m.source.is_empty();
+    let is_safe =
+        |c: &types::ContainerSpec| c.labels.contains_key(LABEL) && !c.mounts.iter().any(is_unnamed);
+    if spec.mode.is_job() || spec.task.container().is_none_or(is_safe) {
+        return Ok(());
+    }
+    let filters = Filters {
+        service_ids: vec![service.id.clone()],
+        desired_states: vec![TaskState::Running.into()],
+        ..Filters::default()
+    };
+    let tasks = list::tasks(client, &filters, true).await?;
+    let runs = |task: &&Task| task.status.iter().any(|s| s.state() == TaskState::Running);
+    let Some(task) = tasks.iter().find(runs) else {
+        return Ok(());
+    };
+    let name = &spec.annotations.name;
+    match anonymous_mounts(client, task).await.as_deref() {
+        Some([]) => {}
+        Some([(_, target), ..]) => {
+            return Err(CliError::Failed(format!(
+                "service {name} would lose its data in {target}, which is in a volume without a \
+                 name; nothing was changed\nhint: deploy the service with --force-recreate once, \
+                 which keeps that data from feature level {IMAGE_VOLUMES} on"
+            )));
+        }
+        None => out::note(&format!(
+            "warning: if the image of service {name} declares a volume, its next task starts \
+             without that data"
+        )),
+    }
+    Ok(())
 }
 
 /// The names and targets of the anonymous volumes in a task's container.

@@ -82,6 +82,8 @@ pub struct Plan {
     pub(crate) file_ids: FileIds,
     /// The ID of the node that the leader has chosen for each service that shares new volumes.
     pub(crate) first_nodes: BTreeMap<String, String>,
+    /// The services for which `compose pull` has found a newer image.
+    pub(crate) pulled: BTreeSet<String>,
     /// The resolved image of each service.
     images: Vec<Pinned>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
@@ -102,6 +104,7 @@ impl Plan {
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
             first_nodes: BTreeMap::new(),
+            pulled: BTreeSet::new(),
             images: stack
                 .services
                 .iter()
@@ -244,6 +247,7 @@ impl Plan {
         self.place()?;
         conflicts::check(self)?;
         if self.options.dialect == Dialect::Compose {
+            self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
             let volumes = Volumes::list(client).await?;
             Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
             Box::pin(self.find_image_volumes(client, &volumes)).await?;
@@ -289,6 +293,7 @@ impl Plan {
     fn resolves(&self, service: &compose::Service, before: Option<&ServiceSpec>) -> bool {
         match self.options.pull.or(service.pull).unwrap_or(Pull::Changed) {
             Pull::Always => true,
+            Pull::Changed if self.pulled.contains(&service.name) => true,
             Pull::Changed => before.is_none_or(|before| !names_same_image(before, &service.spec)),
             Pull::Never => false,
         }
@@ -319,7 +324,12 @@ impl Plan {
     }
 
     /// The spec to send for the service at a position of the stack.
-    fn spec(&self, at: usize, before: Option<&Service>, ids: &FileIds) -> Result<ServiceSpec> {
+    pub(crate) fn spec(
+        &self,
+        at: usize,
+        before: Option<&Service>,
+        ids: &FileIds,
+    ) -> Result<ServiceSpec> {
         let service = &self.stack.services[at];
         let mut spec = service.spec.clone();
         self.images[at].apply(&mut spec)?;

@@ -24,11 +24,21 @@ const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
 /// The delay between attempts to remove a network.
 const NETWORK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The services of a stack, or those of all stacks.
+/// The services of a stack, or those of all stacks, without the jobs of one-off commands.
 ///
 /// # Errors
 /// If the request fails.
 pub async fn services(client: &Client, stack: Option<&str>) -> Result<Vec<api::Service>> {
+    let mut all = with_one_offs(client, stack).await?;
+    all.retain(|service| !crate::one_off::is_one_off(service));
+    Ok(all)
+}
+
+/// Like [`services`], but includes the jobs of one-off commands.
+pub(crate) async fn with_one_offs(
+    client: &Client,
+    stack: Option<&str>,
+) -> Result<Vec<api::Service>> {
     let value = stack.unwrap_or_default().to_owned();
     let filters = api::list_services_request::Filters {
         labels: [(STACK_LABEL.to_owned(), value)].into(),
@@ -108,7 +118,7 @@ pub async fn remove_in_order(
 /// # Errors
 /// If the stack does not exist, or an object cannot be removed.
 pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
-    let services = services(client, Some(stack)).await?;
+    let services = with_one_offs(client, Some(stack)).await?;
     let networks = networks(client, stack).await?;
     let filter = [format!("label={STACK_LABEL}={stack}")];
     let filters = Filters::parse(&filter, &["label"])?;

@@ -129,11 +129,20 @@ pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
 
 /// Returns whether a registry lookup of the image succeeds.
 pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> bool {
+    in_registry(client, image, with_login).await.is_ok()
+}
+
+/// Returns the reference with the digest that a tag has in its registry. It is empty if the
+/// cluster does not use images.
+///
+/// # Errors
+/// Fails if the lookup fails.
+pub async fn in_registry(client: &Client, image: &str, with_login: bool) -> Result<String> {
     let args = SpecArgs {
         with_registry_auth: with_login,
         ..SpecArgs::default()
     };
-    look_up(client, image, &args).await.is_ok()
+    Ok(look_up(client, image, &args).await?.image)
 }
 
 async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {

@@ -211,6 +211,9 @@ fn sample(
     let ServiceMode::Replicated { replicas } = service.spec.mode else {
         return None;
     };
+    if service.spec.options.stopped.is_some() {
+        return None;
+    }
     let (mut load, mut hold) = (Load::default(), None);
     let tasks = policy
         .milli_cpus

@@ -20,6 +20,7 @@ use crate::policies::{iteration, retention, runs_beside_others, runs_overlap, sc
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, retries_with_current_spec};
 use crate::slot_index::SlotIndex;
+use crate::spec_diff::{changes_only_backups, only_stops_or_starts};
 use crate::update_plan::UpdatePlan;
 
 /// A run that would start more than this after its due time counts as missed. A leader change takes
@@ -75,16 +76,16 @@ pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool 
 
 /// Returns when the next run is due, or `None` if there is no schedule or no further due time.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
-    let schedule = schedule(service)?;
+    let schedule = schedule(service).filter(|_| service.spec.options.stopped.is_none())?;
     let calendar = Calendar::of(schedule).ok()?;
     calendar.next_after(now.max(handled_until(service)))
 }
 
 /// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
 ///
-/// An update reruns a job unless it has a schedule, or only backup settings change. A scheduled job
-/// runs only when it is due or `force_update` changes. A changed schedule applies from `now`, so
-/// earlier due times are not treated as missed.
+/// An update reruns a job unless it has a schedule, only backup settings change, or the job is only
+/// stopped or started. A scheduled job runs only when it is due or `force_update` changes. A changed
+/// or resumed schedule applies from `now`, so earlier due times are not treated as missed.
 pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
     if !spec.mode.is_job() {
         return None;
@@ -98,13 +99,16 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     let Some(schedule) = &spec.options.schedule else {
         // Cancelling a schedule does not start a run.
         let is_cancelled = old.options.schedule.is_some() && old.task == spec.task;
-        let keeps_run = is_cancelled || crate::spec_diff::changes_only_backups(old, spec);
+        let keeps_run =
+            is_cancelled || changes_only_backups(old, spec) || only_stops_or_starts(old, spec);
         return Some(if keeps_run { had } else { again });
     };
     let due = |s: &Schedule| (s.cron.clone(), s.time_zone.clone());
     Some(if old.task.force_update != spec.task.force_update {
         again
-    } else if old.options.schedule.as_ref().map(due) != Some(due(schedule)) {
+    } else if old.options.schedule.as_ref().map(due) != Some(due(schedule))
+        || old.options.stopped.is_some()
+    {
         JobStatus {
             last_execution: now,
             ..had
@@ -185,7 +189,7 @@ pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 /// Starts or skips the run that is due. A run that keeps failing does not block it.
 pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     let service = service_view.service;
-    let Some(schedule) = schedule(service) else {
+    let Some(schedule) = schedule(service).filter(|_| !service_view.is_stopped()) else {
         return UpdatePlan::default();
     };
     // Validation rejects invalid schedules.

@@ -24,6 +24,7 @@ pub(crate) enum SlotIntent {
 
 pub(crate) fn intent(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     match intent_by_mode(service_view, key) {
+        SlotIntent::Keep if service_view.is_stopped() => SlotIntent::Stop,
         SlotIntent::Keep if Deadline::passed(service_view, key).is_some() => SlotIntent::Stop,
         intent => intent,
     }
@@ -80,7 +81,10 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
 /// Returns the numbered slots to fill. Slots with history come first, because their task may have
 /// to be recreated with its old spec.
 pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
-    if job_schedule::is_before_first_run(service_view) || has_expired(service_view) {
+    if service_view.is_stopped()
+        || job_schedule::is_before_first_run(service_view)
+        || has_expired(service_view)
+    {
         return Vec::new();
     }
     let (first, end, count) = match service_view.mode {

@@ -73,6 +73,11 @@ impl<'a> ServiceView<'a> {
         }
     }
 
+    /// Whether the service is stopped, and so must have no tasks.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.service.spec.options.stopped.is_some()
+    }
+
     /// Whether the selected run is the current one. Always true for other services than jobs.
     pub(crate) fn is_current_run(&self) -> bool {
         self.run == iteration(self.service)

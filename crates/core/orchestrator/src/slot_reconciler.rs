@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Step;
+use types::task::SERVICE_STOPPED;
 use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::job_deadline::Deadline;
@@ -123,7 +124,13 @@ impl SlotReconciler<'_, '_> {
     fn stop(&mut self) {
         let done = |t: &Task| t.status.has_finished();
         let deadline = Deadline::passed(self.service_view, self.slot.key);
-        let why = deadline.map(Deadline::reason).unwrap_or_default();
+        let stopped = || {
+            self.service_view
+                .is_stopped()
+                .then(|| SERVICE_STOPPED.to_owned())
+        };
+        let why = deadline.map(Deadline::reason).or_else(stopped);
+        let why = why.unwrap_or_default();
         for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
             if !(self.service_view.service.spec.mode.is_job() && done(task)) {
                 self.step.stop_because(task, &why);

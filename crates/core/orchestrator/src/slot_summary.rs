@@ -55,7 +55,7 @@ impl SlotSummary {
         let live = wanted().next().is_some();
         let completed = is_completed(service_view, slot);
         let over = || !may_restart(slot.displaced(service_view).unwrap_or(newest), slot);
-        let held = live || completed || over();
+        let held = live || completed || (over() && !newest.status.is_stopped_with_service());
         let current = wanted().any(|t| service_view.condition(t) == TaskCondition::Current);
         // While an older task keeps running, ignore newer ones that were stopped or that belong to
         // an earlier update.

@@ -8,19 +8,19 @@ use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::policies::canary_limit;
-use crate::spec_diff::Difference;
+use crate::spec_diff::{Difference, only_stops_or_starts};
 
 enum UpdateEffect {
     /// A new update starts, and the current spec becomes the rollback target.
     New,
-    /// The update continues or stays paused, with the same rollback target, because scaling does
-    /// not change what tasks run. SwarmKit restarts the update, and would roll back to the failing
-    /// spec.
+    /// The update continues or stays paused, with the same rollback target, because scaling,
+    /// stopping and starting do not change what tasks run. SwarmKit restarts the update, and would
+    /// roll back to the failing spec.
     Kept,
     /// The update was paused, and submitting the same task spec resumes it.
     Resumed,
-    /// The update has finished, and only the replica count changes. The rollback target stays,
-    /// because in an incident people scale first and roll back next.
+    /// The update has finished, and the service is only scaled, stopped or started. The rollback
+    /// target stays, because in an incident people scale first and roll back next.
     Scaled,
     /// A new update replaces an unpromoted canary, which does not become the rollback target.
     Superseded,
@@ -30,6 +30,12 @@ impl UpdateEffect {
     fn of(service: &Service, spec: &ServiceSpec) -> Self {
         let old = &service.spec;
         let state = service.update_status.as_ref().map(|u| u.state);
+        if only_stops_or_starts(old, spec) {
+            return match state.is_none_or(UpdateState::is_over) {
+                true => Self::Scaled,
+                false => Self::Kept,
+            };
+        }
         // A deploy that scales may also change a label of the service.
         let is_scaled = || {
             let scaled = ServiceSpec {
@@ -70,7 +76,12 @@ impl UpdateEffect {
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let effect = UpdateEffect::of(service, &spec);
     if let UpdateEffect::New = effect {
-        service.previous_spec = Some(service.spec.clone());
+        let mut previous = service.spec.clone();
+        // Rolling back a deploy that started the service must not stop it again.
+        if previous.options.stopped.is_some() {
+            Arc::make_mut(&mut previous).options.stopped = None;
+        }
+        service.previous_spec = Some(previous);
         service.previous_spec_version = Some(service.spec_version);
     } else if let Some(previous) = &mut service.previous_spec {
         carry_over_settings(Arc::make_mut(previous), &service.spec, &spec);

@@ -125,6 +125,16 @@ pub(crate) fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool
         && with_new_runtime() == *new
 }
 
+/// Whether two specs of a service differ, and only in whether the service is stopped.
+pub(crate) fn only_stops_or_starts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let toggled = || {
+        let mut spec = old.clone();
+        spec.options.stopped = new.options.stopped;
+        spec
+    };
+    old.options.stopped != new.options.stopped && toggled() == *new
+}
+
 fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {
     old == new || without_backups(old) == without_backups(new)
 }

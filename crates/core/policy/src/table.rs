@@ -185,6 +185,8 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Exec" {
         DEPLOYERS Leader: Run;
+        // A lease is only in the leader's memory, so a renewal may be repeated.
+        DEPLOYERS Read: Renew;
         MEMBERS Leader: Listen Serve;
     }
     "swarm.v1.Networks" {

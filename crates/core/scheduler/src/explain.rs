@@ -544,6 +544,9 @@ impl<'a> Explainer<'a> {
                      Docker Engine that is not rootless"
                         .to_owned()
                 }
+                _ if p.name == types::one_off::PLUGIN_NAME => {
+                    "support for one-off commands, which needs swarmd 0.4.0 with Docker".to_owned()
+                }
                 _ if p.name == types::dual_stack::PLUGIN => {
                     "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6".to_owned()
                 }

@@ -6,6 +6,7 @@ use types::container::MountKind;
 use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
 use types::node::NETWORK_PLUGIN;
 pub(crate) use types::node::normalize_arch;
+use types::one_off::{self, OneOff};
 use types::options::{Concurrency, Strategy};
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
@@ -231,6 +232,9 @@ fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
     let Some(container) = task.spec().container() else {
         return;
     };
+    if OneOff::of(&task.service_spec) == Some(OneOff::Attached) {
+        add(standalone::PLUGIN_KIND, one_off::PLUGIN_NAME);
+    }
     if image::is_stored(&container.image) {
         add(image::PLUGIN_KIND, image::PLUGIN_NAME);
     }

@@ -342,6 +342,7 @@ impl<'a> DryRun<'a> {
 impl Difference {
     fn of(state: &State, service: &Service) -> Self {
         match service.spec.mode {
+            _ if service.spec.options.stopped.is_some() => Self::by_number(state, service, 1, 0),
             ServiceMode::Replicated { replicas } => Self::by_number(state, service, 1, replicas),
             ServiceMode::ReplicatedJob {
                 max_concurrent,

@@ -134,6 +134,12 @@ pub const DNS_ZONES: u32 = 4;
 /// The cluster stores the releases of stacks, and carries them out.
 pub const RELEASES: u32 = 4;
 
+/// A service may be stopped. It then runs no tasks, and keeps its spec.
+pub const STOPPED_SERVICES: u32 = 4;
+
+/// The leader removes a one-off service whose client is gone.
+pub const ONE_OFFS: u32 = 4;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = COPY_GENERATIONS;
 

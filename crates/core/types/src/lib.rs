@@ -27,6 +27,7 @@ pub mod naming;
 pub mod network;
 pub mod network_status;
 pub mod node;
+pub mod one_off;
 pub mod options;
 pub mod port_scope;
 pub mod reason;

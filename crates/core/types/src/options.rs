@@ -19,6 +19,9 @@ use crate::time::Timestamp;
 /// The key prefix that is reserved for options.
 pub const PREFIX: &str = "swarm.";
 
+/// The service label that stores [`Stopped`].
+pub const STOPPED_LABEL: &str = "swarm.update.stopped";
+
 /// The default of [`Schedule::history`].
 pub const SCHEDULE_HISTORY_DEFAULT: u32 = 3;
 
@@ -53,6 +56,16 @@ pub struct ServiceOptions {
     pub error_margin: u8,
     /// The autoscaling policy.
     pub autoscale: Option<Autoscale>,
+    /// Set while the service is stopped.
+    pub stopped: Option<Stopped>,
+}
+
+/// The setting of a stopped service. It has no tasks and starts no scheduled runs, but keeps its
+/// replica count and the records of its tasks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Stopped {
+    /// Replaces the stop grace period of the tasks.
+    pub grace_period: Option<Duration>,
 }
 
 /// The options of a cluster. Each field needs a row in [`crate::settings::SETTINGS`].

@@ -244,10 +244,12 @@ impl Task {
     }
 
     /// Returns the longer of the task's own grace period and that of the service's current spec. An
-    /// update that raises the period thus also protects the tasks that it stops.
+    /// update that raises the period thus also protects the tasks that it stops. Stopping the
+    /// service with a timeout overrides both.
     pub fn stop_grace_period(&self, current: &ServiceSpec) -> Duration {
         let own = self.spec().stop_grace_period();
-        own.max(current.task.stop_grace_period())
+        let timeout = current.options.stopped.and_then(|stop| stop.grace_period);
+        timeout.unwrap_or(own.max(current.task.stop_grace_period()))
     }
 
     /// Name and labels of its service.
@@ -307,17 +309,26 @@ pub const EVICTED: &str = "assigned node no longer meets constraints";
 /// like [`DISPLACED`].
 pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
 
+/// The `status.err` of a task that was shut down because its service was stopped. Its slot is
+/// filled again when the service is started, whatever the restart policy says.
+pub const SERVICE_STOPPED: &str = "the service was stopped";
+
 impl TaskStatus {
+    /// Returns whether the task was shut down because its service was stopped.
+    pub fn is_stopped_with_service(&self) -> bool {
+        &*self.err == SERVICE_STOPPED
+    }
+
     /// Returns whether the error message describes an eviction.
     pub fn has_eviction_message(&self) -> bool {
         self.err.starts_with(DISPLACED) || &*self.err == EVICTED
     }
 
-    /// Copies an eviction or deadline error from the `known` status into an agent's report, because
-    /// the agent does not know why the task was stopped.
+    /// Copies the error of an eviction, a deadline or a stopped service from the `known` status into
+    /// an agent's report, because the agent does not know why the task was stopped.
     pub fn with_reason_of(mut self, known: &Self) -> Self {
         let is_explained = known.has_eviction_message() || known.err.starts_with(DEADLINE_EXCEEDED);
-        if self.err.is_empty() && is_explained {
+        if (self.err.is_empty() && is_explained) || known.is_stopped_with_service() {
             self.err.clone_from(&known.err);
         }
         self

@@ -79,6 +79,8 @@ impl ExecServer {
         let begun = match inputs.message().await?.and_then(|m| m.input) {
             Some(Input::Command(requested)) => self.start(requested).await,
             Some(Input::Request(requested)) => self.forward(requested).await,
+            Some(Input::Attach(requested)) => self.attach(requested).await,
+            Some(Input::Connect(requested)) => self.connect(requested).await,
             Some(Input::Examine(requested)) => {
                 return finish(self.examine(requested).await, replies, inputs).await;
             }
@@ -110,8 +112,22 @@ impl ExecServer {
             dir: requested.dir,
             terminal: requested.terminal.map(size),
             takes_input: requested.takes_input,
+            is_detached: requested.detach,
+            is_privileged: requested.privileged,
         };
         self.executor.command(task, command).await
+    }
+
+    async fn attach(&self, requested: pb::AttachTask) -> Result<RunningCommand, ExecError> {
+        let (task, terminal) = (task_id(&requested.task_id)?, requested.terminal.map(size));
+        self.executor.require_engine()?.attach(task, terminal).await
+    }
+
+    async fn connect(&self, requested: pb::ConnectTask) -> Result<RunningCommand, ExecError> {
+        let invalid = |_| ExecError::Rejected(format!("{} is not a port", requested.port));
+        let port = u16::try_from(requested.port).map_err(invalid)?;
+        let task = task_id(&requested.task_id)?;
+        self.executor.require_engine()?.dial(task, port).await
     }
 
     async fn forward(&self, requested: pb::EngineRequest) -> Result<RunningCommand, ExecError> {

@@ -30,7 +30,7 @@ const PID_TIMEOUT: Duration = Duration::from_secs(5);
 const PID_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A detach sequence that nobody types. Without one, the engine would use its default.
-const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_";
+pub(crate) const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_";
 
 /// The first API version that accepts the initial terminal size.
 const SIZE_API: ApiVersion = ApiVersion(1, 42);
@@ -41,13 +41,14 @@ pub(crate) async fn run(
     container: String,
     command: ExecCommand,
 ) -> Result<RunningCommand, ExecError> {
-    let is_tty = command.terminal.is_some();
+    let (is_tty, is_attached) = (command.terminal.is_some(), !command.is_detached);
     let some = |text: String| Some(text).filter(|text| !text.is_empty());
     let size = command.terminal.filter(|_| engine.api() >= SIZE_API);
     let config = ExecConfig {
-        attach_stdin: Some(command.takes_input),
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
+        attach_stdin: Some(is_attached && command.takes_input),
+        attach_stdout: Some(is_attached),
+        attach_stderr: Some(is_attached),
+        privileged: command.is_privileged.then_some(true),
         tty: Some(is_tty),
         detach_keys: Some(DETACH_KEYS.to_owned()),
         console_size: size.map(|size| vec![size.rows.into(), size.columns.into()]),
@@ -65,7 +66,7 @@ pub(crate) async fn run(
         .map_err(refused)?
         .id;
     let options = StartExecOptions {
-        detach: false,
+        detach: !is_attached,
         // Use framing even with a terminal, whose raw output could be mistaken for a frame.
         tty: false,
         output_capacity: Some(READ_BYTES_MAX),
@@ -74,10 +75,11 @@ pub(crate) async fn run(
         .start_exec(&id, Some(options))
         .await
         .map_err(refused)?;
-    let StartExecResults::Attached { output, input } = started else {
-        return Err(ExecError::retry("the engine did not attach to the command"));
-    };
     let (running, channels) = RunningCommand::channel();
+    let StartExecResults::Attached { output, input } = started else {
+        let _queue_is_empty = channels.output.try_send(Ok(CommandOutput::Exit(0)));
+        return Ok(running);
+    };
     let session = ExecSession {
         engine,
         container,
@@ -174,12 +176,7 @@ impl ExecSession {
     async fn hang_up(&self) {
         let pid = timeout(PID_TIMEOUT, self.process()).await;
         let pid = pid.ok().flatten();
-        // The engine may be in a different PID namespace.
-        let is_in_container = |pid: &i32| {
-            let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
-            *pid > 1 && groups.is_ok_and(|groups| groups.contains(&self.container))
-        };
-        if let Some(pid) = pid.filter(is_in_container) {
+        if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &self.container)) {
             // Signal the whole process group.
             let _has_ended = killpg(Pid::from_raw(pid), Signal::SIGHUP);
         }
@@ -199,6 +196,13 @@ impl ExecSession {
             }
         }
     }
+}
+
+/// Whether a process of this machine belongs to a container. The engine may be in a different PID
+/// namespace, and the ID of a process that has exited may have been reused.
+pub(crate) fn is_in_container(pid: i32, container: &str) -> bool {
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
+    pid > 1 && groups.is_ok_and(|groups| groups.contains(container))
 }
 
 /// Forwards the command's output until it ends.

@@ -259,6 +259,18 @@ impl EngineAccess for LazyDockerExecutor {
         Box::pin(async move { self.get().await?.request(task, request).await })
     }
 
+    fn attach(
+        &self,
+        task: TaskId,
+        terminal: Option<executor::TerminalSize>,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(async move { self.get().await?.attach(task, terminal).await })
+    }
+
+    fn dial(&self, task: TaskId, port: u16) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(async move { self.get().await?.dial(task, port).await })
+    }
+
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         // A session starts only after `describe` has succeeded, so the engine is connected.
         if let Some(docker) = self.connected.get() {

@@ -190,6 +190,7 @@ impl Executor for DockerExecutor {
             }
             description.engine.plugins.push(types::image::plugin());
             description.engine.plugins.push(types::host_path::plugin());
+            description.engine.plugins.push(types::one_off::plugin());
             Ok(description)
         })
     }
@@ -331,6 +332,18 @@ impl EngineAccess for DockerExecutor {
         request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(self.lifecycle.request(task, request))
+    }
+
+    fn attach(
+        &self,
+        task: TaskId,
+        terminal: Option<executor::TerminalSize>,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(self.lifecycle.attach(task, terminal))
+    }
+
+    fn dial(&self, task: TaskId, port: u16) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(self.lifecycle.dial(task, port))
     }
 
     fn set_attacher(&self, managers: Arc<dyn Attacher>) {

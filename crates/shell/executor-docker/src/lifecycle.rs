@@ -2,8 +2,10 @@
 
 mod exit_cause;
 mod leftovers;
+mod one_off;
 mod shared_network;
 mod stop;
+mod tunnel;
 mod vanish;
 mod volumes;
 
@@ -337,6 +339,7 @@ impl Lifecycle {
     // === start ===
 
     pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
+        self.wait_for_client(run).await?;
         let entry = self.tasks.entry(run.id());
         let never_ran = entry.observed().never_ran;
         let started_now = match self.start_exclusively(run).await {
@@ -570,6 +573,20 @@ impl Lifecycle {
                 .engine
                 .query_error("cannot inspect the container", &error)),
         }
+    }
+
+    /// Returns the ID and the description of a task's container.
+    async fn inspect_task(
+        &self,
+        task: TaskId,
+    ) -> Result<(String, ContainerInspectResponse), ExecError> {
+        if let Some(id) = self.container(task).await?
+            && let Some(inspect) = self.inspect(&id).await?
+        {
+            return Ok((id, inspect));
+        }
+        self.tasks.forget_unused(task);
+        Err(ExecError::NotFound(task))
     }
 
     async fn listed(&self, task: TaskId) -> Result<Option<ContainerSummary>, ExecError> {

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, NetworkingConfig};
 use executor::{ExecError, TaskRun, parse_signal, task_labels};
 use types::container::Healthcheck;
+use types::one_off::OneOff;
 use types::{ContainerSpec, Labels, defaults};
 
 use crate::engine::ApiVersion;
@@ -65,6 +66,8 @@ pub(crate) fn create_body(
         exposed_ports: some(exposed),
         tty: Some(*tty),
         open_stdin: Some(*open_stdin),
+        // The end of the client's input must reach the process.
+        stdin_once: (*open_stdin && awaits_client(run)).then_some(true),
         env: some(env.clone()),
         cmd: some(args.clone()),
         healthcheck: healthcheck.as_ref().map(health).transpose()?,
@@ -80,6 +83,11 @@ pub(crate) fn create_body(
         }),
         ..ContainerCreateBody::default()
     })
+}
+
+/// Whether a task starts only after a client has attached to it.
+pub(crate) fn awaits_client(run: &TaskRun) -> bool {
+    OneOff::of(&run.task.service_spec) == Some(OneOff::Attached)
 }
 
 /// Builds the host configuration, except for mounts and ports.

@@ -48,6 +48,8 @@ pub(crate) struct Entry {
     joined: Mutex<Option<String>>,
     /// Whether this process created the container and has not attempted to start it.
     fresh: AtomicBool,
+    /// Whether a client has attached to the container of a one-off task.
+    pub(crate) has_client: AtomicBool,
     observed: Mutex<Observed>,
     /// Serializes the creation and start of the container, so that an exited container is not
     /// mistaken for a new one.
@@ -62,6 +64,7 @@ impl Default for Entry {
             container: Mutex::default(),
             joined: Mutex::default(),
             fresh: AtomicBool::new(false),
+            has_client: AtomicBool::new(false),
             observed: Mutex::default(),
             operation_lock: Arc::default(),
             changes: watch::Sender::new(0),

@@ -31,6 +31,10 @@ pub struct ExecCommand {
     pub terminal: Option<TerminalSize>,
     /// Whether standard input is attached.
     pub takes_input: bool,
+    /// Reports exit code 0 once the command has started, and leaves it running.
+    pub is_detached: bool,
+    /// Gives the command all capabilities.
+    pub is_privileged: bool,
 }
 
 /// The size of a terminal.

@@ -8,7 +8,7 @@ use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use types::{Attachment, Network, TaskId};
 
-use crate::{BoxFuture, EngineRequest, ExecError, RunningCommand};
+use crate::{BoxFuture, EngineRequest, ExecError, RunningCommand, TerminalSize};
 
 /// The features of an executor that only a Docker Engine provides.
 pub trait EngineAccess: Send + Sync {
@@ -28,6 +28,29 @@ pub trait EngineAccess: Send + Sync {
         task: Option<TaskId>,
         request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
+
+    /// Attaches to the main process of a [one-off task](types::one_off), which lets it start.
+    ///
+    /// The output begins with an empty [`CommandOutput::Response`](crate::CommandOutput::Response).
+    /// Its exit code is always 0. Dropping the command leaves the task running.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::NotFound`] if the container does not exist, [`ExecError::Rejected`] if the task
+    /// does not accept clients.
+    fn attach(
+        &self,
+        task: TaskId,
+        terminal: Option<TerminalSize>,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
+
+    /// Opens a TCP connection to a port inside a running task. The output has the same form as that
+    /// of [`Self::attach`].
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Rejected`] if the task is not running, or nothing listens on the port.
+    fn dial(&self, task: TaskId, port: u16) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
     /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;

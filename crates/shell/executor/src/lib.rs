@@ -260,9 +260,17 @@ impl dyn Executor {
         task: Option<TaskId>,
         request: EngineRequest,
     ) -> Result<RunningCommand, ExecError> {
+        self.require_engine()?.request(task, request).await
+    }
+
+    /// Returns the access to the Docker Engine.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Rejected`] when this executor has no engine.
+    pub fn require_engine(&self) -> Result<&dyn EngineAccess, ExecError> {
         let why = || format!("the {} executor has no Docker Engine", self.name());
-        let engine = self.engine().ok_or_else(|| ExecError::Rejected(why()))?;
-        engine.request(task, request).await
+        self.engine().ok_or_else(|| ExecError::Rejected(why()))
     }
 }
 

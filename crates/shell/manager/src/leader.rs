@@ -9,6 +9,7 @@ mod down_nodes;
 mod feature_level;
 mod learners;
 mod log_access;
+pub mod one_offs;
 pub mod pipeline;
 mod roles;
 mod root_rotation;
@@ -63,6 +64,8 @@ pub struct Leader {
     pub dispatch: DispatchApi,
     /// The log broker.
     pub logs: LogBroker,
+    /// The leases of one-off services.
+    pub one_offs: one_offs::OneOffs,
     /// The autoscaler.
     pub scaling: Arc<crate::services::scaling::Scaling>,
     /// The CPU usage of tasks, for the autoscaler.
@@ -198,6 +201,8 @@ impl Leader {
         self.spawn(components, RouteCertificates::default());
         self.spawn(components, DnsRecords::new(self.own));
         self.spawn(components, self.logs.clone());
+        self.one_offs.reset();
+        self.spawn(components, self.one_offs.clone());
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));
         self.spawn(

@@ -377,6 +377,7 @@ impl Manager {
             membership,
             dispatch: services.dispatch.clone(),
             logs: services.logs.clone(),
+            one_offs: services.exec.one_offs(),
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
             stages: Arc::new(control::release::stages),

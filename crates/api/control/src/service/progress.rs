@@ -224,6 +224,7 @@ struct Summary<'a> {
 impl<'a> Summary<'a> {
     fn new(state: &'a State, service: &'a Arc<Service>, tally: &'a Tally) -> Self {
         let desired = match service.spec.mode {
+            _ if service.spec.options.stopped.is_some() => 0,
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob {
                 total_completions, ..
@@ -263,6 +264,9 @@ impl<'a> Summary<'a> {
 
     fn is_done(&self, service: &Service) -> bool {
         let tally = self.tally;
+        if service.spec.options.stopped.is_some() {
+            return self.live == 0;
+        }
         let scheduled = orchestrator::runs_only_when_due(service);
         let is_idle = self.live == 0 && tally.undecided == 0 && tally.failed == 0;
         if scheduled && is_idle && !self.is_run_starting() {

@@ -9,6 +9,7 @@ mod interpolate;
 mod merge;
 mod merge_stack;
 mod number;
+mod one_off;
 mod origins;
 mod paths;
 mod reader;
@@ -23,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+pub use self::one_off::Overrides;
 use self::origins::Origins;
 use self::reader::{IncludedVariables, Reader, Scope};
 use self::select::Selection;

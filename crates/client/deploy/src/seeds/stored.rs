@@ -251,7 +251,7 @@ pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
     if secrets.is_empty() {
         return Ok(());
     }
-    let services = remove::services(client, Some(stack)).await?;
+    let services = remove::with_one_offs(client, Some(stack)).await?;
     let specs = services
         .iter()
         .flat_map(|s| s.spec.iter().chain(&s.previous_spec));

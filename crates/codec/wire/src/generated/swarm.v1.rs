@@ -3514,6 +3514,13 @@ pub struct Event {
     #[prost(string, tag = "11")]
     pub stack: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewLeaseRequest {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewLeaseResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListenExecRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3523,7 +3530,7 @@ pub struct ExecOffer {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecInput {
-    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 55, 70")]
+    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 55, 70, 320, 321")]
     pub input: ::core::option::Option<exec_input::Input>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -3548,7 +3555,33 @@ pub mod exec_input {
         /// Instead of a command. Nothing follows. Managers and nodes of 0.2.0 refuse it.
         #[prost(message, tag = "70")]
         Examine(super::ExamineNode),
+        /// Instead of a command. The output begins with an empty `answer`, and `exit_code` only marks
+        /// its end: the task's status has the exit code. Ending the stream leaves the task running.
+        #[prost(message, tag = "320")]
+        Attach(super::AttachTask),
+        /// Instead of a command. The output begins with an empty `answer`. `data` and `stdout` are the
+        /// two directions of the connection, and `exit_code` marks its end.
+        #[prost(message, tag = "321")]
+        Connect(super::ConnectTask),
     }
+}
+/// Attaches to the main process of a one-off task, which does not start before that. Managers and
+/// nodes of 0.3.0 refuse it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachTask {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    /// The size of the terminal, if the task has one.
+    #[prost(message, optional, tag = "2")]
+    pub terminal: ::core::option::Option<TerminalSize>,
+}
+/// Opens a TCP connection to a port of a running task. Managers and nodes of 0.3.0 refuse it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectTask {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExamineNode {
@@ -3616,6 +3649,13 @@ pub struct ExecCommand {
     /// Whether anything follows for standard input.
     #[prost(bool, tag = "7")]
     pub takes_input: bool,
+    /// Reports exit code 0 once the command has started, and leaves it running. Managers and nodes of
+    /// 0.3.0 wait for the command instead.
+    #[prost(bool, tag = "320")]
+    pub detach: bool,
+    /// Gives the command all capabilities. Managers and nodes of 0.3.0 run it without them.
+    #[prost(bool, tag = "321")]
+    pub privileged: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TerminalSize {

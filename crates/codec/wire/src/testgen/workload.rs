@@ -132,6 +132,9 @@ impl Gen {
             canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),
             autoscale: self.pick(&["", "min=0,max=3,cpu=0.5"]).parse().ok(),
+            stopped: self.maybe(|g| types::options::Stopped {
+                grace_period: g.maybe(|g| Duration::from_millis(g.number_u32().into())),
+            }),
         }
     }
 

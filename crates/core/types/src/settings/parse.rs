@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::options::{Dependency, PRIORITY_MAX};
+use crate::options::{Dependency, PRIORITY_MAX, Stopped};
 
 pub(super) fn lines(text: &str) -> Vec<String> {
     let lines = text.lines().map(str::trim);
@@ -51,4 +51,13 @@ pub(super) fn millis(text: &str) -> Result<Duration, String> {
 
 pub(super) fn string(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
+}
+
+pub(super) fn stopped(text: &str) -> Result<Option<Stopped>, String> {
+    let grace_period = match text {
+        "false" => return Ok(None),
+        "true" => None,
+        _ => Some(millis(text).map_err(|why| format!("{why}, true or false"))?),
+    };
+    Ok(Some(Stopped { grace_period }))
 }

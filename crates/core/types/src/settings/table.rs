@@ -221,6 +221,25 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("Autoscale", Text(optional(o.autoscale))),
         }),
     },
+    Setting {
+        key: crate::options::STOPPED_LABEL,
+        carrier: Carrier::ServiceLabel,
+        level: Level::UnreadableBelow(level::STOPPED_SERVICES, "stopping a service"),
+        role: Access::Deployer,
+        codec: Codec::Service(Field {
+            parse: |o, text| parse::stopped(text).map(|v| o.stopped = v),
+            format: |o| o.stopped?.grace_period.map(millis).or_else(|| always(true)),
+            inspect: |o| ("Stopped", Text(optional(o.stopped.map(|_| true)))),
+        }),
+    },
+    // Parsed by `OneOff::of`. It only delays or removes the service that has it.
+    Setting {
+        key: crate::one_off::LABEL,
+        carrier: Carrier::ContainerLabel,
+        level: Level::IgnoredBelow(level::ONE_OFFS, "a one-off command"),
+        role: Access::Deployer,
+        codec: Codec::Verbatim,
+    },
     // Both port names are parsed by `PortScope::read`.
     Setting {
         key: port_scope::PREFIX,

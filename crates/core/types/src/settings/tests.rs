@@ -36,6 +36,9 @@ fn service_options_round_trip_and_preserve_user_labels() {
         canary: 2,
         error_margin: 5,
         autoscale: Some("min=0,max=8,cpu=0.25".parse().unwrap()),
+        stopped: Some(crate::options::Stopped {
+            grace_period: Some(Duration::from_secs(2)),
+        }),
     };
     let mut carried = labels(&[("tier", "front"), ("swarmed", "yes")]);
     options.put(&mut carried);

@@ -621,12 +621,12 @@ async fn drivers_of_enabled_plugins_are_offered() {
         name: name.into(),
     });
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
-    let stored = types::seed::stored_plugin();
+    let (stored, one_off) = (types::seed::stored_plugin(), types::one_off::plugin());
     let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
     assert_eq!(
         offered,
         [
-            loki, options, shared, standalone, seed, stored, image, host_path
+            loki, options, shared, standalone, seed, stored, image, host_path, one_off
         ]
     );
 }

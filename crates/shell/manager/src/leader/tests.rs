@@ -152,6 +152,7 @@ impl SingleManager {
         let (ready, is_ready) = watch::channel(false);
         let (moved, addresses) = watch::channel(Addresses::default());
         let leader = Leader {
+            one_offs: <_>::default(),
             store: store.clone(),
             quorum: raft,
             handle,

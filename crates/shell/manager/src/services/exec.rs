@@ -21,6 +21,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 
+use crate::leader::one_offs::OneOffs;
 use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrStatus;
 
@@ -56,6 +57,7 @@ struct BrokerState {
 pub struct ExecBroker {
     store: Arc<ReplicatedStore>,
     inner: Arc<Mutex<BrokerState>>,
+    one_offs: OneOffs,
 }
 
 impl ExecBroker {
@@ -64,7 +66,13 @@ impl ExecBroker {
         Self {
             store,
             inner: Arc::default(),
+            one_offs: OneOffs::default(),
         }
+    }
+
+    /// Returns the leases that clients renew through this service.
+    pub fn one_offs(&self) -> OneOffs {
+        self.one_offs.clone()
     }
 
     fn inner(&self) -> MutexGuard<'_, BrokerState> {
@@ -130,13 +138,15 @@ impl ExecBroker {
     }
 }
 
-/// Returns the target node of a first message. Only a command requires a running task.
+/// Returns the target node of a first message. Commands and connections need a running task.
 fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
     let (id, must_run) = match &first.input {
         Some(Input::Command(command)) if command.words.is_empty() => {
             return Err(Status::invalid_argument("name a command"));
         }
         Some(Input::Command(command)) => (&command.task_id, true),
+        Some(Input::Connect(connect)) => (&connect.task_id, true),
+        Some(Input::Attach(attach)) => (&attach.task_id, false),
         Some(Input::Request(request)) if request.task_id.is_empty() => {
             let node = control::crud::find(state.nodes(), &request.node_id);
             return Ok(node.or_status()?.id);
@@ -222,6 +232,20 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
                 .relay_input(id, first, incoming, sender, cancel),
         );
         Ok(Response::new(ReceiverStream::new(reader)))
+    }
+
+    async fn renew(
+        &self,
+        request: Request<pb::RenewLeaseRequest>,
+    ) -> Result<Response<pb::RenewLeaseResponse>, Status> {
+        let state = self.store.state();
+        let service = control::crud::find(state.services(), &request.get_ref().service_id);
+        let service = service.or_status()?;
+        principal(&state)?
+            .require_service(&state, service)
+            .or_status()?;
+        self.one_offs.renew(service.id);
+        Ok(Response::new(pb::RenewLeaseResponse {}))
     }
 
     async fn listen(

@@ -67,7 +67,11 @@ impl Words {
             Some(api::task_spec::Runtime::Container(container)) => Some(&container.image),
             _ => None,
         };
-        self.each("image", image).each("replicas", replicas)
+        let labels = spec.and_then(|spec| Some(&spec.annotations.as_ref()?.labels));
+        let stopped = labels.and_then(|labels| labels.get(types::options::STOPPED_LABEL));
+        self.each("image", image)
+            .each("replicas", replicas)
+            .each("stopped", stopped)
     }
 
     fn release(&mut self, request: &pb::StartReleaseRequest) -> &mut Self {
@@ -94,6 +98,19 @@ impl Words {
             )
     }
 
+    fn exec(&mut self, input: pb::exec_input::Input) -> &mut Self {
+        use pb::exec_input::Input;
+        match input {
+            Input::Command(command) => self.flag("privileged", command.privileged),
+            Input::Connect(connect) => self.each("port", [connect.port]),
+            Input::Request(request) if request.operation == "archive" => {
+                let mut pairs = request.query.split('&');
+                self.each("path", pairs.find_map(|pair| pair.strip_prefix("path=")))
+            }
+            _ => self,
+        }
+    }
+
     fn rotation(&mut self, rotation: &api::KeyRotation) -> &mut Self {
         self.flag("rotate-worker-token", rotation.worker_join_token)
             .flag("rotate-manager-token", rotation.manager_join_token)
@@ -106,6 +123,7 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
     let mut words = Words::default();
     match call {
         "Backups/Start" => words.operation(&Message::decode(bytes).ok()?),
+        "Exec/Run" => words.exec(pb::ExecInput::decode(bytes).ok()?.input?),
         "Users/Grant" => words.grant(&Message::decode(bytes).ok()?),
         "Users/Issue" => words.credential(&Message::decode(bytes).ok()?),
         "Users/Add" => {

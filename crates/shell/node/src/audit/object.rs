@@ -120,6 +120,8 @@ impl FirstMessage {
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {
                 pb::exec_input::Input::Command(command) => command.task_id,
+                pb::exec_input::Input::Attach(asked) => format!("{} attach", asked.task_id),
+                pb::exec_input::Input::Connect(asked) => format!("{} connect", asked.task_id),
                 pb::exec_input::Input::Examine(asked) => format!("{} examine", asked.node_id),
                 pb::exec_input::Input::Request(asked) => {
                     let target = asked.task_id + &asked.node_id;

@@ -134,6 +134,12 @@ fn service_change(old: &Service, new: &Service) -> Option<Event> {
     Some(match (old.spec.mode, new.spec.mode) {
         _ if old.spec == new.spec => return None,
         _ if from != to => info("updated", format!("image {from} to {to}")),
+        _ if new.spec.options.stopped.is_some() && old.spec.options.stopped.is_none() => {
+            info("updated", "it was stopped")
+        }
+        _ if old.spec.options.stopped.is_some() && new.spec.options.stopped.is_none() => {
+            info("updated", "it was started")
+        }
         (ServiceMode::Replicated { replicas: a }, ServiceMode::Replicated { replicas: b })
             if a != b =>
         {

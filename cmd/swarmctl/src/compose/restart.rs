@@ -1,0 +1,63 @@
+//! `compose restart`.
+
+use clap::Args;
+
+use super::lifecycle::{is_job, options_of};
+use super::start::Start;
+use super::{ProjectArgs, stop};
+use crate::client::Client;
+use crate::error::Result;
+
+/// Flags of `compose restart`.
+#[derive(Debug, Args)]
+pub(super) struct RestartArgs {
+    /// Do not restart the services that depend on the named ones with "restart: true"
+    #[arg(long)]
+    no_deps: bool,
+    /// Stop all tasks at once, and kill them after this long (default: a rolling update)
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    project: &ProjectArgs,
+    args: &RestartArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let mut deployed = project.deployed(client, &[]).await?;
+    deployed.require(&args.services)?;
+    let mut wanted = args.services.clone();
+    let mut next = 0;
+    while let Some(files) = deployed.project.as_ref().filter(|_| !args.no_deps)
+        && let Some(name) = wanted.get(next)
+    {
+        let mut dependents = files.restarted_with(name);
+        dependents.retain(|dependent| !wanted.contains(dependent));
+        wanted.extend(dependents);
+        next += 1;
+    }
+    // A job runs again only if it is named, and a scheduled one only when it is due.
+    deployed.services.retain(|name, service| {
+        !is_job(service) || (args.services.contains(name) && options_of(service).schedule.is_none())
+    });
+    let mut services = deployed.enabled(&wanted);
+    for service in &services {
+        deploy::require_named_volumes(client, service).await?;
+    }
+    if args.timeout.is_some() && !dry_run {
+        stop::stop(client, services.clone(), args.timeout, dry_run).await?;
+        let stopped = deploy::services(client, Some(&deployed.name)).await?;
+        let is_selected = |id: &String| services.iter().any(|service| service.id == *id);
+        services = stopped.into_iter().filter(|s| is_selected(&s.id)).collect();
+    }
+    let how = Start {
+        forced: services.iter().map(|service| service.id.clone()).collect(),
+        dry_run,
+        ..Start::default()
+    };
+    how.run(client, &services).await
+}

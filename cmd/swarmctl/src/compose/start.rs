@@ -1,0 +1,141 @@
+//! `compose start`.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use types::options::STOPPED_LABEL;
+use types::task::SERVICE_STOPPED;
+use wire::api::{Service, ServiceSpec, Task, TaskState};
+
+use super::lifecycle::{self, is_job, options_of};
+use super::{ProjectArgs, replicas};
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::resolve::Named;
+use crate::wait::{self, Target, WaitArgs};
+
+/// Flags of `compose start`.
+#[derive(Debug, Args)]
+pub(super) struct StartArgs {
+    /// Wait until the services are healthy, which is the default
+    #[arg(long)]
+    wait: bool,
+    /// Stop waiting after this long, with exit code 3
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u32>,
+    /// Only these services and those that they depend on
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// How services are started.
+#[derive(Default)]
+pub(super) struct Start {
+    /// The services whose tasks are replaced, or which run again if they are jobs.
+    pub forced: Vec<String>,
+    /// The limit for all waits together.
+    pub timeout: Option<Duration>,
+    pub dry_run: bool,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    project: &ProjectArgs,
+    args: &StartArgs,
+    dry_run: bool,
+) -> Result<()> {
+    let deployed = project.deployed(client, &args.services).await?;
+    let named = deployed.enabled(&args.services);
+    if named.is_empty() || named.len() < args.services.len() {
+        let missing = args
+            .services
+            .iter()
+            .find(|s| !deployed.services.contains_key(*s));
+        let what = missing.map_or(format!("project {}", deployed.name), |s| {
+            format!("service {s}")
+        });
+        return Err(CliError::Failed(format!("{what} is not deployed")));
+    }
+    let all = deploy::services(client, Some(&deployed.name)).await?;
+    let services = with_dependencies(named.clone(), &all);
+    let tasks = replicas::of(client, &services).await?;
+    // Starting the whole project, or a dependent service, must not repeat a migration.
+    let may_repeat = |service: &Service| {
+        let is_named = !args.services.is_empty() && named.iter().any(|s| s.id == service.id);
+        !is_job(service) || (is_named && options_of(service).schedule.is_none())
+    };
+    let is_forced = |service: &&Service| {
+        let mut own = tasks.iter().filter(|task| task.service_id == service.id);
+        may_repeat(service) && own.any(has_exited)
+    };
+    let forced = services.iter().filter(is_forced);
+    let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
+    let how = Start {
+        forced: forced.map(|service| service.id.clone()).collect(),
+        timeout: timeout.map(|seconds| Duration::from_secs(seconds.into())),
+        dry_run,
+    };
+    how.run(client, &services).await
+}
+
+/// Whether the last task of a replica has ended by itself, so that only an update replaces it.
+fn has_exited(task: &Task) -> bool {
+    let ended = [TaskState::Complete, TaskState::Failed, TaskState::Rejected];
+    ended.contains(&replicas::state(task)) && task.status.iter().all(|s| s.err != SERVICE_STOPPED)
+}
+
+/// Adds the services among `all` that `services` depend on, directly or not.
+fn with_dependencies(mut services: Vec<Service>, all: &[Service]) -> Vec<Service> {
+    let mut next = 0;
+    while let Some(service) = services.get(next) {
+        for dependency in options_of(service).depends_on {
+            let is_it = |other: &&Service| other.name() == dependency.service;
+            if !services.iter().any(|known| is_it(&known)) {
+                services.extend(all.iter().find(is_it).cloned());
+            }
+        }
+        next += 1;
+    }
+    services
+}
+
+impl Start {
+    /// Starts the services that are stopped or forced, each once its dependencies run.
+    pub(super) async fn run(&self, client: &Client, services: &[Service]) -> Result<()> {
+        let began = Instant::now();
+        for layer in lifecycle::layers(services).into_iter().rev() {
+            let mut targets = Vec::new();
+            for service in layer {
+                targets.extend(self.start(client, service).await?);
+            }
+            let wait = WaitArgs {
+                timeout: self.timeout.map(|all| all.saturating_sub(began.elapsed())),
+                ..WaitArgs::default()
+            };
+            Box::pin(wait::converge(client, targets, &wait)).await?;
+        }
+        Ok(())
+    }
+
+    async fn start(&self, client: &Client, service: &Service) -> Result<Option<Target>> {
+        let is_forced = self.forced.contains(&service.id);
+        let verb = match options_of(service).stopped {
+            Some(_) => "start",
+            None if is_forced => "restart",
+            None => return Ok(None),
+        };
+        if self.dry_run {
+            out::note(&format!("would {verb} service {}", service.name()));
+            return Ok(None);
+        }
+        let change = |spec: &mut ServiceSpec| {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.remove(STOPPED_LABEL);
+            spec.task.get_or_insert_default().force_update += u64::from(is_forced);
+        };
+        let updated = lifecycle::update(client, (verb, service), change).await?;
+        out::note(&format!("{verb}ing service {}", service.name()));
+        Ok(Some(Target::of(&updated)))
+    }
+}
