@@ -107,3 +107,60 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: builds images on a host"]
+fn a_service_that_names_a_tag_before_an_admin_builds_it_does_not_get_the_image() -> Result<()> {
+    const FILE: &str = "
+services:
+  base: {build: base, network_mode: host, stop_signal: SIGKILL}
+  web: {build: web, network_mode: host, stop_signal: SIGKILL}
+";
+    let Some(mut cluster) = empty_cluster(1)? else {
+        return Ok(());
+    };
+    cluster.form_with(1, 0, &["--api", "tcp://0.0.0.0:2376"])?;
+    let dir = cluster.dir().join("crm");
+    for (name, text) in [
+        ("base", "FROM busybox\nCMD [\"sleep\", \"1000\"]\n"),
+        ("web", "FROM crm-base\nRUN echo private >/code\n"),
+    ] {
+        fs::create_dir_all(dir.join(name))?;
+        fs::write(dir.join(name).join("Dockerfile"), text)?;
+    }
+    fs::write(dir.join("compose.yaml"), FILE)?;
+    let (rig, program) = (cluster.rig()?, cluster.ctl_command(0, &[]));
+    let root = |line: &str| cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>());
+    root("user add ci --role deployer --stack shop")?;
+    root("user add boss --role admin")?;
+    for user in ["ci", "boss"] {
+        fs::write(
+            cluster.dir().join(user),
+            root(&format!("user token {user}"))?,
+        )?;
+    }
+    let run = |user: &str, line: &str| {
+        let (dir, program) = (dir.display(), program.get_program().display());
+        let script = format!(
+            "cd {dir}; DOCKER_BUILDKIT=0 SWARMCTL_TOKEN_FILE=../{user} {program} \
+             --host https://127.0.0.1 {line} 2>&1"
+        );
+        rig.on(1, &["sh", "-ec", &script])
+    };
+    let create = "service create -d --no-resolve-image --pull never --name shop_peek";
+    run("ci", &format!("{create} crm-web"))?;
+
+    // The second build finds the name in the store.
+    for flags in ["", "--build"] {
+        let output = run("boss", &format!("compose up -d --wait-timeout=180 {flags}"))?;
+        assert!(output.contains("names image crm-web"), "{output}");
+        assert_eq!(root("exec crm_web cat /code")?, "private\n");
+        let tags = rig.on(1, &["docker", "image", "ls", "--format={{.Repository}}"])?;
+        let plain: Vec<_> = tags.lines().filter(|it| it.starts_with("crm-")).collect();
+        assert_eq!(plain, ["crm-base"]);
+    }
+    let private = "build.swarmd.internal/crm-web";
+    let refused = run("ci", &format!("{create}2 {private} || true"))?;
+    assert!(refused.contains("does not belong"), "{refused}");
+    Ok(())
+}

@@ -6,8 +6,10 @@ use std::process::{Command, Stdio};
 
 use compose::{Build, Pull, Service, Stack};
 use manager_client::pin;
+use types::image::build_name;
+use wire::swarm::v1::{CommitImageResponse, FindImageRequest};
 
-use crate::client::Client;
+use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::image::platforms::{Nodes, Platform};
 use crate::image::{lost, push};
@@ -45,7 +47,11 @@ impl Builds {
     }
 }
 
-/// Builds the required images, and pushes them once all builds have succeeded.
+/// Builds the required images, and pushes them. A name that the cluster already stores moves only
+/// once all builds have succeeded.
+///
+/// The local engine may be a node's, where a service runs whatever has the tag that it names. So an
+/// image gets its plain tag only after the cluster stores that name and refuses it to other stacks.
 pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<()> {
     let due = images_to_build(Some(client), stack, builds).await?;
     if due.is_empty() {
@@ -53,6 +59,7 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
     }
     let nodes = Nodes::fetch(client).await;
     let foreign = foreign_platform(&nodes);
+    let mut unpushed = Vec::new();
     for (service, build) in &due {
         let names_one = build.flags.iter().any(|it| it.starts_with("--platform="));
         let platform = foreign.filter(|_| !names_one);
@@ -60,11 +67,57 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
         let target = target.unwrap_or_default();
         out::note(&format!("building image {}{target}", service.image));
         docker_build(&service.image, build, platform)?;
+        // The next build may start from this image, so the tag cannot wait for the end.
+        let image = &service.image;
+        let is_exposed = match exposure(client, image).await? {
+            Some(is_exposed) => {
+                unpushed.push(image);
+                is_exposed
+            }
+            None => push_built(client, image, &nodes).await?.is_name_exposed,
+        };
+        tag_plainly(image, is_exposed)?;
     }
-    for (service, _) in &due {
-        push::from_engine(client, &service.image, &nodes, None).await?;
+    for image in unpushed {
+        push_built(client, image, &nodes).await?;
     }
     Ok(())
+}
+
+/// Returns whether another stack names a stored image, or `None` if the name is not stored.
+async fn exposure(client: &Client, image: &str) -> Result<Option<bool>> {
+    let (name, mut store) = (image.to_owned(), client.image_store());
+    let attempt = format!("look up image {image}");
+    match call(&attempt, store.find(FindImageRequest { name })).await {
+        // The push explains that the managers are too old.
+        Err(error) if error.is_unimplemented() => Ok(None),
+        found => found.map(|it| (!it.reference.is_empty()).then_some(it.is_name_exposed)),
+    }
+}
+
+async fn push_built(client: &Client, image: &str, nodes: &Nodes) -> Result<CommitImageResponse> {
+    push::from_engine(client, (&build_name(image), image), nodes, None).await
+}
+
+/// Gives a built image the tag that Docker Compose would give it, unless another stack names that.
+fn tag_plainly(image: &str, is_exposed: bool) -> Result<()> {
+    let built = build_name(image);
+    if is_exposed {
+        out::note_with_hints(&format!(
+            "warning: a service of another stack names image {image}, so the local engine has the \
+             new image only as {built}\nhint: use a different image name in one of the two"
+        ));
+        return Ok(());
+    }
+    let mut tag = Command::new("docker");
+    let done = tag.args(["image", "tag", "--", &built, image]).output();
+    match done.map_err(push::no_docker)? {
+        done if done.status.success() => Ok(()),
+        done => Err(CliError::Failed(format!(
+            "cannot tag image {image}: {}",
+            String::from_utf8_lossy(&done.stderr).trim()
+        ))),
+    }
 }
 
 /// Returns the platform of most nodes if no node could run what the local engine builds by default.
@@ -165,7 +218,9 @@ async fn is_available(
 
 fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
     let mut command = Command::new("docker");
-    command.arg("build").arg(format!("--tag={image}"));
+    command
+        .arg("build")
+        .arg(format!("--tag={}", build_name(image)));
     command.args(platform.map(|platform| format!("--platform={platform}")));
     command.args(&build.flags).args(["--", &build.context]);
     command.envs(build.env.iter().cloned());

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use types::image::{Blob, Manifest, short_name};
-use wire::swarm::v1::{BlobChunk, ImageManifest};
+use wire::swarm::v1::{BlobChunk, CommitImageResponse, ImageManifest};
 
 use super::platforms::{Nodes, Platform};
 use crate::client::{Client, call, map_transport_error};
@@ -58,7 +58,15 @@ pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     let (nodes, platform) = (&Nodes::fetch(client).await, args.platform.as_ref());
     let Some(path) = &args.file else {
         for name in &args.images {
-            out::print(&from_engine(client, name, nodes, platform).await?)?;
+            let pushed = from_engine(client, (name, name), nodes, platform).await?;
+            if pushed.is_name_exposed {
+                out::note_with_hints(&format!(
+                    "warning: a service of another stack names image {name}\nhint: if this \
+                     machine is a node, remove that tag with docker image rm, or the service can \
+                     run the image"
+                ));
+            }
+            out::print(&pushed.reference)?;
         }
         return Ok(());
     };
@@ -66,26 +74,27 @@ pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     let file = open(path).map_err(|why| unusable(&source, why))?;
     let (mut archive, manifests) = read(file, &source, &args.images, Choice { nodes, platform })?;
     for manifest in &manifests {
-        out::print(&push_and_warn(client, &mut archive, manifest, nodes).await?)?;
+        let pushed = push_and_warn(client, &mut archive, manifest, nodes).await?;
+        out::print(&pushed.reference)?;
     }
     Ok(())
 }
 
-/// Pushes an image of the engine that `docker` talks to, and returns its reference.
+/// Pushes an image of the engine that `docker` talks to, from a local tag to a stored name.
 ///
 /// # Errors
 /// If the engine lacks it, or the cluster refuses it.
 pub(crate) async fn from_engine(
     client: &Client,
-    image: &str,
+    (tag, image): (&str, &str),
     nodes: &Nodes,
     platform: Option<&Platform>,
-) -> Result<String> {
-    let (name, source) = (short_name(image), format!("image {image}"));
+) -> Result<CommitImageResponse> {
+    let (tag, source) = (short_name(tag), format!("image {image}"));
     let file = spool().map_err(|why| unusable(&source, why))?;
     let output = file.try_clone().map_err(|why| unusable(&source, why))?;
     let mut save = Command::new("docker");
-    save.args(["image", "save", "--", &name]).stdout(output);
+    save.args(["image", "save", "--", &tag]).stdout(output);
     let saved = save.output().map_err(no_docker)?;
     if !saved.status.success() {
         return Err(unusable(
@@ -93,7 +102,8 @@ pub(crate) async fn from_engine(
             String::from_utf8_lossy(&saved.stderr).trim(),
         ));
     }
-    let (mut archive, manifests) = read(file, &source, &[name], Choice { nodes, platform })?;
+    let (mut archive, mut manifests) = read(file, &source, &[tag], Choice { nodes, platform })?;
+    manifests[0].name = short_name(image);
     push_and_warn(client, &mut archive, &manifests[0], nodes).await
 }
 
@@ -213,8 +223,8 @@ async fn push_and_warn(
     archive: &mut Archive<File>,
     manifest: &Manifest,
     nodes: &Nodes,
-) -> Result<String> {
-    let (reference, name) = (push(client, archive, manifest).await?, &manifest.name);
+) -> Result<CommitImageResponse> {
+    let (pushed, name) = (push(client, archive, manifest).await?, &manifest.name);
     let has_zstd = archive.has_zstd_layers(manifest).unwrap_or_default();
     let warnings = [
         nodes.platform_warning(name, &Platform::from(&manifest.platform)),
@@ -223,10 +233,14 @@ async fn push_and_warn(
     for warning in warnings.iter().flatten() {
         out::note_with_hints(warning);
     }
-    Ok(reference)
+    Ok(pushed)
 }
 
-async fn push(client: &Client, archive: &mut Archive<File>, manifest: &Manifest) -> Result<String> {
+async fn push(
+    client: &Client,
+    archive: &mut Archive<File>,
+    manifest: &Manifest,
+) -> Result<CommitImageResponse> {
     for _ in 1..ATTEMPTS_MAX {
         match Box::pin(attempt(client, archive, manifest)).await {
             Err(CliError::Call {
@@ -246,7 +260,7 @@ async fn attempt(
     client: &Client,
     archive: &mut Archive<File>,
     manifest: &Manifest,
-) -> Result<String> {
+) -> Result<CommitImageResponse> {
     let (name, mut store) = (&manifest.name, client.image_store());
     let what = format!("push image {name}");
     let missing = match call(&what, store.prepare(ImageManifest::from(manifest))).await {
@@ -280,7 +294,7 @@ async fn attempt(
     let layers = manifest.blobs().len() - 1;
     let sent = missing.iter().filter(|b| **b != manifest.config).count();
     out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));
-    Ok(committed.into_inner().reference)
+    Ok(committed.into_inner())
 }
 
 async fn send(mut content: impl Read, blob: Blob, sink: mpsc::Sender<BlobChunk>) -> io::Result<()> {

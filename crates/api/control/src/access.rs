@@ -42,6 +42,7 @@ pub use self::attempt::{EditOutcome, Replay, attempt};
 pub(crate) use self::endpoints::warnings;
 pub use self::errors::mask_event;
 pub(crate) use self::files::is_redundant_update;
+pub use self::images::is_name_exposed;
 pub use self::mask::{Masked, masked, masked_commit};
 pub use self::ownership::authorize;
 use crate::error::ControlError;

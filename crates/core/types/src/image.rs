@@ -201,6 +201,12 @@ pub fn qualified(name: &str) -> String {
     format!("{PREFIX}{}{tag}", path.to_lowercase().replace(':', "_"))
 }
 
+/// Returns the tag under which `swarmctl` builds an image. It contains [`PREFIX`] and belongs to no
+/// stack, so no deployer can name it, and nodes do not take it for a stored image.
+pub fn build_name(name: &str) -> String {
+    format!("build.{}", qualified(name))
+}
+
 /// The tag of a stored image in the engine of a node. Engines know an image by digest only if they
 /// pulled it from a registry, so the tag holds the ID. Other references stay as they are.
 pub fn engine_name(reference: &str) -> String {

@@ -11,7 +11,7 @@ use types::access::Stack;
 use types::image::{self, ImageKind, Manifest};
 use types::{ServiceSpec, StoredImage};
 
-use super::owner;
+use super::{owner, services_of};
 
 /// Returns the image reference of a spec, which is empty if its tasks are not containers.
 pub(super) fn image_of(spec: &ServiceSpec) -> &str {
@@ -80,6 +80,29 @@ pub(super) fn belongs_to(state: &State, stack: &Stack, repository: &str) -> bool
 pub(super) fn is_used_outside(state: &State, stack: &Stack, repository: &str) -> bool {
     let mut services = state.services().iter();
     services.any(|s| !stack.owned.services.contains(&s.id) && refers_to(&s.spec, repository))
+}
+
+/// Returns whether a stack that may not run a stored image has a service with its plain name. Such
+/// a service is older than the image, because the name is refused once the image is stored.
+pub fn is_name_exposed(state: &State, reference: &str) -> bool {
+    let (name, repository) = (image::qualified(reference), image::repository(reference));
+    let has_name = |spec: &Arc<ServiceSpec>| {
+        let plain = image_of(spec);
+        let spellings = [plain, plain.trim_start_matches("library/")];
+        !image::is_stored(plain) && spellings.iter().any(|it| image::qualified(it) == name)
+    };
+    let stacks = state.stacks().iter();
+    let others = stacks.filter(|stack| !belongs_to(state, stack, repository));
+    others
+        .flat_map(|stack| services_of(state, stack))
+        .any(|service| {
+            // A rollback returns to the previous spec, and a task restarts with its own.
+            let tasks = state.tasks().of_service(service.id);
+            let specs = std::iter::once(&service.spec).chain(&service.previous_spec);
+            specs
+                .chain(tasks.map(|task| &task.service_spec))
+                .any(has_name)
+        })
 }
 
 /// Returns a hint for deployers if a repository is named after their stack, but only an admin has

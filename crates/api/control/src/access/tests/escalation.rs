@@ -199,6 +199,27 @@ fn a_plain_name_that_later_becomes_a_foreign_stored_image_is_reported() {
 }
 
 #[test]
+fn a_name_is_exposed_while_another_stack_can_return_to_it() {
+    use crate::access::is_name_exposed;
+    for plain in [
+        "crm-web",
+        "docker.io/library/crm-web:latest",
+        "library/crm-web",
+    ] {
+        let (mut world, shop) = (World::new(), deployer("shop"));
+        world.create(&shop, in_shop("shop_peek", plain)).unwrap();
+        let unrelated = world.push(&ADMIN, "crm-web:other", 1).unwrap();
+        let pushed = world.push(&ADMIN, "crm-web:latest", 2).unwrap();
+        assert!(!is_name_exposed(&world.state, &unrelated));
+        for (next, is_exposed) in [("one", true), ("two", true), ("three", false)] {
+            assert_eq!(is_name_exposed(&world.state, &pushed), is_exposed);
+            let rename = |spec: &mut ServiceSpec| *spec = in_shop("shop_peek", next);
+            world.update(&shop, "shop_peek", rename).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_secret_or_config_that_a_deployer_recreated_gets_no_privileges() {
     for is_secret in [true, false] {
         let (mut world, shop) = (World::new(), deployer("shop"));

@@ -55,7 +55,11 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         let reference = self
             .finish(parse_push_manifest(request)?, ImageKind::Tagged)
             .await?;
-        Ok(Response::new(pb::CommitImageResponse { reference }))
+        let is_name_exposed = control::access::is_name_exposed(&self.store.state(), &reference);
+        Ok(Response::new(pb::CommitImageResponse {
+            reference,
+            is_name_exposed,
+        }))
     }
 
     async fn prepare_content(&self, request: Request<pb::ImageBlob>) -> Reply<pb::BlobList> {
@@ -101,6 +105,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
             reference: image.reference(),
             os: image.manifest.platform.os.clone(),
             architecture: image.manifest.platform.architecture.clone(),
+            is_name_exposed: control::access::is_name_exposed(&state, &image.reference()),
         });
         Ok(Response::new(found.unwrap_or_default()))
     }
