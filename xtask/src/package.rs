@@ -1,37 +1,69 @@
-//! `cargo xtask package`: builds the programs with full LTO, and runs `packaging/build` on them.
+//! `cargo xtask package`: builds portable programs, and runs `packaging/build` on them.
 
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 
-const USAGE: &str =
-    "usage: cargo xtask package [--programs DIR] [--out DIR] [--format deb|rpm|tar]";
+use crate::workspace::{cargo, root, stdout_of};
+
+const USAGE: &str = "usage: cargo xtask package [--programs DIR] [--profile dist|release] \
+                     [--out DIR] [--format deb|rpm|tar]";
+
+/// The oldest glibc that Rust's standard library supports.
+const GLIBC: &str = "2.17";
 
 /// Builds the packages. With `--programs`, it packages programs that are already built.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let root = crate::workspace::root();
     let target = std::env::var_os("CARGO_TARGET_DIR");
-    let target = target.map_or_else(|| root.join("target"), PathBuf::from);
+    let target = target.map_or_else(|| root().join("target"), PathBuf::from);
+    let target = std::path::absolute(target)?;
     let (mut programs, mut out, mut formats) = (None, target.join("packages"), Vec::new());
+    let mut profile = "dist";
     for pair in args.chunks(2) {
         match pair {
             [flag, dir] if flag == "--programs" => programs = Some(PathBuf::from(dir)),
+            [flag, name] if flag == "--profile" && ["dist", "release"].contains(&&**name) => {
+                profile = name;
+            }
             [flag, dir] if flag == "--out" => out = dir.into(),
             [flag, format] if flag == "--format" => formats.push(format),
             _ => bail!(USAGE),
         }
     }
-    let script = root.join("packaging/build");
+    let script = root().join("packaging/build");
     // A missing tool must not be found after a release build.
     finish(Command::new(&script).arg("--check").args(&formats))?;
-    if programs.is_none() {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let build = "build --profile=dist --locked -p swarmd -p swarmctl --target-dir";
-        finish(Command::new(cargo).args(build.split(' ')).arg(&target))?;
+    let mut package = Command::new(&script);
+    if let Some(programs) = programs {
+        package.arg(programs);
+    } else {
+        let mut install = Command::new(root().join("packaging/tools"));
+        let tools = PathBuf::from(stdout_of(install.stderr(Stdio::inherit()))?.trim_end());
+        package.arg(build(&tools, profile, &target)?);
+        package.env("PACKAGE_GLIBC", GLIBC);
+        let restic = Some(tools.join("bundle")).filter(|dir| dir.is_dir());
+        package.envs(restic.map(|dir| ("PACKAGE_RESTIC", dir)));
     }
-    let programs = programs.unwrap_or_else(|| target.join("dist"));
-    finish(Command::new(&script).args([programs, out]).args(&formats))
+    finish(package.arg(out).args(&formats))
+}
+
+/// Builds the programs against [`GLIBC`], and returns their directory.
+fn build(tools: &Path, profile: &str, target: &Path) -> anyhow::Result<PathBuf> {
+    let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::iter::once(tools.join("bin")).chain(std::env::split_paths(&path));
+    let mut build = cargo();
+    build.env("PATH", std::env::join_paths(path)?);
+    build.args(["zigbuild", "--locked", "-p", "swarmd", "-p", "swarmctl"]);
+    build.args([
+        "--profile",
+        profile,
+        "--target",
+        &format!("{triple}.{GLIBC}"),
+    ]);
+    finish(build.arg("--target-dir").arg(target))?;
+    Ok(target.join(triple).join(profile))
 }
 
 fn finish(command: &mut Command) -> anyhow::Result<()> {

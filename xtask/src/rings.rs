@@ -18,6 +18,10 @@ const BANNED_PATHS: [(&str, &str); 6] = [
     ("compose", "scheduler"),
 ];
 
+/// The only crate of the shell that `swarmctl` may reach. It also runs on macOS, and the others
+/// may use what only Linux has.
+const PORTABLE_SHELL: &str = "engine-client";
+
 /// Returns a finding for each forbidden dependency.
 pub(crate) fn check() -> Vec<String> {
     Workspace::load().map_or_else(|error| vec![format!("{error:#}")], |all| findings(&all))
@@ -43,6 +47,13 @@ fn findings(workspace: &Workspace) -> Vec<String> {
             }
         }
     }
+    for name in workspace.closure(vec!["swarmctl"]) {
+        if ring(name) == Some(3) && name != PORTABLE_SHELL {
+            findings.push(format!(
+                "swarmctl: must not reach {name}, which may need Linux"
+            ));
+        }
+    }
     for (from, to) in BANNED_PATHS {
         if workspace.closure(vec![from]).contains(to) {
             findings.push(format!(
@@ -64,6 +75,7 @@ mod tests {
             ("pki", "wire", "pki: depends on wire of an outer ring"),
             ("manager", "sim", "manager: depends on sim of an outer ring"),
             ("pki", "tokio", "pki: core crates do not depend on tokio"),
+            ("deploy", "sandbox", "swarmctl: must not reach sandbox"),
             ("overlay", "scheduler", "rpc: must not reach scheduler"),
         ] {
             let mut workspace = Workspace::load().unwrap();

@@ -27,6 +27,7 @@ mod idle;
 mod images;
 mod ingress;
 mod ingress_updates;
+mod install;
 mod leaving;
 mod locks;
 mod managers;

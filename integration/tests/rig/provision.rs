@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Rig, rig_or_skip, wait_for};
+use integration::{Binaries, Rig, program_or_skip, rig_or_skip, wait_for};
 use tempfile::TempDir;
 
 use crate::support::SOON;
@@ -422,6 +422,44 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
         1,
         "rpm -e swarmd && test ! -e /usr/bin/swarmd -a -e /var/lib/swarmd/cluster",
     )?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_computer_with_only_the_client_installs_machines_from_its_release() -> Result<()> {
+    const URL: &str = "http://198.18.0.2:8000";
+    let (Some(_), Some(mut lab)) = (program_or_skip("restic")?, Lab::up(2)?) else {
+        return Ok(());
+    };
+    let (dir, programs) = (lab.path(""), Binaries::built()?.dir().display().to_string());
+    let package = format!(
+        "cd {dir} && mkdir -p bundle/licenses && cp \"$(command -v restic)\" bundle && \
+         PACKAGE_RESTIC=bundle {PACKAGER} {programs} release tar"
+    );
+    lab.rig.client(&["sh", "-c", &package])?;
+    lab.sh(2, &format!("busybox httpd -p 8000 -h {dir}/release"))?;
+    let install = format!("curl -fsSL {URL}/install.sh | sh -s -- {URL}");
+    let client = format!("{install} --client --root {dir}/laptop");
+    lab.rig.client(&["sh", "-c", &client])?;
+    lab.swarmctl = lab.path("laptop/usr/local/bin/swarmctl");
+
+    let output = lab.ok(INIT)?;
+    assert!(
+        output.contains(&format!("downloading {URL}/swarmd-")),
+        "{output}"
+    );
+    assert!(!lab.ok(INIT)?.contains("downloading"));
+    lab.refused(&format!("{ADD} --from {URL}/absent"), "404")?;
+    lab.sh(
+        2,
+        &format!("PATH=/usr/local/bin:/usr/sbin:/usr/bin; {install}"),
+    )?;
+    let output = lab.ok(&format!("{ADD} --from {dir}/release"))?;
+    assert!(!output.contains("copy the programs"), "{output}");
+    for version in lab.each(2, "/usr/local/bin/restic version")? {
+        assert!(version.starts_with("restic 0."), "{version}");
+    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use crate::failed;
 use crate::login::Login;
 use crate::plan::{self, Goal, PlanError, Step};
 use crate::session::Session;
-use crate::source::{Blob, Source, checksum};
+use crate::source::{Blob, Sources, checksum};
 
 /// A machine that has been inspected.
 pub(crate) struct Machine {
@@ -50,7 +50,8 @@ impl Machine {
     }
 
     /// Returns the steps that the machine needs to reach `goal`.
-    pub(crate) fn plan<'a>(&self, source: &'a Source, goal: Goal<'_>) -> Result<Vec<Step<'a>>> {
+    pub(crate) fn plan<'a>(&self, sources: &'a Sources, goal: Goal<'_>) -> Result<Vec<Step<'a>>> {
+        let source = sources.for_machine(&self.facts, goal)?;
         plan::plan(&self.facts, source, goal).map_err(|refusal| self.refused(&refusal))
     }
 
@@ -141,7 +142,7 @@ impl Machine {
         };
         out::note_with_hints(&format!(
             "warning: {}: {problem}\nhint: install restic 0.17 or newer as /usr/local/bin/restic \
-             on the machine, or put it beside swarmd in a directory and upgrade with --from DIR",
+             on the machine, or upgrade it with --from and a release archive, which has restic",
             self.login
         ));
         Ok(())

@@ -5,7 +5,7 @@
 //! running a command again continues wherever the machine is.
 //!
 //! - `login`, `session`: who to log in as, and how a step reaches a machine.
-//! - `facts`, `source`, `files`: what a machine has, and what can be installed.
+//! - `facts`, `source`, `release`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
 //! - `enroll`, `upgrade`, `remove`, `list`: the commands. `cluster`: their calls to a manager.
 //! - `config`, [`context`]: the settings that are stored on the user's machine.
@@ -22,6 +22,7 @@ mod list;
 mod login;
 mod plan;
 mod ports;
+mod release;
 mod remove;
 mod session;
 mod source;

@@ -1,22 +1,31 @@
 //! The programs or the package to install, from the user's machine.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use manager_client::error::Result;
 use ring::digest::{SHA256, digest};
 
+use crate::facts::Facts;
 use crate::failed;
+use crate::plan::Goal;
+use crate::release::{self, Release};
 
 /// The hint for an unusable source.
-pub(crate) const FROM_HINT: &str = "use --from to name a .deb package, or a directory with swarmd \
-                                    and swarmctl that were built for that machine";
+pub(crate) const FROM_HINT: &str = "use --from to name the URL of a release, a .deb package, or a \
+                                    directory with swarmd and swarmctl that were built for that \
+                                    machine";
+
+/// The architectures that releases are built for.
+const RELEASED: [&str; 2] = ["x86_64", "aarch64"];
 
 /// Flags that choose what is installed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SourceArgs {
-    /// Directory with swarmd, swarmctl and optionally restic, or a .deb package (default: the
-    /// directory of this program)
-    #[arg(long, value_name = "PATH")]
+    /// URL or directory of a release, its archive or .deb package, or a directory with swarmd,
+    /// swarmctl and optionally restic (default: the directory of this program, or the release that
+    /// it was installed from)
+    #[arg(long, value_name = "PATH|URL")]
     from: Option<PathBuf>,
 }
 
@@ -76,33 +85,87 @@ impl Blob {
     }
 }
 
-impl SourceArgs {
-    /// Loads the programs or the package that `--from` selects.
-    pub(crate) fn load(&self) -> Result<Source> {
-        match &self.from {
-            Some(dir) if dir.is_dir() => {
-                // An unpacked release archive has the programs in `usr/bin`.
-                let unpacked = Some(dir.join("usr/bin")).filter(|bin| bin.join("swarmd").exists());
-                let restic = Some(dir.join("restic")).filter(|file| file.exists());
-                programs(unpacked.as_ref().unwrap_or(dir), restic.as_deref())
-            }
-            Some(file) => package(file),
-            None => {
-                let own = std::env::current_exe().and_then(std::fs::canonicalize);
-                let own = own.unwrap_or_default();
-                match own.parent().filter(|dir| dir.join("swarmd").exists()) {
-                    Some(dir) => programs(dir, restic_beside(dir).as_deref()),
-                    None => Ok(Source::Missing),
-                }
-            }
+/// The sources of one command: local files, and a release for the machines that they do not suit.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    local: Source,
+    release: Option<Release>,
+    /// The programs of the release for each of [`RELEASED`], once a machine has needed them.
+    unpacked: [OnceLock<Source>; RELEASED.len()],
+}
+
+impl Sources {
+    /// Returns what to install on a machine, which may start a download.
+    pub(crate) fn for_machine(&self, facts: &Facts, goal: Goal<'_>) -> Result<&Source> {
+        let architecture = facts.architecture.as_str();
+        let is_suitable = match &self.local {
+            Source::Programs { swarmd, .. } => swarmd.architecture() == Some(architecture),
+            Source::Package(_) => true,
+            Source::Missing => false,
+        };
+        let gets_programs = facts.system == "Linux"
+            && !facts.is_packaged
+            && (facts.cluster.is_none() || matches!(goal, Goal::Upgrade { .. }));
+        let release = self.release.as_ref();
+        let Some(release) = release.filter(|_| gets_programs && !is_suitable) else {
+            return Ok(&self.local);
+        };
+        let Some(index) = RELEASED.iter().position(|it| *it == architecture) else {
+            let cause = format!("releases have no programs for {architecture}");
+            return Err(failed(cause, FROM_HINT));
+        };
+        if let Some(source) = self.unpacked[index].get() {
+            return Ok(source);
         }
+        let source = release.programs(architecture)?;
+        Ok(self.unpacked[index].get_or_init(|| source))
     }
 }
 
-/// Returns the path of restic in `dir`, if it exists. Ignores `/usr/bin`, where restic comes from
-/// the distribution and may be too old.
+impl SourceArgs {
+    /// Loads the local files that `--from` selects.
+    pub(crate) fn load(&self) -> Result<Sources> {
+        let url = self.from.as_deref().and_then(Path::to_str);
+        let (local, release) = match (&self.from, url.and_then(release::base_url)) {
+            (_, Some(url)) => (Source::Missing, Some(Release::Url(url))),
+            (Some(dir), _) if dir.is_dir() => directory(dir)?,
+            (Some(path), _) => (file(path)?, None),
+            (None, _) => {
+                let own = std::env::current_exe().and_then(std::fs::canonicalize);
+                let own = own.unwrap_or_default();
+                let local = match own.parent().filter(|dir| dir.join("swarmd").exists()) {
+                    Some(dir) => programs(dir, restic_beside(dir).as_deref())?,
+                    None => Source::Missing,
+                };
+                (local, own.parent().and_then(Release::origin_of))
+            }
+        };
+        Ok(Sources {
+            local,
+            release,
+            unpacked: Default::default(),
+        })
+    }
+}
+
+fn directory(dir: &Path) -> Result<(Source, Option<Release>)> {
+    // An unpacked release archive has the programs in `usr/bin`.
+    let bin = Some(dir.join("usr/bin")).filter(|bin| bin.join("swarmd").exists());
+    let bin = bin.as_deref().unwrap_or(dir);
+    if !bin.join("swarmd").exists() && dir.join(release::SUMS).exists() {
+        return Ok((Source::Missing, Some(Release::Directory(dir.to_owned()))));
+    }
+    let restic = Some(dir.join("restic")).filter(|file| file.exists());
+    let restic = restic.or_else(|| restic_beside(bin));
+    Ok((programs(bin, restic.as_deref())?, None))
+}
+
+/// Returns the path of the restic that came with the programs in `dir`, if there is one. The one in
+/// `/usr/bin` comes from the distribution and may be too old.
 fn restic_beside(dir: &Path) -> Option<PathBuf> {
-    Some(dir.join("restic")).filter(|file| dir != Path::new("/usr/bin") && file.is_file())
+    let own = Some(dir.join("restic")).filter(|_| dir != Path::new("/usr/bin"));
+    let mut places = own.into_iter().chain([dir.join("../lib/swarmd/restic")]);
+    places.find(|file| file.is_file())
 }
 
 fn programs(dir: &Path, restic: Option<&Path>) -> Result<Source> {
@@ -113,14 +176,15 @@ fn programs(dir: &Path, restic: Option<&Path>) -> Result<Source> {
     })
 }
 
-fn package(file: &Path) -> Result<Source> {
-    let package = Blob::read(file)?;
-    match package.content.starts_with(b"!<arch>\ndebian-binary") {
-        true => Ok(Source::Package(package)),
-        false => Err(failed(
-            format!("{} is not a directory or a .deb package", file.display()),
-            FROM_HINT,
-        )),
+fn file(path: &Path) -> Result<Source> {
+    let (blob, place) = (Blob::read(path)?, path.display().to_string());
+    if blob.content.starts_with(b"!<arch>\ndebian-binary") {
+        Ok(Source::Package(blob))
+    } else if blob.content.starts_with(b"\x1f\x8b") {
+        release::unpack(&blob.content, &place)
+    } else {
+        let cause = format!("{place} is not a directory or a .deb package, nor a release archive");
+        Err(failed(cause, FROM_HINT))
     }
 }
 
@@ -135,6 +199,9 @@ mod tests {
         let file = dir.path().join("restic");
         std::fs::write(&file, "").unwrap();
         assert_eq!(restic_beside(dir.path()), Some(file));
-        assert_eq!(restic_beside(Path::new("/usr/bin")), None);
+        assert_ne!(
+            restic_beside(Path::new("/usr/bin")),
+            Some("/usr/bin/restic".into())
+        );
     }
 }

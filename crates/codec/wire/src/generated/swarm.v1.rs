@@ -3718,6 +3718,10 @@ pub struct CommitImageResponse {
     /// How a service names the image.
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
+    /// A service of a stack that may not run the image has its plain name. It would run the image on
+    /// a node whose engine has that tag.
+    #[prost(bool, tag = "460")]
+    pub is_name_exposed: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListImagesRequest {}
@@ -3769,6 +3773,9 @@ pub struct FindImageResponse {
     pub os: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub architecture: ::prost::alloc::string::String,
+    /// As in CommitImageResponse.
+    #[prost(bool, tag = "460")]
+    pub is_name_exposed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {

@@ -1,0 +1,301 @@
+//! The archives of a release: finds the one for an architecture, verifies it and reads its programs.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use manager_client::error::Result;
+use manager_client::out;
+
+use crate::failed;
+use crate::source::{Blob, FROM_HINT, Source, checksum};
+
+/// The file that lists the archives of a release.
+pub(crate) const SUMS: &str = "SHA256SUMS";
+
+/// The largest archive, and the most that is unpacked from one.
+const BYTES_MAX: u64 = 1 << 30;
+const SUMS_BYTES_MAX: u64 = 1 << 20;
+
+/// Where the files of a release are.
+#[derive(Debug)]
+pub(crate) enum Release {
+    Directory(PathBuf),
+    Url(String),
+    /// The URL that `install.sh` recorded. It may hold a newer release by now, which is refused.
+    Origin(String),
+}
+
+/// One line of [`SUMS`].
+#[derive(Debug, PartialEq, Eq)]
+struct Listed<'a> {
+    checksum: &'a str,
+    file: &'a str,
+    version: &'a str,
+}
+
+/// Returns the text without its trailing slashes if it is an HTTP or HTTPS URL.
+pub(crate) fn base_url(text: &str) -> Option<String> {
+    let is_url = text.starts_with("https://") || text.starts_with("http://");
+    is_url.then(|| text.trim_end().trim_end_matches('/').to_owned())
+}
+
+impl Release {
+    /// Returns the release that the program in `dir` was installed from, if that is known.
+    pub(crate) fn origin_of(dir: &Path) -> Option<Self> {
+        let text = std::fs::read_to_string(dir.join("../share/swarmd/download-url")).ok()?;
+        base_url(&text).map(Self::Origin)
+    }
+
+    /// Returns the programs for an architecture, as `uname -m` prints it.
+    pub(crate) fn programs(&self, architecture: &str) -> Result<Source> {
+        let sums = self.read(SUMS, SUMS_BYTES_MAX)?;
+        let sums = String::from_utf8_lossy(&sums);
+        let refuse = |what: String| failed(format!("{} {what}", self.locate(SUMS)), FROM_HINT);
+        let own = env!("CARGO_PKG_VERSION");
+        let mut all = archives(&sums, architecture);
+        if all.is_empty() {
+            return Err(refuse(format!("lists no archive for {architecture}")));
+        }
+        if all.len() > 1 || matches!(self, Self::Origin(_)) {
+            all.retain(|listed| listed.version == own);
+        }
+        let listed = all.first();
+        let listed = listed.ok_or_else(|| refuse(format!("does not list version {own}")))?;
+        let place = self.locate(listed.file);
+        if place.starts_with("http://") {
+            out::note(&format!("warning: downloading {place} without HTTPS"));
+        } else if !matches!(self, Self::Directory(_)) {
+            out::note(&format!("downloading {place}"));
+        }
+        let content = self.read(listed.file, BYTES_MAX)?;
+        if !checksum(&content).eq_ignore_ascii_case(listed.checksum) {
+            let cause = format!("{place} does not match its checksum");
+            return Err(failed(cause, "try again, or use a different mirror"));
+        }
+        unpack(&content, &place)
+    }
+
+    /// Returns the location of a file for messages, without the password of a mirror.
+    fn locate(&self, file: &str) -> String {
+        match self {
+            Self::Directory(dir) => dir.join(file).display().to_string(),
+            Self::Url(url) | Self::Origin(url) => {
+                let (scheme, rest) = url.split_once("://").unwrap_or_default();
+                let login = rest.split('/').next().and_then(|host| host.rfind('@'));
+                format!(
+                    "{scheme}://{}/{file}",
+                    &rest[login.map_or(0, |at| at + 1)..]
+                )
+            }
+        }
+    }
+
+    fn read(&self, file: &str, limit: u64) -> Result<Vec<u8>> {
+        let content = match self {
+            Self::Directory(dir) => std::fs::read(dir.join(file)).map_err(|why| why.to_string()),
+            Self::Url(url) | Self::Origin(url) => download(&format!("{url}/{file}"), limit),
+        };
+        content.map_err(|why| {
+            failed(
+                format!("cannot read {}: {why}", self.locate(file)),
+                FROM_HINT,
+            )
+        })
+    }
+}
+
+/// Returns the Linux archives for an architecture that a file of checksums lists.
+fn archives<'a>(sums: &'a str, architecture: &str) -> Vec<Listed<'a>> {
+    let suffix = format!("-linux-{architecture}.tar.gz");
+    let listed = |line: &'a str| {
+        let (checksum, file) = line.trim_start_matches('\u{feff}').split_once(' ')?;
+        let file = file.trim().trim_start_matches('*');
+        let version = file.strip_prefix("swarmd-")?.strip_suffix(&suffix)?;
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || ".~+-".contains(c);
+        version.chars().all(is_plain).then_some(Listed {
+            checksum,
+            file,
+            version,
+        })
+    };
+    sums.lines().filter_map(listed).collect()
+}
+
+/// Downloads with curl, which knows the proxies and the certificates of the user's system.
+fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
+    let scheme = url.split(':').next().unwrap_or_default();
+    let mut curl = Command::new("curl");
+    curl.args([
+        "--fail",
+        "--silent",
+        "--show-error",
+        "--location",
+        "--globoff",
+    ]);
+    curl.args([
+        "--connect-timeout",
+        "20",
+        "--speed-limit",
+        "1",
+        "--speed-time",
+        "60",
+    ]);
+    // A redirect must not lead from HTTPS to plain HTTP.
+    curl.args(["--proto-redir", &format!("=https,{scheme}"), "--url", url]);
+    curl.stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = curl
+        .spawn()
+        .map_err(|why| format!("cannot run curl: {why}"))?;
+    let mut content = Vec::new();
+    // Closing the pipe ends a download that is too large.
+    let read = child
+        .stdout
+        .take()
+        .map(|body| body.take(limit + 1).read_to_end(&mut content));
+    let ended = child.wait_with_output().map_err(|why| why.to_string())?;
+    read.transpose().map_err(|why| why.to_string())?;
+    if content.len() as u64 > limit {
+        return Err(format!("it is larger than {} MiB", limit >> 20));
+    }
+    match ended.status.success() {
+        true => Ok(content),
+        false => Err(String::from_utf8_lossy(&ended.stderr).trim().to_owned()),
+    }
+}
+
+/// Reads the programs of an archive. It writes no file, so the paths in the archive do no harm.
+pub(crate) fn unpack(archive: &[u8], place: &str) -> Result<Source> {
+    let cannot =
+        |why: &dyn std::fmt::Display| failed(format!("cannot read {place}: {why}"), FROM_HINT);
+    let paths = [
+        "usr/bin/swarmd",
+        "usr/bin/swarmctl",
+        "usr/lib/swarmd/restic",
+    ];
+    let mut found = read_files(archive, &paths).map_err(|why| cannot(&why))?;
+    let [swarmd, swarmctl, restic] = paths.map(|path| found.remove(path));
+    let both = swarmd.zip(swarmctl);
+    let (swarmd, swarmctl) = both.ok_or_else(|| cannot(&"it lacks swarmd or swarmctl"))?;
+    Ok(Source::Programs {
+        swarmd,
+        swarmctl,
+        restic,
+    })
+}
+
+/// Returns the files of a compressed archive that have these paths below its top directory.
+fn read_files<'a>(archive: &[u8], paths: &[&'a str]) -> std::io::Result<BTreeMap<&'a str, Blob>> {
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(archive).take(BYTES_MAX));
+    let mut found = BTreeMap::new();
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let inner: PathBuf = entry.path()?.components().skip(1).collect();
+        if let Some(path) = paths.iter().find(|path| inner == Path::new(path)) {
+            let mut content = Vec::new();
+            if entry.read_to_end(&mut content)? as u64 != entry.size() {
+                return Err(std::io::ErrorKind::UnexpectedEof.into());
+            }
+            found.insert(*path, Blob::new(content));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const OWN: &str = env!("CARGO_PKG_VERSION");
+
+    /// Adds an archive whose programs hold its name to a release, and returns its path.
+    fn publish(dir: &Path, version: &str, architecture: &str) -> PathBuf {
+        let name = format!("swarmd-{version}-linux-{architecture}");
+        let gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        let mut archive = tar::Builder::new(gzip);
+        for path in ["bin/swarmd", "bin/swarmctl", "lib/swarmd/restic"] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(name.len() as u64);
+            let path = format!("{name}/usr/{path}");
+            archive
+                .append_data(&mut header, path, name.as_bytes())
+                .unwrap();
+        }
+        let content = archive.into_inner().unwrap().finish().unwrap();
+        let sums = std::fs::read_to_string(dir.join(SUMS)).unwrap_or_default();
+        let sums = format!("{sums}{} *{name}.tar.gz\r\n", checksum(&content));
+        std::fs::write(dir.join(SUMS), sums).unwrap();
+        let file = dir.join(format!("{name}.tar.gz"));
+        std::fs::write(&file, content).unwrap();
+        file
+    }
+
+    fn chosen(release: &Release, architecture: &str) -> String {
+        match release.programs(architecture) {
+            Ok(Source::Programs { restic, .. }) => {
+                String::from_utf8(restic.unwrap().content).unwrap()
+            }
+            Ok(other) => panic!("{other:?}"),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn each_architecture_gets_its_own_verified_archive() {
+        let dir = tempfile::tempdir().unwrap();
+        let release = Release::Directory(dir.path().to_owned());
+        let file = publish(dir.path(), "9.0.0", "x86_64");
+        publish(dir.path(), "9.0.0", "aarch64");
+        assert_eq!(chosen(&release, "aarch64"), "swarmd-9.0.0-linux-aarch64");
+        assert_eq!(chosen(&release, "x86_64"), "swarmd-9.0.0-linux-x86_64");
+        assert!(chosen(&release, "riscv64").contains("lists no archive for riscv64"));
+        std::fs::write(file, "changed").unwrap();
+        assert!(chosen(&release, "x86_64").contains("does not match its checksum"));
+        publish(dir.path(), OWN, "x86_64");
+        assert_eq!(
+            chosen(&release, "x86_64"),
+            format!("swarmd-{OWN}-linux-x86_64")
+        );
+    }
+
+    #[test]
+    fn the_origin_of_this_program_supplies_only_its_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("file://{}", dir.path().display());
+        publish(dir.path(), "9.0.0", "x86_64");
+        let refused = chosen(&Release::Origin(url.clone()), "x86_64");
+        assert!(refused.contains("does not list version"), "{refused}");
+        assert_eq!(
+            chosen(&Release::Url(url), "x86_64"),
+            "swarmd-9.0.0-linux-x86_64"
+        );
+    }
+
+    #[test]
+    fn a_truncated_archive_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let content = std::fs::read(publish(dir.path(), OWN, "x86_64")).unwrap();
+        assert!(unpack(&content[..content.len() / 3], "file").is_err());
+    }
+
+    #[test]
+    fn messages_leave_out_the_login_of_a_mirror() {
+        let release = Release::Url("https://user:secret@mirror.test/a@b".to_owned());
+        assert_eq!(release.locate(SUMS), "https://mirror.test/a@b/SHA256SUMS");
+    }
+
+    proptest! {
+        #[test]
+        fn a_listed_file_stays_in_the_directory(version in "[0-9./?#a \\\\-]{0,12}") {
+            let sums = format!("00  swarmd-{version}-linux-x86_64.tar.gz\n");
+            for listed in archives(&sums, "x86_64") {
+                prop_assert!(!listed.file.contains(['/', '?', '#', '\\', ' ']));
+            }
+        }
+    }
+}
