@@ -147,3 +147,18 @@ fn release_0_3_0_never_runs_a_member() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn flags_that_only_docker_compose_has_name_their_alternative() -> Result<()> {
+    let cluster = manager()?;
+    for (flag, alternative) in [
+        (" --no-recreate", "--no-deps"),
+        (" --abort-on-container-exit", "compose run --rm"),
+        (" --exit-code-from web", "compose run --rm"),
+    ] {
+        let refusal = up(&cluster, "shop", "  web: {Q}", flag)?.refused(2)?;
+        assert_has(refusal, alternative);
+    }
+    assert_eq!(ctl(&cluster, "service ls -q")?.ok()?, "");
+    Ok(())
+}

@@ -11,7 +11,7 @@ use rpc::Refusal;
 use super::build::{self, Builds};
 use super::{ProjectArgs, report};
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::out;
 use crate::resolve::Named;
 use crate::service::logs::ProjectLogsArgs;
@@ -65,6 +65,12 @@ pub(super) struct UpArgs {
     /// Replace the project that Docker Compose runs on a node, and keep its data there
     #[arg(long, conflicts_with_all = ["no_wait", "services"])]
     take_over: bool,
+    #[arg(long, hide = true)]
+    no_recreate: bool,
+    #[arg(long, hide = true, alias = "abort-on-container-failure")]
+    abort_on_container_exit: bool,
+    #[arg(long, hide = true, value_name = "SERVICE")]
+    exit_code_from: Option<String>,
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -96,6 +102,20 @@ pub(super) fn pull_policy(when: Option<&str>) -> Option<Pull> {
 }
 
 impl UpArgs {
+    /// Refuses the flags of Docker Compose that the cluster lacks, and names their alternatives.
+    fn check_supported(&self) -> Result<()> {
+        let why = if self.no_recreate {
+            "--no-recreate is not supported\nhint: leave it out, because only changed services \
+             get new tasks; to deploy some services alone, name them and add --no-deps"
+        } else if self.abort_on_container_exit || self.exit_code_from.is_some() {
+            "services are not stopped when one of them exits\nhint: use `compose run --rm \
+             SERVICE`, which returns the exit code of that service, and then `compose down`"
+        } else {
+            return Ok(());
+        };
+        Err(CliError::Usage(why.to_owned()))
+    }
+
     fn options(&self) -> Options {
         Options {
             dialect: Dialect::Compose,
@@ -114,6 +134,7 @@ pub(super) async fn run(
     args: &UpArgs,
     dry_run: bool,
 ) -> Result<()> {
+    args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
     let (project, mut stack) = Box::pin(read(client.as_ref().ok(), project, args, dry_run)).await?;
     let client = match client {

@@ -21,6 +21,9 @@ const LINE_CHARS_MAX: usize = 400;
 /// The node of a failed task may be the reason why it failed.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How the error of a task with a failed health check begins.
+const UNHEALTHY: &str = "its health check failed";
+
 /// A task that has failed, or that does not become healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
@@ -107,6 +110,13 @@ pub(super) async fn find(
         _ => format!("failed: {why}"),
     };
     let id = short(&task.id);
+    let mut hint = format!("`swarmctl logs {id}` shows all output of this task");
+    if why.starts_with(UNHEALTHY) {
+        hint.push_str(
+            "; an unhealthy task gets no traffic and is replaced, so correct the check, or turn \
+             it off with `healthcheck: {disable: true}`",
+        );
+    }
     Some(Failure {
         headline: escape::line(&format!("{name}{place} {what}")),
         has_ended: state(task) > TaskState::Running,
@@ -114,7 +124,7 @@ pub(super) async fn find(
             TaskState::Rejected => None,
             _ => Box::pin(last_lines(client, &task.id)).await,
         },
-        hint: format!("`swarmctl logs {id}` shows all output of this task"),
+        hint,
     })
 }
 

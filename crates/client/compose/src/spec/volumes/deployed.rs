@@ -24,6 +24,8 @@ pub(crate) struct Deployed {
     files: BTreeSet<String>,
     /// The services that have joined another's network namespace.
     members: BTreeSet<String>,
+    /// Whether the feature level predates shared network namespaces.
+    shares_no_networks: bool,
     /// Whether the feature level predates mounts of a file in a written directory.
     copies_all_files: bool,
 }
@@ -33,6 +35,7 @@ impl Project {
     pub fn set_deployed(&mut self, services: &[&ServiceSpec], level: u32) {
         let mut deployed = Deployed {
             copies_all_files: level < types::level::STORED_CONTENT,
+            shares_no_networks: level < types::level::SHARED_NETWORKS,
             ..Deployed::default()
         };
         for spec in services {
@@ -66,6 +69,11 @@ fn node_path(mount: Mount) -> Option<PathBuf> {
 }
 
 impl Deployed {
+    /// Whether the cluster lets services share a network namespace.
+    pub(crate) fn can_share(&self) -> bool {
+        !self.shares_no_networks
+    }
+
     /// Whether the service with this name in the cluster is in another's network namespace.
     pub(crate) fn is_member(&self, service: &str) -> bool {
         self.members.contains(service)
