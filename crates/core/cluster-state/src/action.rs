@@ -6,7 +6,6 @@ use types::access::{Stack, User, UserAuthority};
 use types::id::{AuthorityId, ReleaseId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::release::Release;
-use types::release::Release;
 use types::task::VolumeAttachment;
 use types::webhook::Webhook;
 use types::{CertificateId, IngressId};
