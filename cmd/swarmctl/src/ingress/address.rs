@@ -122,6 +122,10 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
             }
             out::print(&format!("{address} is on node {}", found.holder))
         }
+        "paused" => Err(CliError::Failed(format!(
+            "cannot resume {address}: {}\nhint: {}",
+            found.reason, found.hint
+        ))),
         "refused" => {
             if is_new {
                 remove(client, address).await?;
@@ -142,7 +146,8 @@ async fn wait(client: &Client, address: IpAddr) -> Result<AddressStatus> {
             return Err(CliError::Failed(format!("{address} was removed meanwhile")));
         };
         // After a resume, "unavailable" lasts until the leader has chosen a holder.
-        if matches!(&*found.state, "active" | "refused" | "disabled") || Instant::now() >= deadline
+        if matches!(&*found.state, "active" | "refused" | "paused" | "disabled")
+            || Instant::now() >= deadline
         {
             return Ok(found);
         }

@@ -147,7 +147,12 @@ pub fn add(draft: &mut Draft, new: NewAddress, now: Timestamp) -> Result<()> {
                 old.provider = provider;
                 floating::resume(old, now);
             }
-            Phase::Paused | Phase::Refused => *old = fresh,
+            // The counter tells the checks that the address has been in service.
+            Phase::Paused => {
+                let counter = old.counter;
+                *old = FloatingAddress { counter, ..fresh };
+            }
+            Phase::Refused => *old = fresh,
             Phase::Probing | Phase::Verifying | Phase::Active => old.provider = provider,
         },
     }

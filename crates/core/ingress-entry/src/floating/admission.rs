@@ -36,7 +36,14 @@ fn reports<'a>(state: &'a State, address: &FloatingAddress) -> Vec<(String, &'a 
 }
 
 fn refuse(address: &mut FloatingAddress, reason: &str, now: Timestamp) {
-    enter(address, Phase::Refused, reason, now);
+    // A node that has not connected yet may still serve an address that was paused.
+    let was_paused = address.phase == Phase::Probing && address.counter > 0;
+    let phase = if was_paused {
+        Phase::Paused
+    } else {
+        Phase::Refused
+    };
+    enter(address, phase, reason, now);
     address.holder = None;
 }
 

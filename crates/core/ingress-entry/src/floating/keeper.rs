@@ -88,8 +88,11 @@ struct Rival {
 #[derive(Debug)]
 pub struct Keeper {
     assignment: AddressAssignment,
-    /// When the node was told to stand by.
-    standby_since: Option<Duration>,
+    /// Whether the leader itself has assigned [`Duty::Keep`].
+    is_paused: bool,
+    /// The first step of the current duty, and how long ago that was at the last step.
+    duty_since: Option<Duration>,
+    duty_age: Duration,
     /// The number of announcements or probes for the current duty, and when the next is due.
     sent: u32,
     next_send: Duration,
@@ -107,7 +110,9 @@ impl Keeper {
                 generation: 0,
                 duty: Duty::Keep,
             },
-            standby_since: None,
+            is_paused: false,
+            duty_since: None,
+            duty_age: Duration::ZERO,
             sent: 0,
             next_send: Duration::ZERO,
             rival: None,
@@ -122,6 +127,7 @@ impl Keeper {
 
     /// Takes the leader's last assignment, which may be out of date unless `is_current`.
     pub fn assign(&mut self, mut new: AddressAssignment, is_current: bool) {
+        let is_paused = new.duty == Duty::Keep;
         if !is_current && matches!(new.duty, Duty::Hold | Duty::Accept) {
             new.duty = Duty::Keep;
         }
@@ -130,9 +136,9 @@ impl Keeper {
         }
         if new.duty != self.assignment.duty {
             (self.sent, self.next_send, self.rival) = (0, Duration::ZERO, None);
-            self.standby_since = None;
+            (self.duty_since, self.duty_age) = (None, Duration::ZERO);
         }
-        self.assignment = new;
+        (self.assignment, self.is_paused) = (new, is_paused);
     }
 
     /// Notes that an effect has failed.
@@ -149,6 +155,7 @@ impl Keeper {
     /// Returns the effects that are due, given the claims that arrived since the last step.
     pub fn step(&mut self, seen: Observation, claims: &[Claim], now: Duration) -> Vec<Effect> {
         self.failure.take_if(|(_, until)| *until <= now);
+        self.duty_age = now.saturating_sub(*self.duty_since.get_or_insert(now));
         let is_taken = claims.iter().any(|claim| claim.is_announcement);
         let remove_if = |is_due: bool| match is_due && seen.placement.is_some() {
             true => vec![Effect::Remove],
@@ -158,8 +165,7 @@ impl Keeper {
             Duty::Keep => remove_if(is_taken),
             // Until the successor has announced the address, visitors still arrive here.
             Duty::Standby | Duty::Verify(_) => {
-                let since = *self.standby_since.get_or_insert(now);
-                remove_if(is_taken || now >= since + HANDOVER_TIMEOUT)
+                remove_if(is_taken || self.duty_age >= HANDOVER_TIMEOUT)
             }
             _ if seen.is_own || self.failure.is_some() => Vec::new(),
             Duty::Accept if seen.placement == Some(Placement::Loopback) => Vec::new(),
@@ -211,12 +217,16 @@ impl Keeper {
         effects
     }
 
-    /// Returns the report for the leader, or `None` while the probes have no result.
+    /// Returns the report for the leader, or `None` while the node is still listening.
     pub fn report(&self, seen: Observation) -> Option<AddressReport> {
         let is_standby = matches!(self.duty(), Duty::Standby | Duty::Verify(_));
         let state = match seen.placement {
             _ if seen.is_own => AddressState::Own,
             _ if self.failure.is_some() => AddressState::Failed,
+            // The address may be a leftover that the original cluster announces elsewhere.
+            Some(Placement::Link) if self.is_paused && self.duty_age < HANDOVER_TIMEOUT => {
+                return None;
+            }
             Some(Placement::Link | Placement::Loopback) if !is_standby => AddressState::Holding,
             _ if !seen.is_on_link => AddressState::OffLink,
             _ if self.duty() == Duty::Probe && self.sent <= PROBES => return None,

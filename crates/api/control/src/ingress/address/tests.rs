@@ -242,6 +242,11 @@ fn a_restore_pauses_an_address_and_adding_it_again_repeats_the_checks() {
     assert_eq!(world.status().state, "paused");
     world.add(ADDRESS, None).unwrap();
     assert_eq!(world.status().state, "probing");
+    world.report(2, AddressState::Own);
+    assert_eq!(world.status().state, "paused");
+    assert!(world.status().reason.contains("is an address of node"));
+    world.report(3, AddressState::Holding);
+    assert_eq!(world.status().state, "active");
 }
 
 #[test]

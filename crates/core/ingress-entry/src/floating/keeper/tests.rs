@@ -120,6 +120,18 @@ fn a_former_holder_keeps_the_address_until_its_successor_announces_it() {
 }
 
 #[test]
+fn a_paused_address_is_reported_only_if_nobody_else_announces_it() {
+    let mut machine = Machine::holding();
+    machine.disconnect();
+    assert_eq!(machine.report().state, AddressState::Holding);
+    machine.assign(Duty::Keep);
+    assert_eq!(machine.run(9, None), []);
+    assert_eq!(machine.keeper.report(machine.seen), None);
+    machine.run(2, None);
+    assert_eq!(machine.report().state, AddressState::Holding);
+}
+
+#[test]
 fn a_holder_restores_an_address_that_was_removed_or_misplaced() {
     let mut machine = Machine::holding();
     machine.seen.placement = None;
