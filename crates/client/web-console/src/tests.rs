@@ -9,7 +9,7 @@ use wire::api;
 use wire::swarm::v1 as pb;
 
 use crate::login::Login;
-use crate::pages::routes::Ingress;
+use crate::pages::routes::{self, Ingress};
 use crate::pages::volumes::Storage;
 use crate::pages::{
     Snapshot, cluster, operations, problems, releases, services, settings, stacks, tasks, volumes,
@@ -186,6 +186,32 @@ fn a_route_is_ok_only_while_it_answers() {
     assert_eq!(state(|i| i.routes[0].ready_tasks = 0), "no ready task");
     assert_eq!(state(|i| i.status.nodes.clear()), "no entry node");
     assert_eq!(state(|i| i.routes[0].problem = "x".into()), "problem");
+}
+
+#[test]
+fn the_routes_page_says_who_holds_an_address_and_which_names_are_protected() {
+    let mut ingress = ingress("web");
+    let html = |ingress: &Ingress| routes::list(&sample("web"), ingress).render().unwrap();
+    assert!(!html(&ingress).contains("No floating address"));
+    ingress.status.unprotected_hosts = vec!["a.test".into()];
+    ingress.status.unprotected_count = 3;
+    ingress.status.addresses.push(pb::AddressStatus {
+        state: "active".into(),
+        holder: "m2".into(),
+        ..<_>::default()
+    });
+    ingress.status.dns_zones.push(pb::DnsZone {
+        paused: true,
+        names: vec![pb::DnsName {
+            addresses: vec!["198.18.0.1".into()],
+            ..<_>::default()
+        }],
+        ..<_>::default()
+    });
+    let html = html(&ingress);
+    for text in ["a.test and 2 more", "/node?id=m2", "198.18.0.1", ">paused<"] {
+        assert!(html.contains(text), "{text}: {html}");
+    }
 }
 
 #[test]

@@ -10,13 +10,60 @@ pub(super) fn parts(snapshot: &Snapshot, ingress: &pb::IngressStatus) -> Vec<Par
     let zones = ingress.dns_zones.iter();
     let records = zones.flat_map(|zone| zone_rows(snapshot, zone));
     let head = ("DNS records", "Name,Status,Addresses,Zone,Last change");
-    Vec::from_iter(Table::unless_empty(head, records))
+    let records = Table::unless_empty(head, records);
+    let addresses = ingress.addresses.iter().map(|a| address_row(snapshot, a));
+    let head = (
+        "Floating addresses",
+        "Address,Status,Holder,Standby,Provider,Last change",
+    );
+    let addresses = Table::unless_empty(head, addresses);
+    let all = [unprotected(ingress), addresses, records];
+    all.into_iter().flatten().collect()
+}
+
+/// Warns of the sites whose name depends on one machine.
+fn unprotected(ingress: &pb::IngressStatus) -> Option<Part> {
+    let (hosts, listed) = (&ingress.unprotected_hosts, ingress.unprotected_hosts.len());
+    let more = match (ingress.unprotected_count as usize).saturating_sub(listed) {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let text = format!(
+        "No floating address or managed DNS record protects {}{more}. If the machine that such a \
+         name points to fails, its visitors do not reach another one.\nSee `swarmctl ingress \
+         address add --help`.",
+        hosts.join(", ")
+    );
+    (listed > 0).then_some(Part::Banner(tone::WARN, text))
+}
+
+fn address_row(snapshot: &Snapshot, address: &pb::AddressStatus) -> Vec<Cell> {
+    let tone = match address.state.as_str() {
+        "active" if address.problem.is_empty() => tone::GOOD,
+        "moving" | "probing" | "verifying" => tone::BUSY,
+        "unavailable" | "refused" => tone::BAD,
+        "disabled" => tone::IDLE,
+        _ => tone::WARN,
+    };
+    let note = format!("{}\n{}", address.problem, address.hint);
+    let provider = match address.provider.as_str() {
+        "" => "announced on its link",
+        name => name,
+    };
+    vec![
+        Cell::styled("mono strong", &address.address),
+        Cell::badge(tone, &address.state).note(note.trim()),
+        Cell::link(&address.holder, "node", &address.holder),
+        Cell::text(address.standby.join(", ")),
+        Cell::text(provider),
+        snapshot.ago(address.changed_at_ns).note(&address.reason),
+    ]
 }
 
 /// Returns a row for each name of a zone, or one for the zone if it has none.
 fn zone_rows(snapshot: &Snapshot, zone: &pb::DnsZone) -> Vec<Vec<Cell>> {
     let of_zone = || Cell::text(&zone.name).note(&zone.provider);
-    let trouble = match (zone.paused, zone.problem.is_empty()) {
+    let of_all = match (zone.paused, zone.problem.is_empty()) {
         (true, _) => Some(Cell::badge(tone::WARN, "paused").note(&zone.problem)),
         (_, false) => Some(Cell::badge(tone::BAD, "problem").note(&zone.problem)),
         _ => None,
@@ -26,15 +73,15 @@ fn zone_rows(snapshot: &Snapshot, zone: &pb::DnsZone) -> Vec<Vec<Cell>> {
             true => "no routed host",
             false => "certificates only",
         };
-        let state = trouble.unwrap_or_else(|| Cell::badge(tone::IDLE, idle));
+        let state = of_all.unwrap_or_else(|| Cell::badge(tone::IDLE, idle));
         let none = || Cell::text("");
         let name = Cell::styled("strong", &zone.name);
         return vec![vec![name, state, none(), of_zone(), none()]];
     }
     let row = |name: &pb::DnsName| {
-        let state = match &trouble {
+        let state = match &of_all {
             _ if !name.problem.is_empty() => Cell::badge(tone::BAD, "problem").note(&name.problem),
-            Some(trouble) => trouble.clone(),
+            Some(state) => state.clone(),
             None if name.unrouted_at_ns > 0 => Cell::badge(tone::IDLE, "no route"),
             None if name.addresses.is_empty() => Cell::badge(tone::BUSY, "pending"),
             None => Cell::badge(tone::GOOD, "managed"),
