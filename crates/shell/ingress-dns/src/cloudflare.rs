@@ -119,8 +119,10 @@ impl Cloudflare {
                 json!({"deletes": Vec::from_iter(matching.map(|r| json!({"id": r.id})))})
             }
         };
-        let mut lists = batch.as_object().into_iter().flat_map(|all| all.values());
-        if lists.all(|list| list.as_array().is_some_and(Vec::is_empty)) {
+        if ["deletes", "patches", "posts"]
+            .iter()
+            .all(|list| batch[list][0].is_null())
+        {
             return Ok(());
         }
         let path = format!("/zones/{}/dns_records/batch", self.zone().await?.id);

@@ -264,7 +264,7 @@ pub(super) fn status(state: &State) -> Vec<pb::DnsZone> {
 pub(crate) fn problems(state: &State) -> impl Iterator<Item = (&str, String)> {
     let ingress = state.enabled_ingress();
     let zones = ingress.into_iter().flat_map(|row| &row.dns_zones);
-    zones.filter_map(|zone| {
+    zones.filter_map(move |zone| {
         let mut own = zone.names.iter().filter(|(_, n)| !n.addresses.is_empty());
         let of_name = own.find(|(_, name)| !name.problem.is_empty());
         let of_name = of_name.map(|(host, name)| format!("{host}: {}", name.problem));

@@ -223,7 +223,10 @@ impl Round<'_> {
                 && self.has_passed(name.changed_at, WRITE_PAUSE)
                 && self.has_passed(attempted_at, WRITE_PAUSE)
             {
-                if is_change { &mut changes } else { &mut audits }.push(intent);
+                match is_change {
+                    true => changes.push(intent),
+                    false => audits.push(intent),
+                }
             }
         }
         // Names that visitors already use come first.

@@ -92,7 +92,7 @@ impl Pool {
         let open = || self.members.iter().filter(|(_, member)| member.is_open());
         let steady = open().filter(|(address, member)| {
             let is_settled = member.settles_at(now).is_some_and(|at| at <= now);
-            published.contains(address) || (is_settled && member.is_connected)
+            published.contains(*address) || (is_settled && member.is_connected)
         });
         let steady: BTreeSet<_> = steady.map(|(address, _)| *address).collect();
         if !steady.is_empty() {
