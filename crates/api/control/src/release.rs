@@ -99,6 +99,10 @@ fn close(release: &mut Release, state: ReleaseState, now: Timestamp) {
     (release.state, release.finished_at) = (state, now);
     for Member { spec, before, .. } in &mut release.members {
         (*spec, *before) = (spec.as_ref().map(registry_login::hidden), None);
+        // A rollback must not stop a service that was stopped by hand at the time.
+        if let Some(spec) = spec.as_mut().filter(|spec| spec.options.stopped.is_some()) {
+            Arc::make_mut(spec).options.stopped = None;
+        }
     }
 }
 

@@ -25,7 +25,6 @@ use rpc::v1::networks_client::NetworksClient;
 use rpc::v1::node_loss_client::NodeLossClient;
 use rpc::v1::overview_client::OverviewClient;
 use rpc::v1::releases_client::ReleasesClient;
-use rpc::v1::releases_client::ReleasesClient;
 use rpc::v1::scaling_client::ScalingClient;
 use rpc::v1::usage_client::UsageClient;
 use rpc::v1::users_client::UsersClient;

@@ -25,6 +25,7 @@ pub(super) fn runs_once(state: &State, service: &Service) -> bool {
     let tasks = || state.tasks().of_service(service.id);
     let restart = service.spec.task.restart.as_ref();
     restart.is_some_and(|restart| restart.condition != RestartCondition::Any)
+        && service.spec.options.stopped.is_none()
         && tasks().any(|task| task.status.has_finished())
         && !tasks().any(|task| task.is_runnable() && !task.status.state.is_terminal())
 }

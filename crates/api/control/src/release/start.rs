@@ -7,6 +7,7 @@ use cluster_state::{Action, Draft, Key, Record, State};
 use types::id::ReleaseId;
 use types::level::RELEASES;
 use types::naming::STACK_LABEL;
+use types::one_off::OneOff;
 use types::release::{
     Member, MemberAction, MemberState, Origin, Policy, RELEASE_BYTES_MAX, RELEASES_KEPT, Release,
     ReleaseState,
@@ -107,7 +108,7 @@ pub(super) fn printable(text: &str) -> String {
 fn services_of<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
     state.services().iter().filter(move |service| {
         let label = service.spec.annotations.labels.get(STACK_LABEL);
-        label.is_some_and(|label| label == stack)
+        label.is_some_and(|label| label == stack) && OneOff::of(&service.spec).is_none()
     })
 }
 
