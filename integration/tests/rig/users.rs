@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use integration::{Role, program_or_skip};
 
 use crate::support::empty_cluster;
@@ -162,5 +162,55 @@ services:
     let private = "build.swarmd.internal/crm-web";
     let refused = run("ci", &format!("{create}2 {private} || true"))?;
     assert!(refused.contains("does not belong"), "{refused}");
+    Ok(())
+}
+
+/// Returns the shell block of the guide that contains a text.
+fn from_guide(text: &str) -> Result<&'static str> {
+    let guide = include_str!("../../../docs/guides/users.md");
+    let blocks = guide.split("```sh\n").skip(1);
+    let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
+    blocks
+        .find(|block| block.contains(text))
+        .context("no block")
+}
+
+#[test]
+#[ignore = "soak: builds images on hosts"]
+fn the_pipeline_of_the_manual_builds_and_deploys_after_one_command() -> Result<()> {
+    let Some(mut cluster) = empty_cluster(1)? else {
+        return Ok(());
+    };
+    cluster.form(1, 0)?;
+    let dir = cluster.dir().join("shop");
+    fs::create_dir(&dir)?;
+    let project =
+        "services: {web: {build: ., stop_signal: SIGKILL, x-routes: ['a.example.com:80']}}";
+    fs::write(dir.join("compose.yaml"), project)?;
+    let (rig, program) = (cluster.rig()?, cluster.ctl_command(0, &[]));
+    let run = |variable: &str, script: &str| {
+        let (dir, program) = (dir.display(), program.get_program().display());
+        let script = format!(
+            "cd {dir}; export DOCKER_BUILDKIT=0 {variable}
+            swarmctl() {{ {program} \"$@\"; }}\n{script}"
+        );
+        rig.on(1, &["sh", "-ec", &script])
+    };
+    let admin = format!("SWARM_SOCKET={}", cluster.node(0).socket.display());
+    fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
+    run(&admin, "swarmctl compose up -d")?;
+
+    let token = run(&admin, from_guide("--token")?)?;
+    let token = format!("SWARMCTL_TOKEN={}", token.trim());
+    let script = from_guide("SWARMCTL_HOST")?.replace("m1.example.com", "127.0.0.1");
+    fs::write(dir.join("Dockerfile"), format!("{DOCKERFILE}ENV V=second"))?;
+    run(&token, &script)?;
+    let version = run(&admin, "swarmctl exec shop_web sh -c 'echo $V'")?;
+    assert_eq!(version, "second\n");
+
+    let broken = "FROM busybox\nCMD echo no such module; exit 3";
+    fs::write(dir.join("Dockerfile"), broken)?;
+    let log = run(&token, &format!("! ({script}) 2>&1"))?;
+    assert!(log.contains("exit code 3\n  | no such module\n"), "{log}");
     Ok(())
 }

@@ -199,7 +199,7 @@ fn suggested_equivalents_of_docker_commands_work() -> Result<()> {
             &stack,
             "service create",
         ),
-        ("up", advice("swarmctl stack deploy"), &stack, "shop_db"),
+        ("up", advice("swarmctl compose up"), "--help", "--build"),
     ] {
         let stderr = ctl(cluster, docker_command)?.refused(2)?;
         let args: Vec<_> = args.split_whitespace().collect();
