@@ -15,6 +15,7 @@ mod compose;
 mod console;
 mod daemon;
 mod deploy_output;
+mod daily;
 mod dev;
 mod disks;
 mod doctor;

@@ -11,6 +11,7 @@ mod compose;
 mod connections;
 mod console;
 mod containers;
+mod daily;
 mod data_differential;
 mod doctor;
 mod encryption;

@@ -1,6 +1,7 @@
 """A registry on this host's loopback with the images app:1 to app:4: busybox and 20 MB of zeros.
 
 app:multi is an index of app:1 and an image for s390x.
+app:latest is the image whose tag is in the file /run/latest.
 Layers are held back while /run/hold exists. Returns once it listens, and ends with the host.
 """
 
@@ -78,6 +79,9 @@ class Registry(http.server.BaseHTTPRequestHandler):
             if self.is_config():
                 break
             time.sleep(0.1)
+        if os.path.exists("/run/latest"):
+            with open("/run/latest") as tag:
+                content["latest"] = content[tag.read().strip()]
         found = content.get(self.path.rsplit("/", 1)[1])
         error = {"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}
         body = found or json.dumps(error).encode()

@@ -81,9 +81,10 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 8] = [
+const COMPOSE_MODULES: [&str; 9] = [
     "applications",
     "compose",
+    "daily",
     "images",
     "one_machine",
     "rollout",

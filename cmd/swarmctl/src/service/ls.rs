@@ -87,6 +87,7 @@ struct ServiceRow {
     ports: String,
     labels: String,
     is_paused: bool,
+    is_stopped: bool,
 }
 
 impl ServiceRow {
@@ -110,6 +111,7 @@ impl ServiceRow {
             ports: ports.join(", "),
             labels: labels.join(","),
             is_paused: is_paused(service),
+            is_stopped: spec.is_some_and(|spec| options::read(spec).0.stopped.is_some()),
         }
     }
 }
@@ -160,6 +162,7 @@ fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
     let (running, desired) = (status.running_tasks, status.desired_tasks);
     let max_per_node = service.max_per_node;
     match &service.mode {
+        _ if service.is_stopped => format!("{running}/{desired} (stopped)"),
         Some(Mode::ReplicatedJob(job)) => {
             let (completed, total) = (status.completed_tasks, job.total_completions);
             format!("{running}/{desired} ({completed}/{total} completed)")

@@ -235,6 +235,8 @@ fn set_option(options: &mut ServiceOptions, key: &str, value: &str) -> Result<bo
         "affinity" => options.affinities.push(value.to_owned()),
         "depends-on" => options.depends_on.push(value.parse()?),
         "job-deadline" => options.job_deadline = Some(duration(value)?),
+        "stop" => options.stopped = Some(<_>::default()),
+        "start" => options.stopped = None,
         "rebalance" => options.rebalance = value.parse()?,
         _ => return Ok(false),
     }

@@ -6,6 +6,7 @@ mod errors;
 mod escalation;
 mod histories;
 mod host_paths;
+mod inside_tasks;
 mod nodes;
 mod project_data;
 mod quota;

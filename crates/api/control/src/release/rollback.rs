@@ -148,6 +148,8 @@ fn restored(
     let service = service_named(state, &wanted.name);
     let mut spec = ServiceSpec::clone(spec);
     keep_replicas(service.map(|service| &*service.spec), &mut spec);
+    // A rollback neither stops nor starts a service.
+    spec.options.stopped = service.and_then(|service| service.spec.options.stopped);
     let is_settled = service.is_some_and(|service| {
         let update = service.update_status.as_ref();
         is_same(&service.spec, &spec) && update.is_none_or(|status| status.state.is_over())

@@ -1,0 +1,131 @@
+//! `compose stop`, `start`, `restart`, `run` and `ls`, as far as they need no engine.
+
+use anyhow::Result;
+use integration::{Cluster, Output};
+
+use crate::commands::{assert_has, ctl};
+
+const PROJECT: &str = "
+name: shop
+x-quick: &quick {update_config: {monitor: 1ms}}
+services:
+  db: {image: a, deploy: *quick}
+  web:
+    image: a
+    deploy: {<<: *quick, replicas: 2}
+    depends_on: {db: {condition: service_started, restart: true}}
+  agent: {image: a, deploy: {<<: *quick, mode: global}}
+  report: {image: a, deploy: {mode: replicated-job, x-schedule: {cron: '@yearly'}}}
+";
+
+fn compose(cluster: &Cluster, line: &str) -> Result<Output> {
+    let file = cluster.dir().join("compose.yaml");
+    ctl(cluster, &format!("compose -f {} {line}", file.display()))
+}
+
+fn deployed() -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    std::fs::write(cluster.dir().join("compose.yaml"), PROJECT)?;
+    compose(&cluster, "up -d --pull never")?.ok()?;
+    Ok(cluster)
+}
+
+fn status(cluster: &Cluster) -> Result<String> {
+    compose(cluster, "ls -a --format={{.Status}}")?.ok()
+}
+
+#[test]
+fn a_stopped_project_keeps_its_replica_counts_and_raises_no_alert() -> Result<()> {
+    let cluster = &deployed()?;
+    ctl(cluster, "service scale shop_web=3")?.ok()?;
+    assert_has(
+        compose(cluster, "stop --dry-run")?.err,
+        "would stop service shop_db",
+    );
+    assert_eq!(status(cluster)?, "running(5)\n");
+    let stopped = compose(cluster, "stop")?.err;
+    assert!(
+        stopped.find("shop_web") < stopped.find("shop_db"),
+        "{stopped}"
+    );
+    assert_eq!(status(cluster)?, "exited(5)\n");
+    assert_eq!(compose(cluster, "ls -q")?.ok()?, "");
+    assert!(!ctl(cluster, "alert ls")?.out.contains("shop_"));
+    assert_has(ctl(cluster, "service ls")?.ok()?, "(stopped)");
+
+    compose(cluster, "start web")?.ok()?;
+    assert_eq!(status(cluster)?, "exited(1), running(4)\n");
+    compose(cluster, "stop db")?.ok()?;
+    compose(cluster, "up -d --pull never")?.ok()?;
+    assert_eq!(status(cluster)?, "running(4)\n");
+    assert!(!ctl(cluster, "service ls")?.ok()?.contains("(stopped)"));
+    Ok(())
+}
+
+#[test]
+fn a_rollback_never_stops_a_service() -> Result<()> {
+    let cluster = &deployed()?;
+    compose(cluster, "stop agent")?.ok()?;
+    let changed = PROJECT.replace("db: {image: a", "db: {image: b");
+    std::fs::write(cluster.dir().join("compose.yaml"), &changed)?;
+    compose(cluster, "up -d --pull never db")?.ok()?;
+    std::fs::write(
+        cluster.dir().join("compose.yaml"),
+        changed.replace("image: b", "image: c"),
+    )?;
+    compose(cluster, "up -d --pull never")?.ok()?;
+    compose(cluster, "rollback")?.ok()?;
+    assert_eq!(status(cluster)?, "running(4)\n");
+    Ok(())
+}
+
+#[test]
+fn a_restart_includes_the_dependents_that_ask_for_it() -> Result<()> {
+    let cluster = &deployed()?;
+    let tasks = || ["db", "web", "agent"].map(|name| compose(cluster, &format!("ps -q {name}")));
+    for (line, expected) in [
+        ("restart db", [true, true, false]),
+        ("restart --no-deps -t 1 db", [true, false, false]),
+    ] {
+        let before = tasks();
+        compose(cluster, line)?.ok()?;
+        for ((old, new), is_replaced) in before.into_iter().zip(tasks()).zip(expected) {
+            assert_eq!(old?.ok()? != new?.ok()?, is_replaced, "{line}");
+        }
+    }
+    assert_eq!(status(cluster)?, "running(4)\n");
+    Ok(())
+}
+
+#[test]
+fn a_one_off_command_changes_no_service_and_is_no_part_of_the_project() -> Result<()> {
+    let cluster = &deployed()?;
+    let tasks = compose(cluster, "ps -q")?.ok()?;
+    let edited = PROJECT.replace("image: a", "image: b");
+    std::fs::write(cluster.dir().join("compose.yaml"), edited)?;
+    let job = compose(cluster, "run -d --pull never -e A=1 web migrate")?.ok()?;
+    assert!(
+        job.starts_with("shop_web-run-") && job.lines().count() == 1,
+        "{job}"
+    );
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+    assert_has(
+        ctl(cluster, &format!("service inspect --format {format} {job}"))?.ok()?,
+        "b",
+    );
+    assert_eq!(compose(cluster, "ps -q")?.ok()?, tasks);
+
+    let deploy = compose(cluster, "up -d --pull never --remove-orphans")?;
+    assert!(!(deploy.out + &deploy.err).contains("-run-"));
+    compose(cluster, "rollback")?.ok()?;
+    assert_has(ctl(cluster, "service ls")?.ok()?, job.trim());
+    assert_has(
+        compose(cluster, "run -v ./out:/out web")?.refused(2)?,
+        "stay on its node",
+    );
+    compose(cluster, "run --dry-run web")?.refused(2)?;
+    compose(cluster, "down -t 1")?.ok()?;
+    assert_eq!(ctl(cluster, "service ls -q")?.ok()?, "");
+    Ok(())
+}
