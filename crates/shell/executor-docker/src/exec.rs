@@ -56,7 +56,6 @@ pub(crate) async fn run(
         cmd: Some(command.args),
         user: some(command.user),
         working_dir: some(command.dir),
-        ..ExecConfig::default()
     };
     let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
