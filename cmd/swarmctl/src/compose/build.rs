@@ -66,7 +66,7 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
         let target = platform.map(|it| format!(" for {it}, the platform of the nodes"));
         let target = target.unwrap_or_default();
         out::note(&format!("building image {}{target}", service.image));
-        docker_build(&service.image, build, platform)?;
+        docker_build(&service.image, build, platform).await?;
         // The next build may start from this image, so the tag cannot wait for the end.
         let image = &service.image;
         let is_exposed = match exposure(client, image).await? {
@@ -216,7 +216,7 @@ async fn is_available(
     Ok(pin::is_in_registry(client, &service.image, builds.with_registry_auth).await)
 }
 
-fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
+async fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
     let mut command = Command::new("docker");
     command
         .arg("build")
@@ -234,7 +234,13 @@ fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Resu
         format!("\nhint: to run the steps of a build for {platform}, this machine needs QEMU")
     });
     let hint = hint.unwrap_or_default();
-    match child.wait().map_err(push::no_docker)? {
+    // The runtime has one thread, which must keep renewing the lease of the deploy.
+    let ended = tokio::task::spawn_blocking(move || child.wait()).await;
+    match ended
+        .map_err(std::io::Error::other)
+        .flatten()
+        .map_err(push::no_docker)?
+    {
         status if status.success() => Ok(()),
         status => Err(CliError::Failed(format!(
             "cannot build image {image}: docker build ended with {status}; nothing was \

@@ -21,6 +21,7 @@ pub mod release;
 mod remove;
 mod replace;
 mod report;
+mod rollout;
 mod seeds;
 mod sequence;
 mod take_over;

@@ -373,6 +373,9 @@ impl Plan {
                 keep_resolution(before, &mut spec);
             }
         }
+        if self.options.dialect == Dialect::Compose && !service.has_update_policy {
+            crate::rollout::set_default(&mut spec, deployed);
+        }
         Ok(spec)
     }
 

@@ -13,7 +13,8 @@ pub fn starts_first_by_default(spec: &ServiceSpec) -> bool {
     labels.any(|key| key.starts_with(LABEL_PREFIX)) && may_overlap(spec)
 }
 
-fn may_overlap(spec: &ServiceSpec) -> bool {
+/// Returns whether two tasks of a slot can run side by side.
+pub fn may_overlap(spec: &ServiceSpec) -> bool {
     let Some(task) = &spec.task else {
         return false;
     };

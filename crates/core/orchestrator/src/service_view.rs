@@ -271,7 +271,14 @@ impl<'a> ServiceView<'a> {
             UpdateState::RollbackStarted | UpdateState::RollbackPaused
         );
         let config = if back { spec.rollback } else { spec.update };
-        config.unwrap_or_default()
+        let mut config = config.unwrap_or_default();
+        // The parallelism was chosen for an update that keeps the old tasks running.
+        if config.order == UpdateOrder::StartFirst
+            && volume_claims::has_image_volumes(self.view, spec)
+        {
+            config.parallelism = 1;
+        }
+        config
     }
 
     /// Whether a replacement runs before the old task stops. It never does on a volume that only

@@ -109,6 +109,8 @@ pub struct Service {
     pub is_attached: bool,
     /// Whether the file asks to pause or continue after a failure, instead of a rollback.
     pub keeps_failure: bool,
+    /// Whether the file has an `update_config` or a `rollback_config`.
+    pub has_update_policy: bool,
     /// The flags of `service create` that give the same spec, for display.
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,

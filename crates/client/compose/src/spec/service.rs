@@ -193,6 +193,9 @@ impl Builder<'_> {
             spec,
             pull: self.pull,
             is_attached: self.field.boolean_of("attach", true).unwrap_or(true),
+            has_update_policy: ["/deploy/update_config", "/deploy/rollback_config"]
+                .iter()
+                .any(|path| self.field.value.pointer(path).is_some()),
             keeps_failure: (self.policies.update.failure_action.as_ref())
                 .is_some_and(|action| action != "rollback"),
             flags: self.flags,

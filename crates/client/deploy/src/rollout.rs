@@ -1,0 +1,57 @@
+//! The update policy of a replicated service whose compose file has none.
+//!
+//! Replacing one replica after another costs one monitor period for each. Starting the new tasks
+//! beside the old ones costs one period for all, and the old ones serve until it has passed.
+
+use docker_cli::flags::policy::Policy;
+use wire::api::ServiceSpec;
+use wire::api::service_spec::Mode;
+
+use crate::plan::container;
+use crate::preserve::normalized;
+
+/// The number of replicas that are replaced together, which bounds the extra memory.
+const PARALLELISM: u64 = 4;
+
+/// The run options that give a task something of which its node has only one.
+const EXCLUSIVE_OPTIONS: [&str; 3] = ["network-mode", "device", "gpus"];
+
+/// Returns whether a service tolerates extra tasks. One with a single replica may rely on being
+/// alone, and one with reservations may find no room.
+fn may_surge(spec: &ServiceSpec) -> bool {
+    let (Some(task), Some(container)) = (&spec.task, container(spec)) else {
+        return false;
+    };
+    let has_option = |flag| container.labels.contains_key(&run_options::label(flag));
+    let is_on_host = task.networks.iter().any(|network| network.target == "host");
+    let reserves = task.resources.iter().any(|r| r.reservations.is_some());
+    matches!(&spec.mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
+        && docker_json::order::may_overlap(spec)
+        && normalized(spec).is_some_and(|spec| spec.options.affinities.is_empty())
+        && !EXCLUSIVE_OPTIONS.into_iter().any(has_option)
+        && !is_on_host
+        && !reserves
+}
+
+/// Lets the replicas of a service be replaced together. The policy alone is no reason to update a
+/// deployed service, so one that lacks it gets it with its next new tasks.
+pub(crate) fn set_default(spec: &mut ServiceSpec, deployed: Option<&ServiceSpec>) {
+    if !may_surge(spec) {
+        return;
+    }
+    let policy = Policy {
+        parallelism: Some(PARALLELISM),
+        order: Some("start-first".to_owned()),
+        ..Policy::default()
+    };
+    let mut new = spec.clone();
+    policy.apply(&mut new.update);
+    policy.apply(&mut new.rollback);
+    let is_due = |deployed| {
+        let specs = normalized(deployed).zip(normalized(&new));
+        specs.is_none_or(|(old, new)| old.update == new.update || old.task != new.task)
+    };
+    if deployed.is_none_or(is_due) {
+        *spec = new;
+    }
+}
