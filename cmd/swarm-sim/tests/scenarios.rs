@@ -103,6 +103,26 @@ fn a_restored_cluster_resumes_an_address_that_one_of_its_nodes_holds() {
 }
 
 #[test]
+fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
+    let text = scenario!(releases_end_whole_despite_new_leaders_and_lost_nodes);
+    let marks = run(text, text);
+    let outcomes = [
+        "a release is deployed",
+        "a release is rolled back",
+        "a release is interrupted",
+        "a rollback keeps an upgraded database",
+    ];
+    let counts = outcomes.map(|mark| marks.get(mark).copied().unwrap_or(0));
+    assert_eq!(counts, [4, 3, 1, 1], "{marks:?}");
+    let options = Options {
+        bug: Some(Bug::HalfRollback),
+        ..Options::default()
+    };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("D1"));
+}
+
+#[test]
 fn volume_operations_complete_despite_faults() {
     let text = scenario!(volumes_are_moved_and_restored_under_faults);
     let marks = run(text, text);
@@ -335,6 +355,7 @@ scenarios! {
     nodes_that_were_away_follow_an_update_one_after_another,
     no_duplicate_tasks_when_no_node_fits,
     only_nodes_without_data_that_stay_down_are_removed,
+    releases_end_whole_despite_new_leaders_and_lost_nodes,
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,
     the_root_is_replaced_while_machines_are_away,
     the_unlock_key_changes_while_a_manager_is_off,

@@ -42,6 +42,7 @@ mod project_sources;
 mod recovery;
 mod redeploys;
 mod refusals;
+mod releases;
 mod reserved_names;
 mod restores;
 mod roles;

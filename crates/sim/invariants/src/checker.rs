@@ -7,7 +7,7 @@ use cluster_state::{Change, Commit, Diff, State};
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
 use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
 
-use crate::{Verdict, access, must, networks, services, slots, stops, tasks, volumes};
+use crate::{Verdict, access, must, networks, releases, services, slots, stops, tasks, volumes};
 
 /// O8: the maximum number of tasks created per slot and minute. A crash loop creates one per
 /// second, and the rest allows for operators and lost nodes.
@@ -42,6 +42,7 @@ pub struct Checker {
     starts_first: BTreeMap<ServiceId, Option<Timestamp>>,
     /// The start time and state version of each service's latest update.
     pub(crate) updates: BTreeMap<ServiceId, (Timestamp, u64)>,
+    interference: releases::Interference,
     /// Creations in the last minute, by slot.
     creations: BTreeMap<(ServiceId, SlotKey), VecDeque<Creation>>,
 }
@@ -64,11 +65,12 @@ impl Checker {
     /// The first invariant that does not hold.
     pub fn check(&mut self, around: (&State, &State), commit: &Commit, now: Timestamp) -> Verdict {
         let (before, after) = around;
+        self.interference.check(around, commit)?;
         for change in &commit.changes {
             networks::check(after, change)?;
             match change {
                 Change::Service(diff) => {
-                    services::check(after, diff)?;
+                    services::check(after, diff, releases::is_of_release(commit))?;
                     if let Some(service) = &diff.new {
                         self.service(service, commit.version, now);
                     }

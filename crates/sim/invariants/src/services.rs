@@ -8,14 +8,17 @@ use types::{Service, ServiceSpec};
 
 use crate::{Verdict, must};
 
-/// Checks one change of a service, given the state after its transaction.
-pub(crate) fn check(after: &State, diff: &Diff<Service>) -> Verdict {
+/// Checks one change of a service, given the state after its transaction. A release may roll
+/// back to any spec, which D1 checks.
+pub(crate) fn check(after: &State, diff: &Diff<Service>, is_of_release: bool) -> Verdict {
     let Some(new) = &diff.new else {
         return Ok(());
     };
     ports_are_unique(after, new)?;
     if let Some(old) = &diff.old {
-        rollback_restores_spec(old, new)?;
+        if !is_of_release {
+            rollback_restores_spec(old, new)?;
+        }
         start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }

@@ -190,6 +190,8 @@ bugs! {
     ForgetOnRestore,
     /// Nodes do not store the generations of their copies.
     ForgetGenerations,
+    /// The rollback of a release forgets one of its services.
+    HalfRollback,
     /// A floating address returns to a former holder.
     FailBack,
     /// A floating address stays on a holder that is no longer eligible.

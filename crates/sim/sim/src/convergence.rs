@@ -117,6 +117,7 @@ impl World {
 
     /// Checks that the healed cluster converges, becomes idle, accepts writes and has lost nothing.
     pub(crate) fn check_liveness(&mut self) -> Verdict {
+        self.await_releases()?;
         let end = self.now + CONVERGED_WITHIN;
         self.run_until(self.now + AWAKE)?;
         loop {

@@ -56,6 +56,7 @@ impl World {
                 );
                 self.mark_if(old.role != new.role, "role of a node changes");
             }
+            Change::Release(diff) => self.mark_release(diff),
             Change::Operation(diff) => self.operation_changed(diff),
             Change::Claim(diff) => self.claim_changed(diff),
             _ => {}

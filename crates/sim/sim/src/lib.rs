@@ -21,6 +21,7 @@ mod manager;
 mod operator;
 mod oracle;
 mod queue;
+mod releases;
 mod run;
 mod script;
 mod security;

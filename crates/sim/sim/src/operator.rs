@@ -115,6 +115,7 @@ impl World {
                 self.start_operation(at, step)
             }
             Act::AddAddress => self.add_address(at, step),
+            Act::Deploy | Act::RollBackRelease => self.release(at, step),
             Act::RotateTrafficKeys => self.rotate_traffic_keys(at),
             Act::RemoveDownNodes | Act::ShortenCertificates => self.set_limit(at, step),
             Act::Rotate => self.rotate_tokens(at, &mut rng),

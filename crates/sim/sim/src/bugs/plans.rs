@@ -26,7 +26,23 @@ pub(crate) fn corrupt_plan(
         StageKind::Scheduler if bug == Bug::Overbook => overbook(plan, head),
         StageKind::Scheduler if bug == Bug::LeaveVolume => pinning::leave(plan, head),
         StageKind::Reaper => reaper(plan, head, bug),
+        StageKind::ReleaseKeeper if bug == Bug::HalfRollback => forget_a_rollback(plan),
         _ => {}
+    }
+}
+
+/// Leaves out the last of several services that a step rolls back.
+fn forget_a_rollback(plan: &mut Plan) {
+    let is_rollback = |action: &Action| {
+        matches!(action, Action::Update(Object::Service(service))
+            if service.update_status.iter().any(|s| s.state == UpdateState::RollbackStarted))
+    };
+    for actions in plan.steps.iter_mut().map(|step| &mut step.actions) {
+        let first = actions.iter().position(is_rollback);
+        let last = actions.iter().rposition(is_rollback);
+        if let Some(last) = last.filter(|last| Some(*last) != first) {
+            actions.remove(last);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_state::{Draft, Plan, State};
 use consensus::{Chains, ProposalId, Role};
 use leadership::member::announced;
-use leadership::stages::{self, StageKind};
+use leadership::stages::StageKind;
 use pki::rotation::Rotator;
 use types::{Entropy, Timestamp};
 
@@ -122,7 +122,7 @@ impl World {
             autoscaler: <_>::default(),
             down_nodes: <_>::default(),
             shortening: <_>::default(),
-            pipeline: Pipeline::new(Arc::new(stages::create), state, now),
+            pipeline: Pipeline::new(Arc::new(control::release::stages), state, now),
             wake_at: Some(Timestamp::ZERO),
             busy: false,
             due: None,

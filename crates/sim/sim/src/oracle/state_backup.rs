@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use cluster_state::{Draft, Key, State};
 use control::recovery::{self, ClusterAlive, has_quorum};
 use invariants::{Checker, Violation};
+use types::release::Release;
 use types::{Node, NodeId, NodeRole, Timestamp};
 use wire::state_backup::{self, Header};
 use wire::swarm::v1 as pb;
@@ -83,6 +84,20 @@ impl Backup {
             .filter(|o| o.is_active())
         {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
+        }
+        for release in self
+            .cluster_state
+            .releases()
+            .iter()
+            .filter(|r| r.is_active())
+        {
+            let ended = restored
+                .releases()
+                .get(release.id)
+                .filter(|r| !r.is_active());
+            let mut ended = Release::clone(ended.ok_or_else(|| broken("a release resumes"))?);
+            ended.meta = release.meta;
+            control::crud::update(&mut expected, ended, State::releases).map_err(broken)?;
         }
         control::volume::generations::begin_epoch(&mut expected).map_err(broken)?;
         control::ingress::dns::pause(&mut expected).map_err(broken)?;

@@ -1,4 +1,4 @@
-//! Rare maintenance operations: CA and key rotations, backups, restores and volume moves.
+//! Rare maintenance operations: CA and key rotations, backups, restores, volume moves and releases.
 //!
 //! Each takes only seconds, so random faults would seldom hit one. They are scheduled as episodes
 //! that include their own faults.
@@ -79,6 +79,19 @@ const ADDRESSES: &[Part] = &[
     (Act::Heal, 10_000, 20_000, 0),
 ];
 
+/// Releases, each hit by a fault while it is deployed or undone.
+const RELEASES: &[Part] = &[
+    (Act::Deploy, 10_000, 0, 0),
+    (Act::Deploy, 10_000, 50_000, 0),
+    (Act::CrashManager, 5_000, 8_000, 5_000),
+    (Act::RebootNode, 4_000, 8_000, 30_000),
+    (Act::Deploy, 10_000, 40_000, 0),
+    (Act::Transfer, 5_000, 10_000, 0),
+    (Act::CutAgent, 3_000, 5_000, 0),
+    (Act::RollBackRelease, 6_000, 40_000, 0),
+    (Act::Heal, 10_000, 5_000, 0),
+];
+
 /// How many seeds in 10,000 have episodes of each kind.
 const SHARE: u64 = 3_000;
 
@@ -91,7 +104,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation].into_iter().chain(all) {
+    for parts in [rotation].into_iter().chain(all).chain([RELEASES]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

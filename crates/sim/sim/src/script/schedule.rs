@@ -191,6 +191,10 @@ acts! {
     RemoveDownNodes = "remove-down-nodes",
     /// Certificates live for `ms` from now on. Every manager must be an agent too.
     ShortenCertificates = "shorten-certificates",
+    /// A stack is deployed as a release. `how` selects what changes, and whether that works.
+    Deploy = "deploy",
+    /// That stack returns to its last good release.
+    RollBackRelease = "roll-back-release",
 }
 
 /// A scheduled fault or action.
