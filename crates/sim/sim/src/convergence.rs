@@ -174,11 +174,7 @@ impl World {
         }
         check_converged(state)?;
         self.check_rebalanced(self.clock(leader))?;
-        self.members_settled()?;
-        self.roots_settled()?;
-        self.keys_settled()?;
-        self.traffic_keys_settled()?;
-        self.addresses_settled()?;
+        self.controllers_settled()?;
         for (at, agent) in self.agents.iter().enumerate() {
             if agent.removed || agent.lost {
                 continue;
@@ -219,6 +215,15 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the leader's controllers have nothing left to do.
+    fn controllers_settled(&self) -> Verdict {
+        self.members_settled()?;
+        self.roots_settled()?;
+        self.keys_settled()?;
+        self.traffic_keys_settled()?;
+        self.addresses_settled()
     }
 
     /// L1: no rebalance is pending. An automatic move can follow once the previous task has passed
