@@ -15,6 +15,8 @@ pub enum Cause {
     NodeUnreachable,
     /// The task did not complete the HTTP/2 handshake.
     NotHttp2,
+    /// The task did not complete the TLS handshake.
+    NotTls,
     /// The connection ended after the request was sent.
     ConnectionClosed,
     /// The connection to the task's node ended after the request was sent.
@@ -25,20 +27,27 @@ pub enum Cause {
     UnexpectedUpgrade,
     /// The client stalled or disconnected while it sent the body.
     RequestBody,
+    /// The service for forward authentication gave no answer in time.
+    AuthUnavailable,
+    /// The route has a key of a later release.
+    UnknownKey,
 }
 
 impl Cause {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 13] = [
         Self::NoTask,
         Self::NotAccepting,
         Self::TaskUnreachable,
         Self::NodeUnreachable,
         Self::NotHttp2,
+        Self::NotTls,
         Self::ConnectionClosed,
         Self::NodeLost,
         Self::InvalidResponse,
         Self::UnexpectedUpgrade,
         Self::RequestBody,
+        Self::AuthUnavailable,
+        Self::UnknownKey,
     ];
 
     /// Returns the cause with this code, or `None` if it is of a later release.
@@ -54,11 +63,14 @@ impl Cause {
             Self::TaskUnreachable => "task-unreachable",
             Self::NodeUnreachable => "node-unreachable",
             Self::NotHttp2 => "not-http2",
+            Self::NotTls => "not-tls",
             Self::ConnectionClosed => "connection-closed",
             Self::NodeLost => "node-lost",
             Self::InvalidResponse => "invalid-response",
             Self::UnexpectedUpgrade => "unexpected-upgrade",
             Self::RequestBody => "request-body",
+            Self::AuthUnavailable => "auth-unavailable",
+            Self::UnknownKey => "unknown-key",
         }
     }
 
@@ -70,6 +82,7 @@ impl Cause {
             Self::TaskUnreachable => "the task accepted no connection on the route's port",
             Self::NodeUnreachable => "the proxy on the task's node could not be reached",
             Self::NotHttp2 => "the task does not speak HTTP/2; remove protocol=h2c from the route",
+            Self::NotTls => "the task does not speak TLS; remove protocol=https from the route",
             Self::ConnectionClosed => "the task closed the connection without a response",
             Self::NodeLost => "the connection to the task's node broke",
             Self::InvalidResponse => {
@@ -77,6 +90,8 @@ impl Cause {
             }
             Self::UnexpectedUpgrade => "the task switched to a protocol that was not requested",
             Self::RequestBody => "the client did not finish the request's body",
+            Self::AuthUnavailable => "the authentication service did not answer",
+            Self::UnknownKey => "an entry node does not know a key of the route; upgrade it",
         }
     }
 
@@ -87,6 +102,9 @@ impl Cause {
             | Self::NotAccepting
             | Self::TaskUnreachable
             | Self::NodeUnreachable
+            | Self::AuthUnavailable
+            | Self::UnknownKey
+            | Self::NotTls
             | Self::NotHttp2 => Failure::Unsent,
             Self::ConnectionClosed
             | Self::NodeLost

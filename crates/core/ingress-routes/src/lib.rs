@@ -7,13 +7,22 @@ mod cause;
 pub mod certificate;
 pub mod console;
 mod matcher;
+pub mod middleware;
+pub mod network;
 pub mod path;
+mod pattern;
 pub mod proxy_protocol;
+mod request;
 pub mod retry;
+mod route_options;
+pub mod rule;
 mod table;
 
 pub use cause::Cause;
-pub use matcher::{Matcher, wildcard_of};
+pub use matcher::{Matcher, Miss, wildcard_of};
+pub use pattern::{Pattern, TooLong};
+pub use request::{Headers, Request};
+pub use route_options::{AuthService, RouteOptions};
 pub use table::{
     Backend, Entry, KeyedChain, LocalTask, Owner, Peer, Route, Table, Target, Upstream,
 };

@@ -1,139 +1,253 @@
-//! Finds the route of a request: exact host before wildcard, then the longest path prefix.
+//! Finds the route of a request: an exact host before a wildcard before any host, then the longest
+//! path prefix, then the highest priority, then the longest rule.
+
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
+
+use types::route::{ANY_HOST, Scheme};
 
 use crate::path;
+use crate::pattern::TooLong;
+use crate::request::Request;
+use crate::rule::Rule;
 use crate::table::Route;
 
 /// An index of routes by host. The caller attaches a value of type `T` to each route.
 #[derive(Debug)]
-pub struct Matcher<T>(BTreeMap<String, Vec<(Route, T)>>);
+pub struct Matcher<T> {
+    hosts: BTreeMap<String, Host<T>>,
+    /// By the name after `*.`.
+    wildcards: BTreeMap<String, Host<T>>,
+    any: Option<Host<T>>,
+}
+
+/// The routes of one host, in the order in which they are tried.
+#[derive(Debug)]
+struct Host<T> {
+    routes: Vec<(Route, T)>,
+    groups: Vec<Group>,
+    /// Whether it matters for access which of its routes a request gets.
+    is_guarded: bool,
+}
+
+/// Routes that differ only in their scheme or their service.
+#[derive(Debug)]
+struct Group {
+    range: Range<usize>,
+    rule: Option<Result<Rule, String>>,
+    is_protected: bool,
+}
+
+/// Why a request gets no route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Miss<'a> {
+    /// No route matches.
+    NoRoute,
+    /// This route matches, but only over HTTPS.
+    NeedsHttps(&'a Route),
+    /// A task could take the path for one that its route does not cover.
+    Ambiguous,
+    /// A value is too long for a regular expression.
+    TooLong,
+    /// This release cannot read a rule that may apply.
+    UnknownRule,
+}
+
+/// The routes that share a request, of which there is at least one.
+type Found<'a, T> = Result<&'a [(Route, T)], Miss<'a>>;
 
 /// The wildcard that covers a host. As in certificates, it stands for exactly one label.
 pub fn wildcard_of(host: &str) -> Option<String> {
+    parent(host).map(|parent| format!("*.{parent}"))
+}
+
+fn parent(host: &str) -> Option<&str> {
     let (label, parent) = host.split_once('.')?;
-    (!label.is_empty()).then(|| format!("*.{parent}"))
+    (!label.is_empty()).then_some(parent)
+}
+
+fn rank(route: &Route) -> impl Ord + use<> {
+    let (path, rule) = (route.path.clone(), route.options.rule.clone());
+    let priority = route.options.priority.unwrap_or(0);
+    let lengths = (path.len(), priority, rule.as_ref().map(String::len));
+    (Reverse(lengths), path, rule)
+}
+
+impl<T> Host<T> {
+    fn new(mut routes: Vec<(Route, T)>) -> Self {
+        // In this order, the routes of a group that serve one scheme are neighbors.
+        let schemes = [Scheme::Https, Scheme::Both, Scheme::Http];
+        let position = |route: &Route| schemes.iter().position(|s| *s == route.options.scheme);
+        routes.sort_by_cached_key(|(route, _)| (rank(route), position(route)));
+        let (mut groups, mut start) = (Vec::new(), 0);
+        for members in routes.chunk_by(|a, b| rank(&a.0) == rank(&b.0)) {
+            groups.push(Group {
+                range: start..start + members.len(),
+                rule: members[0].0.options.rule.as_deref().map(str::parse),
+                is_protected: members.iter().any(|(r, _)| r.options.is_protected()),
+            });
+            start += members.len();
+        }
+        Self {
+            is_guarded: groups.iter().any(|g| g.is_protected || g.rule.is_some()),
+            routes,
+            groups,
+        }
+    }
+
+    /// Returns `None` if the routes of a less specific host should be tried.
+    fn find(&self, request: &Request<'_>, is_lenient: bool) -> Option<Found<'_, T>> {
+        let scheme = match request.is_secure {
+            true => Scheme::Https,
+            false => Scheme::Http,
+        };
+        let serves = |(route, _): &(Route, T)| route.options.scheme.overlaps(scheme);
+        let mut redirect = None;
+        for group in &self.groups {
+            let members = &self.routes[group.range.clone()];
+            let first = &members[0].0;
+            match group.matches(&first.path, request, is_lenient) {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(miss) => return Some(Err(miss)),
+            }
+            let ends = (members.iter().position(serves)).zip(members.iter().rposition(serves));
+            if let Some((from, to)) = ends {
+                return Some(Ok(&members[from..=to]));
+            }
+            // The other scheme must not lead to a more general route for the same tasks.
+            if request.is_secure && group.is_protected {
+                return Some(Err(Miss::NoRoute));
+            } else if !request.is_secure {
+                redirect.get_or_insert(Err(Miss::NeedsHttps(first)));
+                if group.is_protected || !first.path.is_empty() {
+                    break;
+                }
+            }
+        }
+        redirect
+    }
+}
+
+impl Group {
+    fn matches<'a>(
+        &self,
+        prefix: &str,
+        request: &Request<'_>,
+        is_lenient: bool,
+    ) -> Result<bool, Miss<'a>> {
+        let is_below = match is_lenient {
+            true => path::strip_ignoring_case(&path::canonical_pattern(prefix), request.path)
+                .is_some_and(|rest| path::below("", rest).is_some()),
+            false => path::below(prefix, request.path).is_some(),
+        };
+        match &self.rule {
+            Some(Ok(rule)) if is_below => {
+                (rule.matches(request, is_lenient)).map_err(|TooLong| Miss::TooLong)
+            }
+            Some(Err(_)) if is_below => Err(Miss::UnknownRule),
+            _ => Ok(is_below),
+        }
+    }
 }
 
 impl<T> Matcher<T> {
     /// Indexes routes.
     pub fn new(routes: impl IntoIterator<Item = (Route, T)>) -> Self {
-        let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut by_host: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for entry in routes {
-            hosts.entry(entry.0.host.clone()).or_default().push(entry);
+            by_host.entry(entry.0.host.clone()).or_default().push(entry);
         }
-        for routes in hosts.values_mut() {
-            routes.sort_by_cached_key(|(route, _)| (Reverse(route.path.len()), route.path.clone()));
+        let any = by_host.remove(ANY_HOST).map(Host::new);
+        let (mut hosts, mut wildcards) = (BTreeMap::new(), BTreeMap::new());
+        for (host, routes) in by_host {
+            match host.strip_prefix("*.") {
+                Some(parent) => wildcards.insert(parent.to_owned(), Host::new(routes)),
+                None => hosts.insert(host, Host::new(routes)),
+            };
         }
-        Self(hosts)
+        Self {
+            hosts,
+            wildcards,
+            any,
+        }
     }
 
     /// Whether a route has exactly this host.
     pub fn has_host(&self, host: &str) -> bool {
-        self.0.contains_key(host)
+        !self.with_host(host).is_empty()
     }
 
-    /// All routes that can serve a host: its own, and those of its wildcard.
-    pub fn of_host(&self, host: &str) -> impl Iterator<Item = &Route> {
-        let wildcard = wildcard_of(host).and_then(|wildcard| self.0.get(&wildcard));
-        let routes = self.0.get(host).into_iter().chain(wildcard).flatten();
-        routes.map(|(route, _)| route)
-    }
-
-    /// The route for a host in lower case and a path.
-    pub fn find(&self, host: &str, path: &str) -> Option<&(Route, T)> {
-        self.find_all(host, path).first()
-    }
-
-    /// Like [`Self::find`], but returns all routes with that host and path.
-    pub fn find_all(&self, host: &str, path: &str) -> &[(Route, T)] {
-        let under = |host: &str| {
-            let mut groups = self.0.get(host)?.chunk_by(|a, b| a.0.path == b.0.path);
-            groups.find(|group| path::below(&group[0].0.path, path).is_some())
+    /// The routes that have exactly this host.
+    pub fn with_host(&self, host: &str) -> &[(Route, T)] {
+        let found = match host.strip_prefix("*.") {
+            Some(parent) => self.wildcards.get(parent),
+            None if host == ANY_HOST => self.any.as_ref(),
+            None => self.hosts.get(host),
         };
-        let found = under(host).or_else(|| under(&wildcard_of(host)?));
-        found.unwrap_or_default()
+        found.map_or(&[], |host| &host.routes)
+    }
+
+    fn candidates(&self, host: &str) -> [Option<&Host<T>>; 3] {
+        let wildcard = parent(host).and_then(|parent| self.wildcards.get(parent));
+        [self.hosts.get(host), wildcard, self.any.as_ref()]
+    }
+
+    /// All routes that can serve a host: its own, those of its wildcard, and those for any host.
+    pub fn of_host(&self, host: &str) -> impl Iterator<Item = &Route> {
+        let hosts = self.candidates(host).into_iter().flatten();
+        hosts.flat_map(|host| &host.routes).map(|(route, _)| route)
+    }
+
+    /// Returns the routes that share a request. There is at least one.
+    ///
+    /// # Errors
+    /// If it must not be forwarded.
+    pub fn lookup(&self, request: &Request<'_>) -> Found<'_, T> {
+        let hosts = self.candidates(request.host);
+        let found = best(hosts, request, false)?;
+        if !hosts.iter().flatten().any(|host| host.is_guarded) {
+            return Ok(found);
+        }
+        // Servers decode and tidy paths in many ways. Whichever a task uses, the request must have
+        // passed the protection of the path that it arrives at.
+        let path = &*path::canonical(request.path).ok_or(Miss::Ambiguous)?;
+        let other = best(hosts, &Request { path, ..*request }, true).or(Err(Miss::Ambiguous))?;
+        let is_unpassed = |route: &Route| {
+            let options = &route.options;
+            options.is_protected() && options.middlewares != found[0].0.options.middlewares
+        };
+        match std::ptr::eq(other, found) || !self.of_host(request.host).any(is_unpassed) {
+            true => Ok(found),
+            false => Err(Miss::Ambiguous),
+        }
     }
 
     /// All routes.
     pub fn iter(&self) -> impl Iterator<Item = &(Route, T)> {
-        self.0.values().flatten()
+        let named = self.hosts.values().chain(self.wildcards.values());
+        named.chain(&self.any).flat_map(|host| &host.routes)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-    use crate::Target;
-
-    fn matcher<'a>(routes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Matcher<usize> {
-        Matcher::new(routes.into_iter().enumerate().map(|(at, (host, path))| {
-            let route = Route {
-                host: host.to_owned(),
-                path: path.to_owned(),
-                strip: false,
-                target: Target::Redirect(String::new()),
-                owner: <_>::default(),
-            };
-            (route, at)
-        }))
-    }
-
-    #[test]
-    fn an_exact_host_wins_over_a_wildcard_with_a_longer_path() {
-        let routes = matcher([("*.a.test", "/x/y"), ("w.a.test", "/x"), ("*.a.test", "")]);
-        let found = |host, path| routes.find(host, path).map(|(_, at)| *at);
-        assert_eq!(found("w.a.test", "/x/y"), Some(1));
-        assert_eq!(found("w.a.test", "/xy"), Some(2));
-        assert_eq!(found("v.a.test", "/x/y/z"), Some(0));
-        for host in ["a.test", ".a.test", "u.v.a.test"] {
-            assert_eq!(found(host, "/"), None, "{host}");
-        }
-    }
-
-    #[test]
-    fn routes_that_share_a_path_are_found_together() {
-        let routes = matcher([("h", "/a"), ("h", "/b"), ("h", ""), ("h", "/a")]);
-        let found: Vec<_> = routes.find_all("h", "/a/x").iter().map(|r| r.1).collect();
-        assert_eq!(found, [0, 3]);
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
-        #[test]
-        fn the_longest_prefix_of_whole_segments_wins(
-            prefixes in prop::collection::btree_set("(/[ab]{1,2}){0,3}", 0..12),
-            path in "(/[ab]{0,2}){1,4}",
-        ) {
-            let segments: Vec<_> = path.split('/').collect();
-            let fits = |p: &&String| segments.starts_with(&p.split('/').collect::<Vec<_>>());
-            let expected = prefixes.iter().filter(fits).max_by_key(|prefix| prefix.len());
-            let routes = matcher(prefixes.iter().map(|prefix| ("h", prefix.as_str())));
-            prop_assert_eq!(routes.find("h", &path).map(|(route, _)| &route.path), expected);
-        }
-
-        #[test]
-        fn a_host_gets_its_own_route_or_else_that_of_the_wildcard_one_label_up(
-            routes in prop::collection::btree_set(("[ab*](\\.[ab]){1,2}", "(/[ab]){0,2}"), 0..24),
-            host in "[ab]?(\\.[ab]){0,3}",
-            path in "(/[ab]){1,3}",
-        ) {
-            let labels: Vec<_> = host.split('.').collect();
-            let covers = |pattern: &str| {
-                let wanted: Vec<_> = pattern.split('.').collect();
-                let is_same = |(a, b): (&&str, &&str)| a == b || (*a == "*" && !b.is_empty());
-                wanted.len() == labels.len() && wanted.iter().zip(&labels).all(is_same)
-            };
-            let fitting = routes.iter().enumerate();
-            let fitting = fitting.filter(|(_, (h, p))| covers(h) && path.starts_with(p.as_str()));
-            let best = fitting.max_by_key(|(_, (h, p))| (*h == host, p.len()));
-            let routes = matcher(routes.iter().map(|(h, p)| (h.as_str(), p.as_str())));
-            prop_assert_eq!(routes.find(&host, &path).map(|(_, at)| *at), best.map(|(at, _)| at));
-        }
+fn best<'a, T>(
+    [exact, wildcard, any]: [Option<&'a Host<T>>; 3],
+    request: &Request<'_>,
+    is_lenient: bool,
+) -> Found<'a, T> {
+    let find = |host: Option<&'a Host<T>>| host?.find(request, is_lenient);
+    let Some(named) = find(exact).or_else(|| find(wildcard)) else {
+        return find(any).unwrap_or(Err(Miss::NoRoute));
+    };
+    // As in Traefik, a route for any host wins by priority, but only over a route that has one.
+    let priority = |found: &Found<'a, T>| found.ok()?[0].0.options.priority;
+    match priority(&named).and_then(|own| Some((own, find(any)?))) {
+        Some((own, other)) if priority(&other) > Some(own) => other,
+        Some((_, refused @ Err(Miss::TooLong | Miss::UnknownRule))) => refused,
+        _ => named,
     }
 }

@@ -1,5 +1,12 @@
 //! The paths of requests.
 
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode_str;
+
+/// The path that every entry node answers with status 200, for load balancers.
+pub const HEALTH: &str = "/.well-known/swarmd/health";
+
 /// Where an ACME CA fetches the answer to a challenge.
 pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 
@@ -7,6 +14,45 @@ pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
     let rest = path.strip_prefix(prefix)?;
     (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+/// Strips a prefix from a path, whatever the case of its letters.
+pub(crate) fn strip_ignoring_case<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
+    let (head, rest) = path.split_at_checked(prefix.len())?;
+    head.eq_ignore_ascii_case(prefix).then_some(rest)
+}
+
+/// Returns what the most lenient server would make of a path. It decodes twice, takes a backslash
+/// for a slash, and drops empty segments, parameters and trailing dots and spaces.
+///
+/// Returns `None` if the result depends on which of these steps a server takes, and in which order.
+pub fn canonical(path: &str) -> Option<Cow<'_, str>> {
+    let is_plain = !path.contains(['%', '\\', ';']) && !path.ends_with('.');
+    if is_plain && !path.contains("//") && !path.contains("./") {
+        return Some(path.into());
+    }
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let mut segments = Vec::new();
+    for written in path.split('/') {
+        let decoded = decode(&decode(written));
+        let (name, rest) = decoded
+            .split_once([';', '?', '#', '\0'])
+            .unwrap_or((&decoded, ""));
+        let names = name.split(['/', '\\']).map(str::trim);
+        if rest.contains(['/', '\\']) || names.clone().any(|name| name == "..") {
+            return None;
+        }
+        let names = names.map(|name| name.trim_end_matches('.'));
+        segments.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
+    }
+    let is_directory = path.ends_with('/') && !segments.is_empty();
+    let end = if is_directory { "/" } else { "" };
+    Some(format!("/{}{end}", segments.join("/")).into())
+}
+
+/// Like [`canonical`], for the path of a route or a rule.
+pub(crate) fn canonical_pattern(path: &str) -> Cow<'_, str> {
+    canonical(path).unwrap_or(path.into())
 }
 
 /// Whether a path has a segment `.` or `..`, also with encoded dots. No browser sends such a path.

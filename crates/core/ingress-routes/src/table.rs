@@ -8,6 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::network;
+use crate::route_options::{RouteOptions, guarded};
+
 /// Everything that the proxy of one node needs to know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
@@ -58,6 +61,7 @@ pub struct Entry {
     /// The thumbprint of the ACME account; empty if there is none.
     pub thumbprint: String,
     /// The routes.
+    #[serde(with = "guarded")]
     pub routes: Vec<Route>,
     /// Certificates by host.
     pub certificates: BTreeMap<String, KeyedChain>,
@@ -72,14 +76,8 @@ pub struct Entry {
 impl Entry {
     /// Whether a client is a trusted proxy.
     pub fn trusts(&self, client: IpAddr) -> bool {
-        let bits = |address: IpAddr| match address {
-            IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-            IpAddr::V6(address) => address.to_bits(),
-        };
-        self.trusted_proxies.iter().any(|&(network, length)| {
-            let common = (bits(network) ^ bits(client)).leading_zeros();
-            network.is_ipv4() == client.is_ipv4() && common >= u32::from(length)
-        })
+        let mut networks = self.trusted_proxies.iter();
+        networks.any(|trusted| network::contains(*trusted, client))
     }
 }
 
@@ -107,6 +105,9 @@ pub struct Route {
     /// The service that declares the route.
     #[serde(default)]
     pub owner: Owner,
+    /// What release 0.3.0 does not know.
+    #[serde(default, skip_serializing_if = "RouteOptions::is_default")]
+    pub options: RouteOptions,
 }
 
 /// The service of a route, and its load balancing settings.
@@ -128,9 +129,17 @@ pub struct Owner {
 }
 
 impl Route {
-    /// Host and path.
+    /// Returns its name in lists and metrics, as [`types::route::Route::address`] does.
     pub fn address(&self) -> String {
-        format!("{}{}", self.host, self.path)
+        let RouteOptions { scheme, rule, .. } = &self.options;
+        types::route::address(*scheme, &self.host, &self.path, rule.as_deref())
+    }
+
+    /// Returns whether two routes are for the same requests, whichever services they lead to.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        let (own, its) = (&self.options, &other.options);
+        (&self.host, &self.path) == (&other.host, &other.path)
+            && (own.scheme, &own.rule, own.priority) == (its.scheme, &its.rule, its.priority)
     }
 
     /// Whether its tasks answer ACME challenges themselves.
@@ -153,7 +162,7 @@ pub enum Target {
     Redirect(String),
     /// The tasks of a service.
     Tasks {
-        /// Their port.
+        /// Their port; 0 if the middleware answers all requests.
         port: u16,
         /// Whether they speak HTTP/2 instead of HTTP/1.1.
         h2c: bool,
@@ -181,6 +190,9 @@ pub struct Upstream {
     pub port: u16,
     /// Whether it speaks HTTP/2 instead of HTTP/1.1.
     pub h2c: bool,
+    /// Whether it speaks HTTPS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
@@ -75,6 +76,32 @@ impl HttpBody for MonitoredBody {
     }
 }
 
+/// Counts the bytes of a streamed request body against a limit.
+pub(crate) struct BodyLimit {
+    bytes_max: u64,
+    seen: AtomicU64,
+}
+
+impl BodyLimit {
+    pub(crate) fn new(bytes_max: u64) -> Arc<Self> {
+        let seen = AtomicU64::new(0);
+        Arc::new(Self { bytes_max, seen })
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.seen.load(Ordering::Relaxed) > self.bytes_max
+    }
+
+    fn count(&self, frame: &Frame<Bytes>) -> io::Result<()> {
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        self.seen.fetch_add(bytes as u64, Ordering::Relaxed);
+        match self.is_exceeded() {
+            true => Err(io::ErrorKind::FileTooLarge.into()),
+            false => Ok(()),
+        }
+    }
+}
+
 /// A request body that is kept across retries.
 pub(crate) enum Payload {
     /// A body that is buffered in memory.
@@ -84,12 +111,13 @@ pub(crate) enum Payload {
         unread: Arc<Mutex<Option<Incoming>>>,
         size: Option<u64>,
         may_pause: bool,
+        limit: Option<Arc<BodyLimit>>,
     },
 }
 
 impl Payload {
     /// Streams a body. Unless it `may_pause`, it fails when its sender stalls.
-    pub(crate) fn stream(body: Incoming, may_pause: bool) -> Self {
+    pub(crate) fn stream(body: Incoming, may_pause: bool, limit: Option<Arc<BodyLimit>>) -> Self {
         if body.is_end_stream() {
             return Self::Whole(Bytes::new());
         }
@@ -97,25 +125,32 @@ impl Payload {
             size: body.size_hint().exact(),
             unread: Arc::new(Mutex::new(Some(body))),
             may_pause,
+            limit,
         }
     }
 
     /// Reads a small body, and streams any other. `None` if the client does not send it.
-    pub(crate) async fn read(body: Incoming, may_pause: bool) -> Option<Self> {
+    pub(crate) async fn read(
+        body: Incoming,
+        may_pause: bool,
+        limit: Option<Arc<BodyLimit>>,
+    ) -> Option<Self> {
         if !matches!(body.size_hint().exact(), Some(1..=REPLAY_BYTES_MAX)) {
-            return Some(Self::stream(body, may_pause));
+            return Some(Self::stream(body, may_pause, limit));
         }
         let read = timeout(STALL_TIMEOUT, body.collect()).await;
         Some(Self::Whole(read.ok()?.ok()?.to_bytes()))
     }
 
-    /// Takes the body back from a failed attempt. Returns `None` if the attempt has read from it.
-    pub(crate) fn reclaim(mut self) -> Option<Self> {
-        if let Self::Stream { unread, .. } = &mut self {
-            let body = lock(unread).take()?;
+    /// Takes the body back from a failed attempt. Returns `false` if the attempt has read from it.
+    pub(crate) fn reclaim(&mut self) -> bool {
+        if let Self::Stream { unread, .. } = self {
+            let Some(body) = lock(unread).take() else {
+                return false;
+            };
             *unread = Arc::new(Mutex::new(Some(body)));
         }
-        Some(self)
+        true
     }
 
     /// The body for one attempt.
@@ -126,11 +161,13 @@ impl Payload {
                 unread,
                 size,
                 may_pause,
+                limit,
             } => Body::new(Streamed {
                 unread: unread.clone(),
                 taken: None,
                 size: *size,
                 may_pause: *may_pause,
+                limit: limit.clone(),
                 stall: None,
             }),
         }
@@ -142,6 +179,7 @@ struct Streamed {
     taken: Option<Incoming>,
     size: Option<u64>,
     may_pause: bool,
+    limit: Option<Arc<BodyLimit>>,
     stall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -163,6 +201,9 @@ impl HttpBody for Streamed {
         match Pin::new(body).poll_frame(cx) {
             Poll::Ready(frame) => {
                 this.stall = None;
+                if let (Some(Ok(frame)), Some(limit)) = (&frame, &this.limit) {
+                    limit.count(frame)?;
+                }
                 Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)))
             }
             Poll::Pending if this.may_pause => Poll::Pending,

@@ -4,7 +4,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version};
@@ -16,28 +18,33 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 const REAL_IP: &str = "x-real-ip";
 pub(crate) const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
+/// The number of headers that [`forward`] adds.
+const FORWARDING_HEADERS: usize = 5;
+
 pub(crate) const DOT_SEGMENT: &str = "the path has a dot segment\n";
 
-fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let names = headers.keys().filter(|name| is_unwanted(name.as_str()));
     for name in names.cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }
 }
 
-fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let values = headers.get_all(name).into_iter();
     let values = values.filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
 }
 
-fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
+pub(crate) fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|given| given.eq_ignore_ascii_case(token))
 }
 
 /// Removes the headers that concern only one connection.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // The usual values name no header that is not removed anyway, and need no allocation.
     let listed: Vec<_> = tokens(headers, CONNECTION)
+        .filter(|token| !token.eq_ignore_ascii_case("keep-alive"))
         .map(str::to_ascii_lowercase)
         .collect();
     remove_where(headers, |name| match name {
@@ -155,8 +162,15 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    join(headers, "cookie", b"; ", None);
-    set(headers, "host", authority.as_str());
+    if headers.get_all(COOKIE).iter().nth(1).is_some() {
+        join(headers, "cookie", b"; ", None);
+    }
+    if headers
+        .get(HOST)
+        .is_none_or(|host| host != authority.as_str())
+    {
+        set(headers, "host", authority.as_str());
+    }
     let target = head.uri.path_and_query().cloned();
     head.uri = target.map(Uri::from).unwrap_or_default();
     head.version = Version::HTTP_11;
@@ -203,12 +217,13 @@ fn real_ip(headers: &HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -
 }
 
 /// Adds the `X-Forwarded-*` and `X-Real-IP` headers. Keeps existing ones only from a trusted proxy.
+/// Returns the client's address.
 pub(crate) fn forward(
     headers: &mut HeaderMap,
     peer: IpAddr,
     is_secure: bool,
     trusts: impl Fn(IpAddr) -> bool,
-) {
+) -> IpAddr {
     let is_trusted = trusts(peer);
     remove_where(headers, |name| {
         let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == REAL_IP;
@@ -216,12 +231,8 @@ pub(crate) fn forward(
         let is_disguised = name.contains('_') && is_claim(&name.replace('_', "-"));
         is_disguised || (!is_trusted && (name == "forwarded" || is_claim(name)))
     });
-    // Some proxies name the client only in `X-Real-IP`.
-    if headers.contains_key(FORWARDED_FOR) || !headers.contains_key(REAL_IP) {
-        let client = real_ip(headers, peer, trusts);
-        set(headers, REAL_IP, &client.to_string());
-    }
-    join(headers, FORWARDED_FOR, b", ", Some(&peer.to_string()));
+    headers.reserve(FORWARDING_HEADERS);
+    let client = add_addresses(headers, peer, trusts);
     let (scheme, port) = if is_secure {
         ("https", "443")
     } else {
@@ -230,7 +241,7 @@ pub(crate) fn forward(
     let scheme = HeaderValue::from_static(scheme);
     headers.entry(FORWARDED_PROTO).or_insert(scheme);
     let Some(host) = headers.get(HOST).cloned() else {
-        return;
+        return client;
     };
     // A port that a trusted proxy has left out is unknown.
     if !is_trusted {
@@ -238,9 +249,31 @@ pub(crate) fn forward(
         let given = given
             .map(|(_, port)| port)
             .filter(|port| !port.ends_with(']'));
-        set(headers, "x-forwarded-port", given.unwrap_or(port));
+        let given = given.and_then(|port| port.try_into().ok());
+        let port = given.unwrap_or(HeaderValue::from_static(port));
+        headers.insert("x-forwarded-port", port);
     }
     headers.entry("x-forwarded-host").or_insert(host);
+    client
+}
+
+/// Sets `X-Real-IP`, appends the peer to `X-Forwarded-For`, and returns the client's address.
+fn add_addresses(headers: &mut HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) -> bool) -> IpAddr {
+    if headers.contains_key(FORWARDED_FOR) {
+        let client = real_ip(headers, peer, trusts);
+        set(headers, REAL_IP, &client.to_string());
+        join(headers, FORWARDED_FOR, b", ", Some(&peer.to_string()));
+        return client;
+    }
+    // Some proxies name the client only in `X-Real-IP`.
+    let named: Option<IpAddr> = headers
+        .get(REAL_IP)
+        .and_then(|v| v.to_str().ok()?.parse().ok());
+    if let Ok(value) = HeaderValue::try_from(peer.to_string()) {
+        headers.entry(REAL_IP).or_insert_with(|| value.clone());
+        headers.insert(FORWARDED_FOR, value);
+    }
+    named.unwrap_or(peer).to_canonical()
 }
 
 /// Converts a request from the proxy's form to that of HTTP/2.

@@ -55,6 +55,17 @@ const MONITOR_PERIOD: Duration = Duration::from_secs(2);
 /// A node counts as lost after this many failed checks in a row.
 const MONITOR_FAILURES_MAX: u32 = 3;
 
+/// Returns the value of [`TARGET`] for a task.
+pub(crate) fn target(task: &str, to: Upstream) -> HeaderValue {
+    let protocol = match to {
+        Upstream { h2c: true, .. } => "h2c",
+        Upstream { tls: true, .. } => "https",
+        _ => "http",
+    };
+    let value = HeaderValue::try_from(format!("{task} {} {protocol}", to.port));
+    value.unwrap_or(HeaderValue::from_static(""))
+}
+
 /// Watches the link to a node for the tunnels to it, which cannot carry pings themselves.
 pub(crate) struct LinkMonitor {
     failed: CancellationToken,
@@ -146,20 +157,19 @@ impl HopClient {
     /// ended.
     pub(crate) async fn send(
         &self,
-        (task, to): (&str, Upstream),
+        target: &HeaderValue,
         mut head: Parts,
         payload: &Payload,
     ) -> Result<(Response<Incoming>, Option<StreamSlot>), Cause> {
-        let protocol = if to.h2c { "h2c" } else { "http" };
-        let target = format!("{task} {} {protocol}", to.port);
-        headers::set(&mut head.headers, TARGET, &target);
+        head.headers.insert(TARGET, target.clone());
         if head.headers.contains_key(UPGRADE) {
-            let mut sender = upstream::http1(Box::pin(self.open(tls::HTTP1)).await?).await?;
+            let connect = async { upstream::http1(self.open(tls::HTTP1).await?).await };
+            let mut sender = Box::pin(connect).await?;
             return Ok((checked(sender.send(head, payload.body()).await)?, None));
         }
         let (mut sender, slot) = self.shared_stream().await?;
         if matches!(payload, Payload::Stream { .. }) {
-            let ticket = reserve(&mut sender, &target).await?;
+            let ticket = Box::pin(reserve(&mut sender, target)).await?;
             head.headers.insert(TICKET, ticket);
         }
         Ok((
@@ -170,11 +180,12 @@ impl HopClient {
 }
 
 /// Reserves a task, and returns the ticket. No failure of this has reached the task.
-async fn reserve(sender: &mut Sender, target: &str) -> Result<HeaderValue, Cause> {
+async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValue, Cause> {
     let (mut ask, ()) = Request::new(()).into_parts();
-    for (name, value) in [("host", "proxy"), (TARGET, target), (RESERVE, "1")] {
+    for (name, value) in [("host", "proxy"), (RESERVE, "1")] {
         headers::set(&mut ask.headers, name, value);
     }
+    ask.headers.insert(TARGET, target.clone());
     match checked(sender.send(ask, body::whole("")).await) {
         Ok(mut answer) => answer
             .headers_mut()

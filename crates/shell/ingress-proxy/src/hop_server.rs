@@ -1,7 +1,5 @@
 //! The receiving end of a [hop](crate::hop): delivers an entry proxy's request to a local task.
 
-use std::sync::Arc;
-
 use http::header::UPGRADE;
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -15,14 +13,14 @@ use crate::{headers, relay};
 
 /// Handles a request from the proxy with the fingerprint `caller`.
 pub(crate) async fn serve(
-    proxy: Arc<Proxy>,
-    caller: Arc<str>,
+    proxy: &Proxy,
+    caller: &str,
     request: Request<Incoming>,
 ) -> Response<Body> {
     // A node may have been removed since it connected.
-    let is_allowed = proxy.view().is_some_and(|view| view.is_entry(&caller));
+    let is_allowed = proxy.view().is_some_and(|view| view.is_entry(caller));
     let served = match is_allowed {
-        true => deliver(&proxy, request).await,
+        true => deliver(proxy, request).await,
         false => Err(Cause::NodeUnreachable),
     };
     served.unwrap_or_else(|cause| {
@@ -40,8 +38,9 @@ pub(crate) async fn serve(
 fn destination(headers: &HeaderMap) -> Option<(&str, Upstream)> {
     let mut words = headers.get(TARGET)?.to_str().ok()?.split(' ');
     let (task, port) = (words.next()?, words.next()?.parse().ok()?);
-    let h2c = words.next()? == "h2c";
-    Some((task, Upstream { port, h2c }))
+    let protocol = words.next()?;
+    let (h2c, tls) = (protocol == "h2c", protocol == "https");
+    Some((task, Upstream { port, h2c, tls }))
 }
 
 async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Cause> {
@@ -61,7 +60,7 @@ async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Respon
         return Ok(response);
     }
     headers::normalize(&mut head).map_err(|_| Cause::NotAccepting)?;
-    let body = Payload::stream(incoming, true).body();
+    let body = Payload::stream(incoming, true, None).body();
     let (response, lease) = admission.send(head, body).await?;
     relay::relay(response, upgrade, lease.stream_end(), lease)
 }

@@ -2,8 +2,9 @@
 //! daemon that started it. See `design/ingress.md`.
 //!
 //! ```text
-//! client ─> server ─> entry ─┬──────────────────────────────> local ─> task
-//!                            └─> hop ═ mutual TLS ═> server ─> hop_server ─> local ─> task
+//! client ─> server ─> entry ─> middleware ─> forward ─┬─> local ─> task
+//!                                                     └─> hop
+//! hop ═ mutual TLS ═> server ─> hop_server ─> local ─> task
 //! ```
 //!
 //! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
@@ -15,6 +16,7 @@ mod certificates;
 pub mod console;
 mod control;
 mod entry;
+mod forward;
 mod h2_pool;
 mod headers;
 mod hop;
@@ -24,6 +26,7 @@ mod limits;
 mod load_balancer;
 mod local;
 pub mod metrics;
+mod middleware;
 mod port_owner;
 pub mod process;
 mod redirect;
@@ -34,6 +37,7 @@ mod state;
 mod sticky;
 mod supervisor;
 mod task_stream;
+mod task_tls;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -45,6 +49,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use supervisor::{
     Addresses, ProxyConfig, ProxyStatus, Supervisor, drain_task, retire_all, take_metrics,
 };
+pub use task_tls::connect_to_task;
 
 /// Locks a mutex and ignores poisoning, so that a panic in one request does not stop all others.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

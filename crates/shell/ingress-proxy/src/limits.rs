@@ -69,3 +69,18 @@ pub(crate) const SHARED_STREAMS_MAX: u32 = 8_000;
 /// The flow control window of a shared connection. It is the sum of all stream windows, so that a
 /// slow client cannot stall the others.
 pub(crate) const SHARED_WINDOW: u32 = SHARED_STREAMS_MAX * STREAM_WINDOW;
+
+/// Time for the answer of a service for forward authentication.
+pub(crate) const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Size of the body of that answer.
+pub(crate) const AUTH_BYTES_MAX: usize = 256 * 1024;
+
+/// Size of the encoded user name and password of basic authentication.
+pub(crate) const LOGIN_BYTES_MAX: usize = 1_024;
+
+/// Requests of one route that wait for their password to be checked.
+pub(crate) const LOGINS_WAITING_MAX: usize = 256;
+
+/// Clients that the rate limits of all routes remember together.
+pub(crate) const BUCKETS_MAX: usize = 100_000;

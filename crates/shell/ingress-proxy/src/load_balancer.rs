@@ -24,9 +24,11 @@ fn random() -> usize {
     RandomState::new().hash_one(()) as usize
 }
 
-fn untried<'a>(pool: &'a Pool, tried: &[String]) -> impl Iterator<Item = &'a Endpoint> {
-    pool.endpoints
-        .iter()
+fn untried<'a>(
+    all: &'a [Endpoint],
+    tried: &[String],
+) -> impl Iterator<Item = &'a Endpoint> + Clone {
+    all.iter()
         .filter(|endpoint| !tried.contains(&endpoint.task))
 }
 
@@ -40,7 +42,7 @@ pub(crate) fn choose<'a>(
         let service = by_weight(services, tried)?;
         Some(Choice {
             service,
-            endpoint: by_load(&service.1, tried),
+            endpoint: by_load(&service.1.endpoints, tried),
             has_cookie: false,
         })
     })
@@ -57,7 +59,7 @@ fn by_cookie<'a>(
         let sent = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
         let sent: Vec<_> = sent.map(<[u8]>::trim_ascii).collect();
         let is_named = |endpoint: &&Endpoint| sent.contains(&endpoint.cookie.as_bytes());
-        let endpoint = untried(&service.1, tried).find(is_named)?;
+        let endpoint = untried(&service.1.endpoints, tried).find(is_named)?;
         (!endpoint.load.failed_recently()).then_some(Choice {
             service,
             endpoint: Some(endpoint),
@@ -72,8 +74,9 @@ fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a S
     if let [only] = services {
         return Some(only);
     }
-    let can_serve =
-        |(route, pool): &&ServiceRoute| route.is_asleep() || untried(pool, tried).next().is_some();
+    let can_serve = |(route, pool): &&ServiceRoute| {
+        route.is_asleep() || untried(&pool.endpoints, tried).next().is_some()
+    };
     let weight = |service: &ServiceRoute| usize::from(service.0.owner.weight.unwrap_or(1));
     let able: Vec<_> = services.iter().filter(can_serve).collect();
     let Some(mut draw) = random().checked_rem(able.iter().copied().map(weight).sum()) else {
@@ -87,13 +90,21 @@ fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a S
 }
 
 /// Picks two untried tasks at random, and returns the one with fewer open requests.
-fn by_load<'a>(pool: &'a Pool, tried: &[String]) -> Option<&'a Endpoint> {
-    let (suspects, others): (Vec<_>, Vec<_>) =
-        untried(pool, tried).partition(|m| m.load.failed_recently());
-    let candidates = if others.is_empty() { suspects } else { others };
-    let (count, random) = (candidates.len(), random());
+pub(crate) fn by_load<'a>(all: &'a [Endpoint], tried: &[String]) -> Option<&'a Endpoint> {
+    let untried = untried(all, tried);
+    if all.len() == 1 {
+        return untried.last();
+    }
+    let healthy = untried.clone().filter(|one| !one.load.failed_recently());
+    two_choices(healthy).or_else(|| two_choices(untried))
+}
+
+fn two_choices<'a>(all: impl Iterator<Item = &'a Endpoint> + Clone) -> Option<&'a Endpoint> {
+    let (count, random) = (all.clone().count(), random());
     let first = random.checked_rem(count)?;
     let second = (first + 1 + (random / count) % (count - 1).max(1)) % count;
-    let pair = [candidates[first], candidates[second]];
-    pair.into_iter().min_by_key(|endpoint| endpoint.load.open())
+    let pair = [first, second]
+        .into_iter()
+        .filter_map(|at| all.clone().nth(at));
+    pair.min_by_key(|endpoint| endpoint.load.open())
 }

@@ -11,6 +11,7 @@ use http::request::Parts;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use ingress_routes::{Cause, LocalTask, Upstream};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,7 @@ use crate::body::Body;
 use crate::h2_pool::{H2Pool, Server, StreamSlot};
 use crate::relay::StreamEnd;
 use crate::upstream::{self, Sender};
-use crate::{headers, lock};
+use crate::{headers, lock, task_tls};
 
 /// How long an idle connection is reused. A server that closes one just as a request is sent breaks
 /// that request, and common servers close theirs after two seconds or more.
@@ -46,8 +47,22 @@ struct Task {
 
 struct Port {
     address: SocketAddr,
-    idle: Mutex<Vec<(http1::SendRequest<Body>, Instant)>>,
+    idle: Mutex<Vec<Reusable>>,
     h2c: H2Pool,
+}
+
+/// An HTTP/1.1 connection that may carry another request.
+struct Reusable {
+    sender: http1::SendRequest<Body>,
+    has_tls: bool,
+    /// When its last response began. The task's idle timer started no earlier.
+    used_at: Instant,
+}
+
+impl Reusable {
+    fn is_fresh(&self) -> bool {
+        !self.sender.is_closed() && self.used_at.elapsed() < REUSE_TIME_MAX
+    }
 }
 
 /// An open request, for which a drain waits.
@@ -55,12 +70,15 @@ pub(crate) struct Lease {
     port: Arc<Port>,
     request: Arc<CancellationToken>,
     _stream: Option<StreamSlot>,
+    /// Returns to the pool when the response has ended.
+    connection: Option<Reusable>,
 }
 
 /// A request that a task's node has accepted, with a connection to the task.
 pub(crate) struct Admission {
     lease: Lease,
     sender: Sender,
+    has_tls: bool,
 }
 
 impl Task {
@@ -110,7 +128,7 @@ impl LocalTasks {
     /// Closes the connections that are too old to be reused.
     pub(crate) fn sweep(&self) {
         for port in lock(&self.0).values().flat_map(|task| task.ports.values()) {
-            lock(&port.idle).retain(|(_, since)| since.elapsed() < REUSE_TIME_MAX);
+            lock(&port.idle).retain(Reusable::is_fresh);
             port.h2c.shrink();
         }
     }
@@ -122,6 +140,7 @@ impl LocalTasks {
             port: task.ports.get(&port)?.clone(),
             request: task.requests.clone(),
             _stream: None,
+            connection: None,
         })
     }
 
@@ -130,22 +149,49 @@ impl LocalTasks {
         let mut lease = self.lease(task, to.port).ok_or(Cause::NotAccepting)?;
         let port = &lease.port;
         let address = port.address;
-        let connect = async move {
-            let connected = upstream::connect(address).await;
-            connected.map_err(|_| Cause::TaskUnreachable)
-        };
         let sender = if to.h2c {
-            let (sender, stream) = port.h2c.get(connect, Server::Task).await?;
+            let (sender, stream) = port.h2c.get(connect(address), Server::Task).await?;
             lease._stream = Some(stream);
             sender
-        } else if let Some(sender) = port.reuse() {
+        } else if let Some(sender) = port.reuse(to.tls) {
             Sender::Http1(sender)
-        } else if ingress_routes::console::is_task(task) {
-            upstream::http1(crate::console::connect().await?).await?
         } else {
-            upstream::http1(connect.await?).await?
+            // Boxed, so that the future of every request is not as large as a handshake.
+            Box::pin(connect_http1(task, address, to.tls)).await?
         };
-        Ok(Admission { lease, sender })
+        Ok(Admission {
+            lease,
+            sender,
+            has_tls: to.tls,
+        })
+    }
+}
+
+async fn connect(address: SocketAddr) -> Result<TcpStream, Cause> {
+    let connected = upstream::connect(address).await;
+    connected.map_err(|_| Cause::TaskUnreachable)
+}
+
+async fn connect_http1(task: &str, address: SocketAddr, has_tls: bool) -> Result<Sender, Cause> {
+    if ingress_routes::console::is_task(task) {
+        return upstream::http1(crate::console::connect().await?).await;
+    }
+    let stream = connect(address).await?;
+    if !has_tls {
+        return upstream::http1(stream).await;
+    }
+    let stream = Box::pin(task_tls::connect_to_task(stream)).await;
+    upstream::http1(stream.map_err(|_| Cause::NotTls)?).await
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take().filter(Reusable::is_fresh) {
+            let mut idle = lock(&self.port.idle);
+            if idle.len() < IDLE_MAX {
+                idle.push(connection);
+            }
+        }
     }
 }
 
@@ -156,20 +202,14 @@ impl Lease {
 }
 
 impl Port {
-    fn reuse(&self) -> Option<http1::SendRequest<Body>> {
+    /// Takes the newest connection that has finished its last exchange.
+    fn reuse(&self, has_tls: bool) -> Option<http1::SendRequest<Body>> {
         let mut idle = lock(&self.idle);
-        let mut newest_first = std::iter::from_fn(|| idle.pop());
-        let usable = newest_first.find(|(s, at)| s.is_ready() && at.elapsed() < REUSE_TIME_MAX);
-        usable.map(|(sender, _)| sender)
-    }
-
-    async fn keep(self: Arc<Self>, mut sender: http1::SendRequest<Body>) {
-        if sender.ready().await.is_ok() {
-            let mut idle = lock(&self.idle);
-            if idle.len() < IDLE_MAX {
-                idle.push((sender, Instant::now()));
-            }
-        }
+        let is_usable = |one: &Reusable| one.has_tls == has_tls && one.sender.is_ready();
+        let at = idle
+            .iter()
+            .rposition(|one| is_usable(one) && one.is_fresh())?;
+        Some(idle.remove(at).sender)
     }
 }
 
@@ -193,7 +233,11 @@ impl Admission {
             && !may_close
             && !has_login
         {
-            tokio::spawn(self.lease.port.clone().keep(sender));
+            self.lease.connection = Some(Reusable {
+                sender,
+                has_tls: self.has_tls,
+                used_at: Instant::now(),
+            });
         }
         Ok((response, self.lease))
     }

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{HOST, USER_AGENT};
 use http::{HeaderValue, Request};
-use ingress_routes::Cause;
+use ingress_routes::{Cause, Entry};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -25,8 +25,8 @@ pub(crate) struct RequestRecord<'a> {
     pub(crate) status: u16,
     /// The meter of the matched route.
     pub(crate) meter: Option<Arc<Meter>>,
-    /// The last task that was tried.
-    pub(crate) task: String,
+    /// The last task that was tried, if the request is logged.
+    task: String,
     /// Why the request has no response from a task.
     pub(crate) cause: Option<Cause>,
 }
@@ -85,10 +85,13 @@ impl RequestFields {
 }
 
 impl<'a> RequestRecord<'a> {
-    pub(crate) fn begin<B>(proxy: &'a Proxy, client: IpAddr, request: &Request<B>) -> Self {
-        let view = proxy.view();
-        let entry = view.as_ref().and_then(|view| view.entry());
-        let entry = entry.filter(|entry| entry.has_access_log);
+    pub(crate) fn begin<B>(
+        proxy: &'a Proxy,
+        entry: &Entry,
+        client: IpAddr,
+        request: &Request<B>,
+    ) -> Self {
+        let entry = Some(entry).filter(|entry| entry.has_access_log);
         Self {
             proxy,
             since: Instant::now(),
@@ -97,6 +100,22 @@ impl<'a> RequestRecord<'a> {
             meter: None,
             task: String::new(),
             cause: None,
+        }
+    }
+
+    pub(crate) fn set_meter(&mut self, meter: &Arc<Meter>) {
+        if !self
+            .meter
+            .as_ref()
+            .is_some_and(|own| Arc::ptr_eq(own, meter))
+        {
+            self.meter = Some(meter.clone());
+        }
+    }
+
+    pub(crate) fn set_task(&mut self, task: &str) {
+        if self.fields.is_some() {
+            task.clone_into(&mut self.task);
         }
     }
 }

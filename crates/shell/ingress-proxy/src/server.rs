@@ -236,8 +236,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         let is_shared = matches!(caller, Caller::Proxy(_));
         Box::pin(async move {
             let mut response = match caller {
-                Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
-                Caller::Proxy(peer) => hop_server::serve(proxy.clone(), peer, request).await,
+                Caller::Client(client) => entry::serve(&proxy, client, request).await,
+                Caller::Proxy(peer) => hop_server::serve(&proxy, &peer, request).await,
             };
             // A retired proxy closes an HTTP/1.1 connection after a response. Closing it while it
             // is idle could break a request that the client is just sending.

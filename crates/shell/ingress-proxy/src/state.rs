@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use ingress_routes::{Entry, KeyedChain, Matcher, Table, Target, Upstream};
+use http::HeaderValue;
+use ingress_routes::{Backend, Entry, KeyedChain, Matcher, Route, Table, Target, Upstream};
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 use tokio::sync::{Semaphore, watch};
@@ -17,10 +18,11 @@ use tokio_util::task::TaskTracker;
 use crate::access_log::AccessLog;
 use crate::body::BoxError;
 use crate::certificates::Certificates;
-use crate::hop::{HopClient, Reservations};
+use crate::hop::{self, HopClient, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
 use crate::metrics::{Meter, ProxyMetrics};
+use crate::middleware::{self, Buckets, Chain};
 use crate::{lock, sticky, tls};
 
 /// How long a task is avoided after a failure. Meanwhile it is chosen only as a last resort.
@@ -40,6 +42,9 @@ pub(crate) struct Proxy {
     /// Counts the requests that have no route.
     pub(crate) unmatched: Arc<Meter>,
     pub(crate) log: AccessLog,
+    pub(crate) buckets: Buckets,
+    /// Limits the passwords that are checked at once.
+    pub(crate) hashing: Arc<Semaphore>,
 }
 
 /// A routing table, indexed for lookups. A request keeps the view that it began with.
@@ -47,6 +52,8 @@ pub(crate) struct View {
     pub(crate) table: Table,
     pub(crate) identity: KeyedChain,
     pub(crate) routes: Matcher<Pool>,
+    /// The tasks of the services for forward authentication, by service ID.
+    pub(crate) auth_services: HashMap<String, Vec<Endpoint>>,
     pub(crate) hop: Arc<ServerConfig>,
     links: HashMap<String, Arc<HopClient>>,
     loads: HashMap<String, Arc<Load>>,
@@ -59,17 +66,35 @@ pub(crate) struct Pool {
     /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) meter: Arc<Meter>,
+    /// `None` for a route without middleware.
+    pub(crate) chain: Option<Arc<Chain>>,
 }
 
 /// A task, as an entry proxy sees it.
 pub(crate) struct Endpoint {
     pub(crate) task: String,
     pub(crate) upstream: Upstream,
+    /// Names the task and its port to the proxy of its node.
+    pub(crate) hop_target: HeaderValue,
     /// `None` for a task of this node.
     pub(crate) link: Option<Arc<HopClient>>,
     pub(crate) load: Arc<Load>,
     /// `NAME=VALUE` for a sticky route, else empty.
     pub(crate) cookie: String,
+}
+
+impl Endpoint {
+    /// Returns the same task on another port.
+    pub(crate) fn with_upstream(&self, upstream: Upstream) -> Self {
+        Self {
+            task: self.task.clone(),
+            upstream,
+            hop_target: hop::target(&self.task, upstream),
+            link: self.link.clone(),
+            load: self.load.clone(),
+            cookie: String::new(),
+        }
+    }
 }
 
 /// The load and recent failures of a task, as seen by this proxy.
@@ -127,6 +152,8 @@ impl Proxy {
             connections: TaskTracker::new(),
             unmatched: Meter::new(String::new(), <_>::default(), None),
             log: AccessLog::default(),
+            buckets: Buckets::default(),
+            hashing: middleware::hashing_permits(),
         })
     }
 
@@ -171,12 +198,25 @@ impl Proxy {
             let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
             links.insert(node.clone(), link);
         }
-        let mut loads = HashMap::new();
+        let mut pools = PoolBuilder {
+            node: &table.node,
+            links: &links,
+            loads: HashMap::new(),
+            old,
+        };
         let routes = table.entry.iter().flat_map(|entry| &entry.routes);
-        let routes = Matcher::new(routes.map(|route| {
-            let pool = pool(route, &table.node, &links, &mut loads, old);
-            (route.clone(), pool)
-        }));
+        let mut auth_services = HashMap::new();
+        for service in routes
+            .clone()
+            .flat_map(|r| r.options.auth_services.values())
+        {
+            let endpoints = || pools.endpoints(&service.backends, Upstream::default());
+            auth_services
+                .entry(service.id.clone())
+                .or_insert_with(endpoints);
+        }
+        let routes = Matcher::new(routes.map(|route| (route.clone(), pools.pool(route))));
+        let loads = pools.loads;
         let load =
             |entry| Certificates::load(entry, old.map(|old| &old.certificates), &self.sessions);
         let (certificates, problems) = table.entry.as_ref().map(load).unwrap_or_default();
@@ -187,6 +227,7 @@ impl Proxy {
             table,
             identity,
             routes,
+            auth_services,
             links,
             loads,
             certificates,
@@ -202,12 +243,14 @@ impl Proxy {
         name: Option<&str>,
         local: IpAddr,
     ) -> Option<Arc<ServerConfig>> {
-        let Some(name) = name.map(|name| name.trim_end_matches('.')) else {
-            return view.certificates.for_address(local);
+        let name = name.map(|name| name.trim_end_matches('.'));
+        let own = match name {
+            Some(name) => view.certificates.for_name(name),
+            None => view.certificates.for_address(local),
         };
         let generate = || tls::public(&tls::generate_identity().ok()?, self.sessions.clone()).ok();
-        view.certificates.for_name(name).or_else(|| {
-            view.routes.of_host(name).next()?;
+        own.or_else(|| {
+            view.routes.of_host(name.unwrap_or_default()).next()?;
             self.placeholder.get_or_init(generate).clone()
         })
     }
@@ -222,53 +265,63 @@ impl Proxy {
     }
 }
 
-fn pool(
-    route: &ingress_routes::Route,
-    own: &str,
-    links: &HashMap<String, Arc<HopClient>>,
-    loads: &mut HashMap<String, Arc<Load>>,
-    old: Option<&View>,
-) -> Pool {
-    let (default, backends) = match route.target {
-        Target::Tasks {
-            port,
-            h2c,
-            ref backends,
-        } => (Upstream { port, h2c }, backends.as_slice()),
-        Target::Redirect(_) => (Upstream::default(), &[][..]),
-    };
-    let endpoints = backends.iter().filter_map(|backend| {
-        let link = match backend.node == own {
-            true => None,
-            false => Some(links.get(&backend.node)?.clone()),
+/// Builds the pools of a new view, with the counters and the middleware of the old one.
+struct PoolBuilder<'a> {
+    node: &'a str,
+    links: &'a HashMap<String, Arc<HopClient>>,
+    loads: HashMap<String, Arc<Load>>,
+    old: Option<&'a View>,
+}
+
+impl PoolBuilder<'_> {
+    fn endpoints(&mut self, backends: &[Backend], default: Upstream) -> Vec<Endpoint> {
+        let endpoints = backends.iter().filter_map(|backend| {
+            let link = match backend.node == self.node {
+                true => None,
+                false => Some(self.links.get(&backend.node)?.clone()),
+            };
+            let (task, upstream) = (backend.task.clone(), backend.upstream.unwrap_or(default));
+            let known = self.old.and_then(|old| old.loads.get(&task)).cloned();
+            let load = self.loads.entry(task.clone());
+            Some(Endpoint {
+                hop_target: hop::target(&task, upstream),
+                load: load.or_insert(known.unwrap_or_default()).clone(),
+                task,
+                upstream,
+                link,
+                cookie: String::new(),
+            })
+        });
+        endpoints.collect()
+    }
+
+    fn pool(&mut self, route: &Route) -> Pool {
+        let mut endpoints = match route.target {
+            Target::Tasks {
+                port,
+                h2c,
+                ref backends,
+            } => {
+                let tls = route.options.tls;
+                self.endpoints(backends, Upstream { port, h2c, tls })
+            }
+            Target::Redirect(_) => Vec::new(),
         };
-        let task = backend.task.clone();
-        let known = old.and_then(|old| old.loads.get(&task)).cloned();
-        let load = loads
-            .entry(task.clone())
-            .or_insert(known.unwrap_or_default())
-            .clone();
-        let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
-        Some(Endpoint {
-            task,
-            upstream: backend.upstream.unwrap_or(default),
-            link,
-            load,
-            cookie: cookie.unwrap_or_default(),
-        })
-    });
-    let mut before = old
-        .iter()
-        .flat_map(|old| old.routes.find_all(&route.host, &route.path));
-    let before = before.find(|(other, _)| {
-        (&other.host, &other.path, &other.owner.id) == (&route.host, &route.path, &route.owner.id)
-    });
-    let meter = before.map(|(_, pool)| &*pool.meter);
-    let waiting = before.map(|(_, pool)| pool.waiting.clone());
-    Pool {
-        endpoints: endpoints.collect(),
-        meter: Meter::new(route.address(), route.owner.clone(), meter),
-        waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
+        for endpoint in endpoints.iter_mut().filter(|_| route.owner.is_sticky) {
+            endpoint.cookie = sticky::cookie(route, &endpoint.task);
+        }
+        let siblings = self.old.map(|old| old.routes.with_host(&route.host));
+        let before = (siblings.unwrap_or_default().iter())
+            .find(|(other, _)| other.owner.id == route.owner.id && other.is_same_as(route));
+        let meter = before.map(|(_, pool)| &*pool.meter);
+        let waiting = before.map(|(_, pool)| pool.waiting.clone());
+        let same = before.filter(|(old, _)| old.options.middlewares == route.options.middlewares);
+        Pool {
+            endpoints,
+            meter: Meter::new(route.address(), route.owner.clone(), meter),
+            waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
+            chain: same.map_or_else(|| Chain::of(route), |(_, pool)| pool.chain.clone()),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod early_responses;
 mod failures;
 mod limits;
 mod load_balancing;
+mod middleware;
 mod normalization;
 mod streams;
 mod transparency;
@@ -166,6 +167,7 @@ impl Pair {
             path: path.to_owned(),
             strip: true,
             owner: <_>::default(),
+            options: <_>::default(),
             target: Target::Tasks {
                 port,
                 h2c,

@@ -372,7 +372,10 @@ fn amend(
             );
         }
         if config.executor.is_local() {
-            description.engine.plugins.push(types::ingress::plugin());
+            description.engine.plugins.extend([
+                types::ingress::plugin(),
+                types::ingress::middleware_plugin(),
+            ]);
         }
         description.tls_info = stored_tls.borrow().clone();
     })

@@ -15,6 +15,7 @@ fn a_routed_host_keeps_its_last_usable_certificate_or_gets_a_placeholder() {
         strip: false,
         target: Target::Redirect("b.test".to_owned()),
         owner: <_>::default(),
+        options: <_>::default(),
     };
     let serve = |pem: Option<KeyedChain>| {
         let entry = Some(Entry {

@@ -30,7 +30,7 @@ async fn a_task_is_reached_on_its_own_port_when_the_route_has_another() {
         {
             backends[0].upstream = Some(Upstream {
                 port: *port,
-                h2c: false,
+                ..Upstream::default()
             });
             (*port, *h2c) = (1, true);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{Request, StatusCode};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -28,7 +29,13 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     let Some(path) = &route.check else {
         return Ok(());
     };
-    match timeout(PROBE_TIMEOUT, Box::pin(fetch(stream, route, path))).await {
+    let check = async {
+        match route.tls {
+            true => fetch(ingress_proxy::connect_to_task(stream).await?, route, path).await,
+            false => fetch(stream, route, path).await,
+        }
+    };
+    match timeout(PROBE_TIMEOUT, Box::pin(check)).await {
         Ok(Ok(status)) if status.is_success() || status.is_redirection() => Ok(()),
         Ok(Ok(status)) => Err(format!(
             "waiting for the check {path}, which answers {status}"
@@ -39,7 +46,11 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     }
 }
 
-async fn fetch(stream: TcpStream, route: &Route, path: &str) -> Result<StatusCode, BoxError> {
+async fn fetch(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    route: &Route,
+    path: &str,
+) -> Result<StatusCode, BoxError> {
     let (io, host) = (TokioIo::new(stream), route.host.replace('*', "check"));
     let request = Request::builder().header("x-forwarded-proto", "https");
     let response = if route.h2c {

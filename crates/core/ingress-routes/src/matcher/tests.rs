@@ -1,0 +1,187 @@
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::{RouteOptions, Target};
+
+fn index(routes: impl IntoIterator<Item = types::route::Route>) -> Matcher<usize> {
+    Matcher::new(routes.into_iter().enumerate().map(|(at, route)| {
+        let route = Route {
+            options: RouteOptions::of(&route),
+            host: route.host,
+            path: route.path,
+            strip: false,
+            target: Target::Redirect(String::new()),
+            owner: <_>::default(),
+        };
+        (route, at)
+    }))
+}
+
+fn matcher<'a>(routes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Matcher<usize> {
+    index(routes.into_iter().map(|(host, path)| types::route::Route {
+        host: host.to_owned(),
+        path: path.to_owned(),
+        ..<_>::default()
+    }))
+}
+
+fn parsed(routes: &[&str]) -> Matcher<usize> {
+    index(routes.iter().map(|text| text.parse().unwrap()))
+}
+
+impl Matcher<usize> {
+    fn find_all(&self, host: &str, path: &str) -> &[(Route, usize)] {
+        self.lookup(&Request::get(host, path)).unwrap_or_default()
+    }
+
+    fn find(&self, host: &str, path: &str) -> Option<&(Route, usize)> {
+        self.find_all(host, path).first()
+    }
+
+    fn ask(&self, url: &str) -> Result<usize, Miss<'_>> {
+        let (scheme, rest) = url.split_once("://").unwrap();
+        let (host, target) = rest.split_at(rest.find('/').unwrap());
+        let request = Request {
+            is_secure: scheme == "https",
+            ..Request::get(host, target)
+        };
+        self.lookup(&request).map(|found| found[0].1)
+    }
+}
+
+#[test]
+fn no_spelling_of_a_protected_path_reaches_an_open_route() {
+    let by_path = parsed(&["a:80", "a/admin:80,allow=::1"]);
+    let by_rule = parsed(&["a:80", "a:80,match=PathPrefix(`/admin`),allow=::1"]);
+    let by_absence = parsed(&["a:80,match=!PathPrefix(`/admin`)"]);
+    let by_wildcard = parsed(&["*:80", "a/admin:80,allow=::1"]);
+    for routes in [by_path, by_rule, by_absence, by_wildcard] {
+        for path in [
+            "//admin",
+            "/%61dmin/x",
+            "/%2561dmin",
+            "/ADMIN",
+            "/admin;x",
+            "/;x/admin",
+            "/admin%2Fx",
+            "/%2fadmin",
+            "/\\admin",
+            "/admin%00",
+            "/admin%20",
+            "/x/%252e%252e/admin",
+            "/%61dmin/x/%252e%252e/%252e%252e",
+            "/;a%2fb/admin",
+        ] {
+            assert_ne!(routes.ask(&format!("https://a{path}")), Ok(0), "{path}");
+        }
+        for path in ["/", "/x//Y%2Fz;a", "/x/admin", "/%C3%A9%FF"] {
+            assert_eq!(routes.ask(&format!("https://a{path}")), Ok(0), "{path}");
+        }
+    }
+    let nested = parsed(&["a:80", "a/admin:80,allow=::1", "a/admin/public:80"]);
+    assert_eq!(nested.ask("https://a/%61dmin/PUBLIC"), Err(Miss::Ambiguous));
+    let exempt = parsed(&["a:80,allow=::1", "a:80,match=PathRegexp(`\\.css$`)"]);
+    assert_eq!(exempt.ask("https://a/x.css"), Ok(1));
+    assert_eq!(exempt.ask("https://a/admin;.css"), Err(Miss::Ambiguous));
+    assert_eq!(exempt.ask("https://a/X.CSS"), Ok(0));
+}
+
+#[test]
+fn the_other_scheme_does_not_lead_around_a_protected_route() {
+    let routes = parsed(&[
+        "a:80,scheme=both",
+        "a/tls:80,allow=::1",
+        "a/plain:80,scheme=http,allow=::1",
+        "a/open:80,scheme=http",
+    ]);
+    assert!(matches!(
+        routes.ask("http://a/tls"),
+        Err(Miss::NeedsHttps(_))
+    ));
+    assert_eq!(routes.ask("https://a/plain"), Err(Miss::NoRoute));
+    assert_eq!(routes.ask("http://a/plain"), Ok(2));
+    assert_eq!(routes.ask("https://a/open"), Ok(0));
+}
+
+#[test]
+fn priorities_order_rules_but_never_beat_a_path_or_an_unranked_host() {
+    let routes = parsed(&[
+        "a:80,priority=10",
+        "a:80,match=PathPrefix(`/x`),priority=20",
+        "a:80,match=PathPrefix(`/y`),priority=5",
+        "a/x/z:80",
+        "*:80,match=Path(`/w`),priority=15",
+        "b:80",
+    ]);
+    for (url, expected) in [
+        ("https://a/xs", 1),
+        ("https://a/y", 0),
+        ("https://a/x/z", 3),
+        ("https://a/w", 4),
+        ("https://b/w", 5),
+        ("https://c/w", 4),
+    ] {
+        assert_eq!(routes.ask(url), Ok(expected), "{url}");
+    }
+}
+
+#[test]
+fn a_rule_of_a_later_release_refuses_its_requests() {
+    let routes = parsed(&["a:80", "a:80,match=Country(`x`)"]);
+    assert_eq!(routes.ask("https://a/"), Err(Miss::UnknownRule));
+}
+
+#[test]
+fn an_exact_host_wins_over_a_wildcard_with_a_longer_path() {
+    let routes = matcher([("*.a.test", "/x/y"), ("w.a.test", "/x"), ("*.a.test", "")]);
+    let found = |host, path| routes.find(host, path).map(|(_, at)| *at);
+    assert_eq!(found("w.a.test", "/x/y"), Some(1));
+    assert_eq!(found("w.a.test", "/xy"), Some(2));
+    assert_eq!(found("v.a.test", "/x/y/z"), Some(0));
+    for host in ["a.test", ".a.test", "u.v.a.test"] {
+        assert_eq!(found(host, "/"), None, "{host}");
+    }
+}
+
+#[test]
+fn routes_that_share_a_path_are_found_together() {
+    let routes = matcher([("h", "/a"), ("h", "/b"), ("h", ""), ("h", "/a")]);
+    let found: Vec<_> = routes.find_all("h", "/a/x").iter().map(|r| r.1).collect();
+    assert_eq!(found, [0, 3]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn the_longest_prefix_of_whole_segments_wins(
+        prefixes in prop::collection::btree_set("(/[ab]{1,2}){0,3}", 0..12),
+        path in "(/[ab]{0,2}){1,4}",
+    ) {
+        let segments: Vec<_> = path.split('/').collect();
+        let fits = |p: &&String| segments.starts_with(&p.split('/').collect::<Vec<_>>());
+        let expected = prefixes.iter().filter(fits).max_by_key(|prefix| prefix.len());
+        let routes = matcher(prefixes.iter().map(|prefix| ("h", prefix.as_str())));
+        prop_assert_eq!(routes.find("h", &path).map(|(route, _)| &route.path), expected);
+    }
+
+    #[test]
+    fn a_host_gets_its_own_route_or_else_that_of_the_wildcard_one_label_up(
+        routes in prop::collection::btree_set(("[ab*](\\.[ab]){1,2}", "(/[ab]){0,2}"), 0..24),
+        host in "[ab]?(\\.[ab]){0,3}",
+        path in "(/[ab]){1,3}",
+    ) {
+        let labels: Vec<_> = host.split('.').collect();
+        let covers = |pattern: &str| {
+            let wanted: Vec<_> = pattern.split('.').collect();
+            let is_same = |(a, b): (&&str, &&str)| a == b || (*a == "*" && !b.is_empty());
+            wanted.len() == labels.len() && wanted.iter().zip(&labels).all(is_same)
+        };
+        let fitting = routes.iter().enumerate();
+        let fitting = fitting.filter(|(_, (h, p))| covers(h) && path.starts_with(p.as_str()));
+        let best = fitting.max_by_key(|(_, (h, p))| (*h == host, p.len()));
+        let routes = matcher(routes.iter().map(|(h, p)| (h.as_str(), p.as_str())));
+        prop_assert_eq!(routes.find(&host, &path).map(|(_, at)| *at), best.map(|(at, _)| at));
+    }
+}

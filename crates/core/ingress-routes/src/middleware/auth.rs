@@ -1,0 +1,179 @@
+//! The settings of basic and forward authentication.
+
+use std::fmt;
+
+use super::Result;
+use super::headers::{name, names};
+use super::options::Options;
+use crate::pattern::Pattern;
+
+/// Each step doubles the time of a check. At 14, one takes about a second.
+const BCRYPT_COST_MAX: u32 = 14;
+
+/// The password hashes that `htpasswd` and `openssl passwd` write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HashKind {
+    /// `$2a$`, `$2b$` or `$2y$`.
+    Bcrypt,
+    /// `$apr1$` or `$1$`.
+    Md5Crypt,
+    /// `{SHA}`.
+    Sha1,
+}
+
+impl HashKind {
+    /// Returns the kind of a well-formed hash.
+    pub fn of(hash: &str) -> Option<Self> {
+        let is_digest = |text: &str, length| {
+            let is_digit = |b: u8| b.is_ascii_alphanumeric() || b"./+=".contains(&b);
+            text.len() == length && text.bytes().all(is_digit)
+        };
+        let is_cost = |text: &str| {
+            let cost = text.parse::<u32>();
+            text.len() == 2 && cost.is_ok_and(|cost| (4..=BCRYPT_COST_MAX).contains(&cost))
+        };
+        match hash.split('$').collect::<Vec<_>>()[..] {
+            ["", "2a" | "2b" | "2y", cost, rest] if is_cost(cost) && is_digest(rest, 53) => {
+                Some(Self::Bcrypt)
+            }
+            ["", "apr1" | "1", salt, rest] if salt.len() <= 8 && is_digest(rest, 22) => {
+                Some(Self::Md5Crypt)
+            }
+            [whole] if is_digest(whole.strip_prefix("{SHA}")?, 28) => Some(Self::Sha1),
+            _ => None,
+        }
+    }
+}
+
+/// HTTP basic authentication.
+#[derive(Clone)]
+pub struct BasicAuth {
+    /// The names and password hashes of the users. There is at least one.
+    pub users: Vec<(String, String)>,
+    /// The value of `WWW-Authenticate`.
+    pub challenge: String,
+    /// The header that tells the task the user's name.
+    pub user_header: Option<String>,
+    /// Whether `Authorization` is kept from the task.
+    pub removes_header: bool,
+}
+
+impl fmt::Debug for BasicAuth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<users and password hashes>")
+    }
+}
+
+fn user(text: &str) -> Result<(String, String)> {
+    let Some((name, hash)) = text.split_once(':').filter(|(name, _)| !name.is_empty()) else {
+        return Err(NO_USER.to_owned());
+    };
+    match HashKind::of(hash) {
+        Some(_) => Ok((name.to_owned(), hash.to_owned())),
+        None => Err(format!(
+            "the password of user {name:?} is not a bcrypt hash with a cost of at most \
+             {BCRYPT_COST_MAX}, an MD5 hash or a SHA-1 hash; create one with `htpasswd -nB`, and \
+             protect its dollar signs with single quotes in a shell and as $$ in a compose file"
+        )),
+    }
+}
+
+const NO_USER: &str = "write each user as NAME:HASH, as `htpasswd -nB NAME` prints it";
+
+impl BasicAuth {
+    pub(super) fn new(value: &str, options: &mut Options<'_>) -> Result<Self> {
+        let users = super::list(value).map(user).collect::<Result<Vec<_>>>()?;
+        if users.is_empty() {
+            return Err(NO_USER.to_owned());
+        }
+        let realm = options.take("realm").unwrap_or("restricted");
+        let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
+        Ok(Self {
+            users,
+            challenge: format!("Basic realm=\"{realm}\""),
+            user_header: options.take("user-header").map(name).transpose()?,
+            removes_header: options.flag("remove-header")?,
+        })
+    }
+}
+
+/// Authentication by another service, which is asked about each request.
+#[derive(Debug, Clone)]
+pub struct ForwardAuth {
+    /// Whether the URL begins with `https`.
+    pub is_https: bool,
+    /// The host and port, as in the URL.
+    pub authority: String,
+    /// The host in lower case.
+    pub host: String,
+    /// The port, also if it is the default.
+    pub port: u16,
+    /// The path and the query.
+    pub target: String,
+    /// The client's headers that the service gets; empty for all.
+    pub request_headers: Vec<String>,
+    /// The cookies of the service's approval that the client gets.
+    pub cookies: Vec<String>,
+    response_headers: Vec<String>,
+    response_pattern: Option<Pattern>,
+}
+
+impl ForwardAuth {
+    pub(super) fn new(url: &str, options: &mut Options<'_>) -> Result<Self> {
+        let invalid = || "write a URL such as http://auth:9091/verify, without a login".to_owned();
+        let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let is_https = scheme == "https";
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(0)),
+            _ => (authority, if is_https { 443 } else { 80 }),
+        };
+        let in_name = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+        let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
+        let is_host = (!host.is_empty() && host.bytes().all(in_name))
+            || bracketed.is_some_and(|text| text.parse::<std::net::Ipv6Addr>().is_ok());
+        let in_target = |b: u8| b.is_ascii_graphic() && !b"\"#<>`".contains(&b);
+        if !(is_https || scheme == "http")
+            || !is_host
+            || port == 0
+            || !target.bytes().all(in_target)
+        {
+            return Err(invalid());
+        }
+        let pattern = options.take("response-headers-regex");
+        let pattern = pattern.map(|text| Pattern::new(&format!("(?i){text}")));
+        Ok(Self {
+            is_https,
+            authority: authority.to_owned(),
+            host: host.to_ascii_lowercase(),
+            port,
+            target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+            request_headers: options.list("request-headers"),
+            cookies: options.list("cookies"),
+            response_headers: names(options.list("response-headers"))?,
+            response_pattern: pattern.transpose()?,
+        })
+    }
+
+    /// Returns the name of the service that is asked, or `None` for a server outside the cluster.
+    /// Such a name is never looked up in DNS.
+    pub fn service(&self) -> Option<&str> {
+        let is_external = self.host.contains(['.', ':']) || self.host == "localhost";
+        (!is_external).then_some(&self.host)
+    }
+
+    /// Returns whether only the service may give the task a header, whose name is in lower case.
+    pub fn owns_header(&self, name: &str) -> bool {
+        // CGI and similar interfaces treat an underscore as a dash.
+        let dashed = name.replace('_', "-");
+        let is_like = |pattern: &Pattern| {
+            let mut spellings = [name, &dashed].into_iter();
+            spellings.any(|name| pattern.is_match(name) != Ok(false))
+        };
+        let mut listed = self.response_headers.iter();
+        listed.any(|own| own.replace('_', "-") == dashed)
+            || (super::headers::name(name).is_ok()
+                && name != "host"
+                && self.response_pattern.as_ref().is_some_and(is_like))
+    }
+}

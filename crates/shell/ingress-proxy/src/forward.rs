@@ -1,0 +1,260 @@
+//! Forwards a routed request to a task, waits for one, and retries.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::header::SET_COOKIE;
+use http::request::Parts;
+use http::{HeaderMap, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use ingress_routes::retry::{Attempts, Failure};
+use ingress_routes::{Cause, Miss, Owner, Route, path};
+use tokio::time::{Instant, timeout};
+
+use crate::body::{Body, Payload, plain};
+use crate::h2_pool::StreamSlot;
+use crate::headers;
+use crate::limits::{UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAKE_TIMEOUT};
+use crate::load_balancer::{self, ServiceRoute};
+use crate::local::Lease;
+use crate::metrics::MeterGuard;
+use crate::relay::{StreamEnd, relay};
+use crate::request_record::RequestRecord;
+use crate::state::{Endpoint, Proxy, View};
+
+/// The delay before a retry after every task has refused a request.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// What the proxy has established about the sender of a request.
+pub(crate) struct Visitor {
+    /// The host that it asks for, in lower case.
+    pub(crate) host: String,
+    /// Its address, also behind trusted proxies.
+    pub(crate) address: IpAddr,
+    pub(crate) is_secure: bool,
+}
+
+/// A request that is being forwarded to a task.
+pub(crate) struct Exchange {
+    pub(crate) visitor: Visitor,
+    pub(crate) head: Parts,
+    pub(crate) payload: Payload,
+    pub(crate) upgrade: Option<OnUpgrade>,
+}
+
+/// What has been tried for a request.
+#[derive(Default)]
+struct Progress {
+    attempts: Attempts,
+    tried: Vec<String>,
+    waiting_since: Option<Instant>,
+}
+
+/// What must be kept until a task's response has ended.
+pub(crate) type Held = (Option<StreamSlot>, Option<Lease>);
+
+struct Headers<'a>(&'a HeaderMap);
+
+impl ingress_routes::Headers for Headers<'_> {
+    fn for_each(&self, name: &str, visit: &mut dyn FnMut(&str)) {
+        for value in self.0.get_all(name) {
+            visit(&String::from_utf8_lossy(value.as_bytes()));
+        }
+    }
+}
+
+impl Visitor {
+    /// Finds the routes of this visitor's request.
+    pub(crate) fn lookup<'a>(
+        &self,
+        view: &'a View,
+        head: &Parts,
+    ) -> Result<&'a [ServiceRoute], Miss<'a>> {
+        let mut request = ingress_routes::Request {
+            host: &self.host,
+            path: head.uri.path(),
+            query: head.uri.query().unwrap_or_default(),
+            method: head.method.as_str(),
+            is_secure: self.is_secure,
+            client: self.address,
+            headers: &Headers(&head.headers),
+        };
+        match view.routes.lookup(&request) {
+            // An ACME CA uses plain HTTP.
+            Err(Miss::NeedsHttps(route)) if route.takes_challenges() => {
+                request.is_secure = true;
+                view.routes.lookup(&request)
+            }
+            found => found,
+        }
+    }
+}
+
+pub(crate) fn not_found() -> Response<Body> {
+    plain(
+        StatusCode::NOT_FOUND,
+        "no route matches this host and path\n",
+    )
+}
+
+/// Returns the path and query without the route's prefix, if the route strips it.
+pub(crate) fn stripped_path(route: &Route, head: &Parts) -> Option<String> {
+    let rest = path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
+    let path = if rest.is_empty() { "/" } else { rest };
+    Some(match head.uri.query() {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    })
+}
+
+/// Returns how long a request waits for a task of this service.
+fn wait_timeout(service: &Owner) -> Duration {
+    if service.is_updating {
+        UPDATE_WAIT_TIMEOUT
+    } else if service.may_sleep {
+        WAKE_TIMEOUT
+    } else {
+        WAIT_TIMEOUT
+    }
+}
+
+/// Forwards a request that has passed the middleware of `services`.
+pub(crate) async fn forward(
+    proxy: &Proxy,
+    services: &[ServiceRoute],
+    exchange: &mut Exchange,
+    record: &mut RequestRecord<'_>,
+) -> Response<Body> {
+    let mut progress = Progress::default();
+    if let Some(response) = try_once(proxy, services, exchange, &mut progress, record).await {
+        return response;
+    }
+    let passed = &services[0].0;
+    while let Some(view) = proxy.view() {
+        let services = match passed.options.middlewares.is_empty() {
+            true => exchange.visitor.lookup(&view, &exchange.head).ok(),
+            // Middleware may have changed what the request was matched by.
+            false => same_routes(&view, passed),
+        };
+        let Some(services) = services else { break };
+        let now = &services[0].0.options;
+        if now.is_protected() && now.middlewares != passed.options.middlewares {
+            record.cause.get_or_insert(Cause::NoTask);
+            return plain(StatusCode::SERVICE_UNAVAILABLE, "the route has changed\n");
+        }
+        if let Some(response) = try_once(proxy, services, exchange, &mut progress, record).await {
+            return response;
+        }
+    }
+    not_found()
+}
+
+/// Finds the successors of a route in a newer view.
+fn same_routes<'a>(view: &'a View, old: &Route) -> Option<&'a [ServiceRoute]> {
+    let all = view.routes.with_host(&old.host);
+    let is_same = |(route, _): &ServiceRoute| route.is_same_as(old);
+    Some(&all[all.iter().position(is_same)?..=all.iter().rposition(is_same)?])
+}
+
+/// Makes one attempt, or waits a moment for a task. Returns `None` to continue.
+async fn try_once(
+    proxy: &Proxy,
+    services: &[ServiceRoute],
+    exchange: &mut Exchange,
+    progress: &mut Progress,
+    record: &mut RequestRecord<'_>,
+) -> Option<Response<Body>> {
+    let Some(choice) = load_balancer::choose(services, &exchange.head.headers, &progress.tried)
+    else {
+        return Some(not_found());
+    };
+    let (route, pool) = choice.service;
+    record.set_meter(&pool.meter);
+    let open = pool.meter.open();
+    let Some(endpoint) = choice.endpoint else {
+        let since = progress.waiting_since.get_or_insert_with(Instant::now);
+        let permit = pool.waiting.try_acquire();
+        if permit.is_err() || since.elapsed() >= wait_timeout(&route.owner) {
+            record.cause.get_or_insert(Cause::NoTask);
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            return Some(plain(status, "no task is available\n"));
+        }
+        let _either_way = timeout(RETRY_PAUSE, proxy.changes().changed()).await;
+        progress.tried.clear();
+        return None;
+    };
+    record.set_task(&endpoint.task);
+    let failure = match attempt(proxy, route, (endpoint, open), exchange).await {
+        Ok(mut response) => {
+            let is_error = response.status().is_server_error();
+            endpoint.load.record_response(is_error);
+            if route.owner.is_sticky && !choice.has_cookie {
+                set_sticky_cookie(&mut response, endpoint, exchange.visitor.is_secure);
+            }
+            record.cause = None;
+            return Some(response);
+        }
+        Err(cause) => record.cause.insert(cause).failure(),
+    };
+    // A broken request may be the client's fault, which must not count against the task.
+    match failure {
+        Failure::Unsent => endpoint.load.fail(),
+        Failure::Broken if matches!(exchange.payload, Payload::Whole(_)) => {
+            endpoint.load.record_response(true)
+        }
+        Failure::Broken => {}
+    }
+    progress.tried.push(endpoint.task.clone());
+    let (method, has_body) = (exchange.head.method.as_str(), exchange.payload.reclaim());
+    let may_retry = progress.attempts.may_retry(failure, method, has_body);
+    (!may_retry).then(|| plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"))
+}
+
+/// Sets the cookie that sends the client's next requests to the same task.
+fn set_sticky_cookie(response: &mut Response<Body>, endpoint: &Endpoint, is_secure: bool) {
+    let (cookie, secure) = (&endpoint.cookie, if is_secure { " Secure;" } else { "" });
+    if let Ok(value) = format!("{cookie}; Path=/;{secure} HttpOnly; SameSite=Lax").try_into() {
+        response.headers_mut().append(SET_COOKIE, value);
+    }
+}
+
+async fn attempt(
+    proxy: &Proxy,
+    route: &Route,
+    (endpoint, open): (&Endpoint, MeterGuard),
+    exchange: &mut Exchange,
+) -> Result<Response<Body>, Cause> {
+    let mut head = exchange.head.clone();
+    if let Some(uri) = stripped_path(route, &head).and_then(|target| target.parse().ok()) {
+        head.uri = uri;
+        headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
+    }
+    let counted = endpoint.load.count();
+    let (response, held) = send(proxy, endpoint, head, &exchange.payload).await?;
+    let end = match (&endpoint.link, &held) {
+        (_, (_, Some(lease))) => lease.stream_end(),
+        (Some(link), _) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            StreamEnd::LinkFailure(link.monitor())
+        }
+        _ => StreamEnd::Never,
+    };
+    let upgrade = exchange.upgrade.take();
+    relay(response, upgrade, end, (counted, held, open))
+}
+
+/// Sends a request to a task of this node or of another.
+pub(crate) async fn send(
+    proxy: &Proxy,
+    endpoint: &Endpoint,
+    head: Parts,
+    payload: &Payload,
+) -> Result<(Response<Incoming>, Held), Cause> {
+    if let Some(link) = &endpoint.link {
+        let (response, slot) = link.send(&endpoint.hop_target, head, payload).await?;
+        return Ok((response, (slot, None)));
+    }
+    let admitted = proxy.local_tasks.admit(&endpoint.task, endpoint.upstream);
+    let (response, lease) = admitted.await?.send(head, payload.body()).await?;
+    Ok((response, (None, Some(lease))))
+}
