@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
+use rpc::Refusal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use types::Timestamp;
@@ -293,13 +294,20 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
         // The published console has no service.
         let (target, tasks) = match route.target.starts_with(':') || route.service.is_empty() {
             true => (route.target.clone(), route.ready_tasks.to_string()),
+            false if route.target.is_empty() => <_>::default(),
             false => (format!("redirect to {}", route.target), String::new()),
         };
         let weight = route.weight.map(|weight| format!(", weight {weight}"));
+        let middleware = route.middlewares.join(", ");
+        let target = match (target + &weight.unwrap_or_default(), middleware.as_str()) {
+            (target, "") => target,
+            (target, kinds) if target.is_empty() => kinds.to_owned(),
+            (target, kinds) => format!("{target} via {kinds}"),
+        };
         json!({
             "ID": route.route,
             "Service": route.service,
-            "Target": target + &weight.unwrap_or_default(),
+            "Target": target,
             "Requests": route.responses.to_string(),
             "Errors": route.errors.to_string(),
             "Tasks": tasks,
@@ -327,6 +335,19 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
     table(columns, routes(client).await?.iter().map(row), &list)?;
     node_problems(&status(client).await?).for_each(|text| out::note(&format!("warning: {text}")));
     Ok(())
+}
+
+/// Returns whether Traefik's labels become routes. A cluster that cannot say is reported by the
+/// caller's next request.
+pub(crate) async fn serves_traefik_labels(client: &Client) -> Result<bool> {
+    match status(client).await {
+        Err(error)
+            if error.is_unimplemented() || error.is_transient() || error.is(Refusal::NoManager) =>
+        {
+            Ok(false)
+        }
+        status => Ok(status?.settings.is_some_and(|all| all.traefik_labels)),
+    }
 }
 
 /// Warns if a new service has routes that nothing serves.

@@ -35,6 +35,9 @@ pub(super) struct ConfigArgs {
     /// Print the names of the images
     #[arg(long)]
     images: bool,
+    /// Print Traefik's labels as x-routes
+    #[arg(long)]
+    traefik_labels: bool,
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -42,11 +45,18 @@ pub(super) struct ConfigArgs {
 
 pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
     let host = Host::current();
-    let project = project.load(&host, &args.services, false)?;
+    let mut project = project.load(&host, &args.services, false)?;
+    let refusals = match args.traefik_labels {
+        true => project.translate_traefik(&host).map_err(report::error)?,
+        false => Vec::new(),
+    };
     report::unset(&project, "");
     report::warnings(&project.warnings);
     // A valid file is printed even if it cannot be deployed from here.
-    if let Err(invalid @ ComposeError::Invalid(_)) = Stack::of(&project, &host) {
+    let has_services = !args.traefik_labels || project.services().next().is_some();
+    if let Err(invalid @ ComposeError::Invalid(_)) = Stack::of(&project, &host)
+        && has_services
+    {
         return Err(report::error(invalid));
     }
     let model = project.rendered();
@@ -66,5 +76,9 @@ pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
         _ if args.format == "json" => [format!("{model:#}")].into(),
         _ => [project.to_yaml()].into(),
     };
-    lines.iter().try_for_each(|line| out::print(line))
+    lines.iter().try_for_each(|line| out::print(line))?;
+    match refusals.is_empty() {
+        true => Ok(()),
+        false => Err(report::error(ComposeError::Unsupported(refusals))),
+    }
 }

@@ -2,6 +2,7 @@
 
 use compose::{ComposeError, Host, Problem, Project, Stack};
 
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
 
@@ -44,6 +45,21 @@ pub(crate) fn unset(project: &Project, remark: &str) {
         out::note(&format!(
             "warning: not set, and taken as empty: {names}{remark}"
         ));
+    }
+}
+
+/// Makes room for the ingress, if it serves Traefik's labels in this cluster.
+///
+/// # Errors
+/// If a router is refused.
+pub(crate) async fn replace_traefik(
+    client: &Client,
+    project: &mut Project,
+    host: &Host,
+) -> Result<()> {
+    match project.mentions_traefik() && crate::ingress::serves_traefik_labels(client).await? {
+        true => project.replace_traefik(host).map_err(error),
+        false => Ok(()),
     }
 }
 

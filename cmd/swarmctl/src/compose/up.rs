@@ -223,6 +223,7 @@ async fn read(
             Err(error) if error.is(Refusal::NoManager) || (dry_run && error.is_transient()) => {}
             result => result?,
         }
+        report::replace_traefik(client, &mut project, &host).await?;
     }
     let stack = report::stack(&project, &host)?;
     Ok((project, stack))

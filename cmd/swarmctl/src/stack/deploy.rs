@@ -58,7 +58,7 @@ impl DeployArgs {
     /// # Errors
     /// Fails if a file is invalid, or the cluster would reject an object.
     pub(crate) async fn preview(&self, client: Result<Client>) -> Result<()> {
-        let stack = read(self)?;
+        let stack = read(client.as_ref().ok(), self).await?;
         let switches = [
             (self.with_registry_auth, "--with-registry-auth"),
             (self.pull() == Pull::Never, "--no-resolve-image"),
@@ -103,7 +103,7 @@ impl DeployArgs {
 /// Fails if a file is invalid, an object is rejected, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let report = Report::begin(args.wait.quiet);
-    let stack = read(args)?;
+    let stack = read(Some(client), args).await?;
     let change = Box::pin(async {
         let plan = Plan::prepare(client, stack, args.options()).await?;
         let subject = Box::pin(plan.subject(client)).await;
@@ -114,7 +114,7 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
 }
 
 /// Reads and validates the files before anything is created.
-fn read(args: &DeployArgs) -> Result<Stack> {
+async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
     let host = Host::current();
     let options = compose::Options {
         dialect: Dialect::Stack,
@@ -127,7 +127,7 @@ fn read(args: &DeployArgs) -> Result<Stack> {
         profiles: args.profiles.clone(),
         ..<_>::default()
     };
-    let project = Project::load(&host, &options).map_err(report::error)?;
+    let mut project = Project::load(&host, &options).map_err(report::error)?;
     report::unset(
         &project,
         if project.has_env_file() {
@@ -137,6 +137,9 @@ fn read(args: &DeployArgs) -> Result<Stack> {
         },
     );
     report::warnings(&project.differences(&host, &options));
+    if let Some(client) = client {
+        report::replace_traefik(client, &mut project, &host).await?;
+    }
     report::stack(&project, &host)
 }
 

@@ -39,7 +39,7 @@ use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{EditOutcome, Replay, attempt};
-pub(crate) use self::endpoints::warnings;
+pub(crate) use self::endpoints::{may_route, owning_stack, warnings};
 pub use self::errors::mask_event;
 pub(crate) use self::files::is_redundant_update;
 pub use self::images::is_name_exposed;

@@ -1,38 +1,40 @@
 //! The HTTP ingress: its settings, and the routes that a service may have.
 
 pub mod address;
+pub(crate) mod auth_service;
 pub mod certificates;
 pub mod console;
 pub mod credentials;
 pub mod dns;
+mod routes;
+mod served;
 pub mod status;
 pub mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Draft, State};
 use ingress_routes::certificate::{Validity, check_key, inspect};
+use ingress_routes::network;
 use types::ingress::{Ingress, IngressSettings, Proxy};
-use types::level::{DNS_ZONES, INGRESS};
-use types::route::{LOCAL_CERTIFICATE, Route};
+use types::level::{DNS_ZONES, INGRESS, MIDDLEWARE};
+use types::route::{ANY_HOST, LOCAL_CERTIFICATE, Route, Scheme};
 use types::service::Protocol;
 use types::{
     Entropy, IngressId, Meta, NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Timestamp,
 };
 use wire::swarm::v1 as pb;
 
+pub(crate) use self::routes::{check, missing, warnings};
 use crate::crud;
 use crate::error::ControlError;
 
 type Result<T> = std::result::Result<T, ControlError>;
-
-/// Maximum number of routes of one service.
-const ROUTES_MAX: usize = 100;
 
 /// Limits of the problems that are stored for one proxy.
 const PROBLEMS_MAX: usize = 16;
@@ -56,13 +58,22 @@ pub(crate) fn all_routes(state: &State) -> impl Iterator<Item = (&Arc<Service>, 
 /// Returns the routed hosts, each with the name of its certificate secret, if it has one.
 fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
     let mut hosts = BTreeMap::new();
-    for (_, route) in all_routes(state) {
+    for (_, route) in all_routes(state).filter(|(_, route)| route.host != ANY_HOST) {
         let secret: &mut Option<&str> = hosts.entry(route.host.as_str()).or_default();
         *secret = secret.or(secret_name(state, &route.certificate));
     }
     let console = console::published(state);
     hosts.extend(console.map(|c| (c.host.as_str(), secret_name(state, &c.certificate))));
     hosts
+}
+
+/// Returns the routed hosts that are served over plain HTTP only, and so need no certificate.
+fn plain_hosts(state: &State) -> BTreeSet<&str> {
+    let of_scheme = |is_plain: bool| -> BTreeSet<_> {
+        let routes = all_routes(state).filter(|(_, r)| (r.scheme == Scheme::Http) == is_plain);
+        routes.map(|(_, route)| route.host.as_str()).collect()
+    };
+    &of_scheme(true) - &of_scheme(false)
 }
 
 /// Returns whether the `certificate` of a route asks for the local CA. Before that was possible, it
@@ -161,24 +172,16 @@ pub(crate) fn users<'a>(
     services.filter(move |service| service.spec.options.routes.values().any(uses))
 }
 
-/// Reads an address, or a network in CIDR notation.
-fn network(text: &str) -> Option<(IpAddr, u8)> {
-    let (address, length) = text
-        .split_once('/')
-        .map_or((text, None), |(a, l)| (a, Some(l)));
-    let address: IpAddr = address.parse().ok()?;
-    let bits = if address.is_ipv4() { 32 } else { 128 };
-    let length = length.map_or(Some(bits), |length| length.parse().ok())?;
-    (length <= bits).then_some((address, length))
-}
-
 fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     let ports = [settings.http_port, settings.https_port];
     if ports.contains(&0) || ports[0] == ports[1] {
         return invalid("HTTP and HTTPS need two different ports from 1 to 65535".to_owned());
     }
     for port in ports.map(u32::from) {
-        if let Some((_, service)) = state.services_publishing(Protocol::Tcp, port..=port).next() {
+        let mut users = state.services_publishing(Protocol::Tcp, port..=port);
+        let is_contested =
+            |spec: &ServiceSpec| routes::contested_port(state, settings, spec).is_some();
+        if let Some((_, service)) = users.find(|(_, service)| is_contested(&service.spec)) {
             return Err(ControlError::Precondition(format!(
                 "service {:?} publishes port {port}\nhint: replace that port with a route, or \
                  choose other ports with --http-port and --https-port",
@@ -192,7 +195,7 @@ fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     if let Some(text) = settings
         .trusted_proxies
         .iter()
-        .find(|text| network(text).is_none())
+        .find(|text| network::parse(text).is_none())
     {
         return invalid(format!(
             "trusted proxy {text:?} is not an address or a CIDR network"
@@ -227,6 +230,25 @@ pub fn enable(
     settings: IngressSettings,
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
+    let had_labels = has_traefik_labels(draft.state());
+    let begins_labels = settings.has_traefik_labels && !had_labels;
+    if begins_labels {
+        crud::require_level(draft.state(), MIDDLEWARE, "--traefik-labels")?;
+    }
+    store(draft, settings, entropy)?;
+    if begins_labels {
+        routes::check_entry_nodes(draft.state(), "--traefik-labels")?;
+    }
+    traefik::follow_all(draft)
+}
+
+/// Returns whether Traefik's labels become routes.
+pub fn has_traefik_labels(state: &State) -> bool {
+    let ingress = state.ingress();
+    ingress.is_some_and(|ingress| ingress.settings.has_traefik_labels)
+}
+
+fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state().clone();
     crud::require_level(&state, INGRESS, "the ingress")?;
     check_settings(&state, &settings)?;
@@ -335,50 +357,6 @@ pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Resul
     }
 }
 
-/// Refuses a spec whose routes cannot work, or that publishes a port of the ingress.
-pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Result<()> {
-    check_ports(state, spec)?;
-    let own = &spec.options.routes;
-    if own.is_empty() {
-        return Ok(());
-    }
-    if own.len() > ROUTES_MAX {
-        return invalid(format!("a service can have {ROUTES_MAX} routes"));
-    }
-    let is_internal = |target: &str| {
-        state
-            .attached_network(target)
-            .is_some_and(|n| n.spec.internal)
-    };
-    let networks = spec.attachments();
-    if !networks.is_empty() && networks.iter().all(|network| is_internal(&network.target)) {
-        return invalid("a service with routes needs a network that is not internal".to_owned());
-    }
-    let mut seen = BTreeSet::new();
-    for route in own.values() {
-        console::check_route(state, route)?;
-        let address = route.address();
-        if !seen.insert(address.clone()) {
-            return invalid(format!("route {address} is given twice"));
-        }
-        let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
-        let mut same_host = others.filter(|(_, other)| other.host == route.host);
-        let is_shared = |other: &Route| route.weight.is_some() && other.weight.is_some();
-        let is_taken = |other: &Route| other.path == route.path && !is_shared(other);
-        if let Some((service, _)) = same_host.find(|(_, other)| is_taken(other)) {
-            let owner = &service.spec.annotations.name;
-            let text = format!(
-                "route {address} belongs to service {owner:?}\nhint: to share it, give both \
-                 routes a weight"
-            );
-            return Err(ControlError::Precondition(text));
-        }
-        check_certificate(state, id, spec, route)
-            .or_else(|why| invalid(format!("route {address}: {why}")))?;
-    }
-    Ok(())
-}
-
 fn check_certificate(
     state: &State,
     id: Option<ServiceId>,
@@ -412,25 +390,4 @@ fn check_certificate(
         )),
         None => Ok(()),
     }
-}
-
-fn check_ports(state: &State, spec: &ServiceSpec) -> Result<()> {
-    let Some(Ingress { settings, .. }) = state.enabled_ingress().map(AsRef::as_ref) else {
-        return Ok(());
-    };
-    let taken = [settings.http_port, settings.https_port].map(u32::from);
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    match ports.find(|p| p.protocol == Protocol::Tcp && taken.contains(&p.published_port)) {
-        Some(port) => Err(ControlError::Precondition(format!(
-            "port {} belongs to the ingress\nhint: give the service a route instead",
-            port.published_port
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Warns of routes while the ingress is disabled.
-pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_idle = !spec.options.routes.is_empty() && state.enabled_ingress().is_none();
-    is_idle.then(|| "routes have no effect until you run `swarmctl ingress enable`".to_owned())
 }

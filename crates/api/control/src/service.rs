@@ -27,6 +27,7 @@ use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{CommonFilters, any, runtime_name};
 use crate::image::registry_login;
+use crate::ingress::traefik;
 use crate::volume;
 
 type Result<T> = std::result::Result<T, ControlError>;
@@ -60,6 +61,7 @@ pub fn create(
     scaling::keep_replicas(None, &mut spec);
     registry_login::resolve(None, &mut spec);
     validate::counts(&spec, None)?;
+    traefik::derive(draft.state(), None, &mut spec)?;
     validate::service(&spec)?;
     check_level(draft.state(), &spec)?;
     validate::service_refs(draft.state(), None, &spec)?;
@@ -79,7 +81,10 @@ pub fn create(
         job_status: spec.mode.is_job().then_some(job),
         ..Service::new(id, spec)
     };
-    crud::create(draft, service, State::services)
+    let before = draft.state().clone();
+    let created = crud::create(draft, service, State::services)?;
+    traefik::follow(draft, &before, created.id)?;
+    Ok(created)
 }
 
 /// A request to update or roll back a service.
@@ -162,12 +167,22 @@ fn apply_update(
         scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         registry_login::resolve(Some(&old), &mut update.spec);
         escaped::keep(&old.spec, &mut update.spec);
+        traefik::derive(draft.state(), Some(&old), &mut update.spec)?;
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         revise(&mut service, update.spec, transaction_time);
     }
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
-    crud::update(draft, service, State::services)
+    store(draft, service)
+}
+
+/// Stores an updated service, and the routes of other services that depend on its labels.
+fn store(draft: &mut Draft, mut service: Service) -> Result<Arc<Service>> {
+    let before = draft.state().clone();
+    traefik::refresh(&before, &mut service);
+    let updated = crud::update(draft, service, State::services)?;
+    traefik::follow(draft, &before, updated.id)?;
+    Ok(updated)
 }
 
 fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> {
@@ -220,7 +235,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = validate::service_warnings(spec).into_iter();
     let problems = problems.chain(validate::capacity_warnings(state, id, spec));
     let problems = problems.map(|p| p.to_string());
-    let problems = problems.chain(crate::ingress::warning(state, spec));
+    let problems = problems.chain(crate::ingress::warnings(state, id, spec));
     let problems = problems.chain(scaling::warning(spec));
     let problems = problems.chain(crate::access::warnings(state, spec));
     let problems = problems.chain(escaped::originals(spec).map(|name| {
@@ -276,7 +291,9 @@ fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
 /// Removes a service. The orchestrator then removes its tasks.
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = crud::find(draft.state().services(), id)?.id;
-    crud::remove(draft, Key::Service(id))
+    let before = draft.state().clone();
+    crud::remove(draft, Key::Service(id))?;
+    traefik::follow(draft, &before, id)
 }
 
 /// A service, with documented defaults filled in if asked for.

@@ -8,6 +8,7 @@ use control::image::registry_login;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
 use types::naming::RESOLVE_STARTING_LABEL;
+use types::route::{LABEL_PREFIX, Route};
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
 
@@ -23,6 +24,7 @@ pub(crate) struct Kept {
 pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> Result<()> {
     let keeps_image = kept.image && names_same_image(before, spec);
     keep_replicas(before, spec);
+    keep_derived_routes(before, spec);
     if let (Some(old), Some(new)) = (&before.endpoint, &mut spec.endpoint) {
         keep_order(&old.ports, &mut new.ports, Clone::clone);
     }
@@ -72,6 +74,18 @@ pub(crate) fn keep_resolution(before: &ServiceSpec, spec: &mut ServiceSpec) {
     if !had_it && normalized(spec).map(|spec| spec.task) == normalized(before).map(|old| old.task) {
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         labels.remove(RESOLVE_STARTING_LABEL);
+    }
+}
+
+/// The leader derives routes from Traefik's labels, and discards those that it is sent.
+fn keep_derived_routes(before: &ServiceSpec, spec: &mut ServiceSpec) {
+    let is_derived = |(key, text): &(&String, &String)| {
+        key.starts_with(LABEL_PREFIX) && text.parse().is_ok_and(|r: Route| r.router.is_some())
+    };
+    let labels = before.annotations.iter().flat_map(|old| &old.labels);
+    for (key, text) in labels.filter(is_derived) {
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        labels.entry(key.clone()).or_insert_with(|| text.clone());
     }
 }
 

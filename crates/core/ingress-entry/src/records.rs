@@ -54,6 +54,7 @@ pub fn routed_hosts(state: &State) -> BTreeSet<&str> {
     let routes = services.flat_map(|service| service.spec.options.routes.values());
     let console = state.ingress().and_then(|ingress| ingress.console.as_ref());
     let hosts = routes.map(|route| route.host.as_str());
+    let hosts = hosts.filter(|host| *host != types::route::ANY_HOST);
     hosts.chain(console.map(|c| c.host.as_str())).collect()
 }
 

@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Record, State};
 use types::access::Stack;
+use types::naming::STACK_LABEL;
+use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::{Service, ServiceId, ServiceSpec, Task};
 
 use super::spec::{Verdict, covers};
-use super::{Result, label_of, owner, services_of};
+use super::{Result, is_within, label_of, owner, services_of};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -42,6 +44,39 @@ pub(super) fn has_host(stack: &Stack, host: &str) -> bool {
 
 fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Stack>> {
     owner(state, |owned| owned.services.contains(&service.id))
+}
+
+/// Returns the stack that owns a service. Without an ID, it is the one that a new service joins.
+pub(crate) fn owning_stack<'a>(
+    state: &'a State,
+    id: Option<ServiceId>,
+    spec: &ServiceSpec,
+) -> Option<&'a Arc<Stack>> {
+    let mut stacks = state.stacks().iter();
+    match (id, spec.annotations.labels.get(STACK_LABEL)) {
+        (Some(id), _) => stacks.find(|stack| stack.owned.services.contains(&id)),
+        (None, Some(label)) => stacks.find(|stack| stack.name() == label),
+        (None, None) => stacks.find(|stack| is_within(stack.name(), &spec.annotations.name)),
+    }
+}
+
+/// Decides whether labels may give a route to a service of `stack`, or to one of no stack. Nobody
+/// asks for such a route, so the rights of a stack's deployers apply whoever makes the change.
+pub(crate) fn may_route(state: &State, stack: Option<&Stack>, route: &Route) -> Verdict {
+    let Some(stack) = stack else {
+        let serves = |s: &Arc<Service>| hosts(&s.spec).contains(route.host.as_str());
+        let mut stacks = state.stacks().iter();
+        return match stacks.find(|stack| services_of(state, stack).any(serves)) {
+            Some(stack) => Err(format!("stack {} serves host {}", stack.name(), route.host)),
+            None => Ok(()),
+        };
+    };
+    super::spec::route(state, stack, route)?;
+    let mut spec = ServiceSpec::default();
+    spec.options.routes.insert(String::new(), route.clone());
+    let mut own = services_of(state, stack);
+    let known = own.find(|service| hosts(&service.spec).contains(route.host.as_str()));
+    check_deployer(state, stack, (known.map(AsRef::as_ref), &spec))
 }
 
 /// Returns whether a service belongs to a stack, or will when the stack adopts it.

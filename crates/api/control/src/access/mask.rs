@@ -312,10 +312,24 @@ fn hide_options(options: &mut Labels) {
         .for_each(|value| HIDDEN.clone_into(value));
 }
 
+fn hide_traefik_labels(labels: &mut Labels) {
+    let sensitive = labels
+        .iter_mut()
+        .filter(|(key, _)| traefik_labels::is_sensitive(key));
+    sensitive.for_each(|(_, value)| HIDDEN.clone_into(value));
+}
+
 /// Hides the fields of a spec that commonly contain passwords.
 fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let hide = |value: &mut String| HIDDEN.clone_into(value);
     let mut spec = spec.clone();
+    hide_traefik_labels(&mut spec.annotations.labels);
+    let routes = spec.options.routes.values_mut();
+    for (key, value) in routes.flat_map(|route| &mut route.middlewares) {
+        if ["basic-auth", "request-header"].contains(&key.as_str()) {
+            hide(value);
+        }
+    }
     let drivers = spec.task.log_driver.iter_mut();
     drivers.flat_map(|d| d.options.values_mut()).for_each(hide);
     let attachments = spec.networks.iter_mut().chain(&mut spec.task.networks);
@@ -327,6 +341,7 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
         return spec;
     };
     container.pull_options = None;
+    hide_traefik_labels(&mut container.labels);
     for variable in &mut container.env {
         if let Some((name, _)) = variable.split_once('=') {
             *variable = format!("{name}={HIDDEN}");

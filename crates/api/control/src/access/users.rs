@@ -312,6 +312,9 @@ pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Re
     if request.adopt {
         adoption::adopt(draft, &request.stack)?;
     }
+    if !request.add_hosts.is_empty() {
+        crate::ingress::traefik::follow_all(draft)?;
+    }
     let state = draft.state();
     let stack = state.stack(&request.stack).unwrap_or(old);
     if let Some(text) = quota::violation(state, stack).filter(|_| stack.quota != old.quota) {

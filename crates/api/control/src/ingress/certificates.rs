@@ -204,9 +204,10 @@ pub fn schedule(state: &State, now: Timestamp) -> Vec<(Timestamp, String, Step)>
         !proxy.fingerprint.is_empty() && node.is_some_and(|node| is_entry(ingress, node))
     });
     let wishes = wishes(state);
+    let plain = super::plain_hosts(state);
     let automatic = hosts(state)
         .into_iter()
-        .filter(|(_, secret)| secret.is_none());
+        .filter(|(host, secret)| secret.is_none() && !plain.contains(host));
     let due = automatic.filter_map(|(host, _)| {
         let source = source(ingress, host, wishes.get(host).copied().unwrap_or_default()).ok()?;
         let acme = ingress.settings.acme_directory.as_str();

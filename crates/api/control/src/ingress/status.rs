@@ -6,11 +6,14 @@ use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
 use ingress_routes::Cause;
 use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
-use types::{Node, NodeState, ServiceId, Timestamp};
+use types::route::{ANY_HOST, Route};
+use types::{Node, NodeState, Service, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
 use super::certificates::{Wish, row, source, wishes};
+use super::routes::{self, older_entry_node};
 use super::table::{is_entry, serving};
+use super::traefik;
 use super::{Untimely, all_routes, console, dns, examine_secret, hosts};
 
 /// A certificate from a secret is reported when it expires this soon.
@@ -159,6 +162,53 @@ pub(super) fn problem(
     }
 }
 
+fn of_route(
+    state: &State,
+    (service, route): (&Service, &Route),
+    recent: RouteResponses,
+    of_host: pb::RouteStatus,
+) -> pb::RouteStatus {
+    let ResponseCounts { responses, errors } = recent.counts;
+    let port = route.has_tasks().then(|| format!(":{}", route.port));
+    let keys = route.middlewares.iter().map(|(key, _)| key);
+    let mut middlewares: Vec<_> = keys.filter(|key| !key.contains('.')).cloned().collect();
+    middlewares.dedup();
+    pb::RouteStatus {
+        route: route.address(),
+        service: service.spec.annotations.name.clone(),
+        target: route.redirect.clone().or(port).unwrap_or_default(),
+        ready_tasks: serving(state, service.id).count() as u32,
+        weight: route.weight.map(u32::from),
+        responses,
+        errors,
+        last_error: Cause::from_code(&recent.cause)
+            .map_or("", Cause::describe)
+            .to_owned(),
+        middlewares,
+        ..of_host
+    }
+}
+
+/// Returns a row for each refused Traefik router that has no route to report it.
+fn refused_routers(state: &State) -> Vec<pb::RouteStatus> {
+    let mut rows = Vec::new();
+    for (id, refusals) in traefik::refusals(state) {
+        let Some(service) = state.services().get(id) else {
+            continue;
+        };
+        let routes = || service.spec.options.routes.values();
+        let is_unseen = |name: &String| !routes().any(|r| r.router.as_ref() == Some(name));
+        let unseen = refusals.iter().filter(|one| is_unseen(&one.router));
+        rows.extend(unseen.map(|refusal| pb::RouteStatus {
+            route: format!("router {}", refusal.router),
+            service: service.spec.annotations.name.clone(),
+            problem: refusal.to_string(),
+            ..<_>::default()
+        }));
+    }
+    rows
+}
+
 /// All routes, by host and path. `traffic` gives the latest responses of a route.
 pub fn routes(
     state: &State,
@@ -166,13 +216,17 @@ pub fn routes(
     traffic: impl Fn(ServiceId, &str) -> RouteResponses,
 ) -> Vec<pb::RouteStatus> {
     let (hosts, wishes) = (hosts(state), wishes(state));
+    let plain = super::plain_hosts(state);
     let wish = |host: &str| wishes.get(host).copied().unwrap_or_default();
     let served = |host: &str| match hosts.get(host).copied().flatten() {
         Some(name) => of_secret(state, name, host, now),
         None => automatic_certificate(state, host, wish(host), now),
     };
     let of_host = |host: &str| {
-        let mut certificate = served(host);
+        let mut certificate = match host == ANY_HOST || plain.contains(host) {
+            true => CertificateStatus::default(),
+            false => served(host),
+        };
         // A host without a certificate of its own is served with that of a wildcard.
         let wildcard = ingress_routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());
         let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
@@ -195,25 +249,18 @@ pub fn routes(
             ..<_>::default()
         }
     };
+    let older = older_entry_node(state);
     let all = all_routes(state).map(|(service, route)| {
-        let recent = traffic(service.id, &route.address());
-        let ResponseCounts { responses, errors } = recent.counts;
-        pb::RouteStatus {
-            route: route.address(),
-            service: service.spec.annotations.name.clone(),
-            target: route
-                .redirect
-                .clone()
-                .unwrap_or_else(|| format!(":{}", route.port)),
-            ready_tasks: serving(state, service.id).count() as u32,
-            weight: route.weight.map(u32::from),
-            responses,
-            errors,
-            last_error: Cause::from_code(&recent.cause)
-                .map_or("", Cause::describe)
-                .to_owned(),
-            ..of_host(&route.host)
+        let mut status = of_host(&route.host);
+        let outdated = older.as_ref().filter(|_| route.is_extended());
+        let outdated = outdated.map(|node| format!("entry node {node} needs swarmd 0.4.0 for it"));
+        if let Some(text) =
+            routes::problem(state, Some(service.id), &service.spec, route).or(outdated)
+        {
+            status.problem = text;
         }
+        let recent = traffic(service.id, &route.address());
+        of_route(state, (service, route), recent, status)
     });
     let console = console::published(state).map(|published| pb::RouteStatus {
         route: published.host.clone(),
@@ -221,7 +268,7 @@ pub fn routes(
         ready_tasks: console::servers(state).count() as u32,
         ..of_host(&published.host)
     });
-    let mut all: Vec<_> = all.chain(console).collect();
+    let mut all: Vec<_> = all.chain(console).chain(refused_routers(state)).collect();
     all.sort_by(|a, b| a.route.cmp(&b.route));
     all
 }

@@ -5,13 +5,17 @@ use std::net::SocketAddr;
 
 use cluster_state::{Change, State};
 pub(crate) use ingress_entry::eligibility::is_entry;
-use ingress_routes::{Backend, Entry, KeyedChain, Owner, Peer, Table, Target, Upstream};
+use ingress_routes::{
+    AuthService, Backend, Entry, KeyedChain, Owner, Peer, RouteOptions, Table, Target, Upstream,
+    network,
+};
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
 use types::{NodeId, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState};
 
-use super::{all_routes, console, hosts, network};
+use super::served::{self, Served};
+use super::{all_routes, auth_service, console, hosts};
 
 /// Whether a change may alter a routing table. `routed` lists the services that had routes before
 /// the change.
@@ -22,7 +26,11 @@ pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
         }
         Change::Service(diff) => {
             let service = diff.latest();
-            !service.spec.options.routes.is_empty() || routed.contains(&service.id)
+            // A route may wait for a service with this name or alias, to authenticate its requests.
+            let old = diff.old.as_ref().map(|old| old.spec.attachments());
+            !service.spec.options.routes.is_empty()
+                || routed.contains(&service.id)
+                || (!routed.is_empty() && old != Some(service.spec.attachments()))
         }
         Change::Task(diff) => diff
             .latest()
@@ -32,10 +40,13 @@ pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
     }
 }
 
-/// The services that have routes.
+/// The services that have routes, or authenticate the requests of routes.
 pub fn routed(state: &State) -> Vec<ServiceId> {
     let mut all: Vec<_> = all_routes(state).map(|(service, _)| service.id).collect();
     all.dedup();
+    for one in served::all(state) {
+        all.extend(auth_services(state, &one).map(|(_, service, _)| service.id));
+    }
     all
 }
 
@@ -65,8 +76,20 @@ fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
 }
 
 fn upstream(route: &Route) -> Upstream {
-    let (port, h2c) = (route.port, route.h2c);
-    Upstream { port, h2c }
+    let (port, h2c, tls) = (route.port, route.h2c, route.tls);
+    Upstream { port, h2c, tls }
+}
+
+/// Returns the services that a route asks for authentication, with their names and ports in it.
+fn auth_services<'a>(
+    state: &'a State,
+    one: &Served<'a>,
+) -> impl Iterator<Item = (String, &'a Service, u16)> + use<'a> {
+    let (guard, wanted) = (one.guard, auth_service::of_route(&one.route));
+    wanted.into_iter().filter_map(move |(name, port)| {
+        let service = auth_service::find(state, Some(guard.id), &guard.spec, &name)?;
+        Some((name, &**service, port))
+    })
 }
 
 /// Returns how a task is reached, if the route does not say so. A task that an update is about to
@@ -74,16 +97,19 @@ fn upstream(route: &Route) -> Upstream {
 fn former_upstream(service: &Service, route: &Route, task: &Task) -> Option<Upstream> {
     let in_spec = |spec: &ServiceSpec| {
         let mut routes = spec.options.routes.values();
-        let same = routes.find(|r| r.host == route.host && r.path == route.path);
+        let same = routes.find(|r| {
+            r.host == route.host
+                && r.path == route.path
+                && r.rule == route.rule
+                && r.scheme.overlaps(route.scheme)
+        });
         let former = same.filter(|same| same.has_tasks()).map(upstream);
         former.filter(|former| *former != upstream(route))
     };
     let (own, previous) = (&*task.service_spec, service.previous_spec.as_deref());
     // Comparing whole specs is slow, and rarely needed.
     in_spec(own).or_else(|| in_spec(previous?))?;
-    let is_current_for = |spec: &&ServiceSpec| !orchestrator::replaces_tasks(own, spec);
-    let mut newest_first = std::iter::once(&*service.spec).chain(previous);
-    in_spec(newest_first.find(is_current_for).unwrap_or(own))
+    in_spec(served::spec_of(service, task))
 }
 
 fn is_updating(service: &Service) -> bool {
@@ -101,7 +127,9 @@ fn ends_idle_streams(spec: &ServiceSpec) -> bool {
     order.unwrap_or_default() == UpdateOrder::StopFirst && routes.all(|r| r.drain.is_none())
 }
 
-fn target(state: &State, service: &Service, route: &Route) -> Target {
+fn target(state: &State, one: &Served<'_>) -> Target {
+    let (service, route) = (one.service, &*one.route);
+    let tasks = serving(state, service.id).filter(|_| route.has_tasks() && !one.is_withheld);
     let backend = |(task, node): (&Task, NodeId)| Backend {
         task: task.id.to_string(),
         node: node.to_string(),
@@ -112,7 +140,7 @@ fn target(state: &State, service: &Service, route: &Route) -> Target {
         None => Target::Tasks {
             port: route.port,
             h2c: route.h2c,
-            backends: serving(state, service.id).map(backend).collect(),
+            backends: tasks.map(backend).collect(),
         },
     }
 }
@@ -154,15 +182,27 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
             is_sticky: true,
             ..Owner::default()
         },
+        options: RouteOptions::default(),
     })
 }
 
-fn entry(state: &State, ingress: &Ingress) -> Entry {
-    let routes = all_routes(state).map(|(service, route)| ingress_routes::Route {
+fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
+    let (service, route) = (one.service, &*one.route);
+    let backend = |(task, node): (&Task, NodeId)| Backend {
+        task: task.id.to_string(),
+        node: node.to_string(),
+        upstream: None,
+    };
+    let asked = auth_services(state, one).map(|(name, service, _)| {
+        let backends = serving(state, service.id).map(backend).collect();
+        let id = service.id.to_string();
+        (name, AuthService { id, backends })
+    });
+    ingress_routes::Route {
         host: route.host.clone(),
         path: route.path.clone(),
         strip: route.strip,
-        target: target(state, service, route),
+        target: target(state, one),
         owner: Owner {
             id: service.id.to_string(),
             name: service.spec.annotations.name.clone(),
@@ -171,7 +211,15 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
         },
-    });
+        options: RouteOptions {
+            auth_services: asked.collect(),
+            ..RouteOptions::of(route)
+        },
+    }
+}
+
+fn entry(state: &State, ingress: &Ingress, served: &[Served<'_>]) -> Entry {
+    let routes = served.iter().map(|one| entry_route(state, one));
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
         let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
         Some((host.to_owned(), KeyedChain(pem.into_owned())))
@@ -180,7 +228,7 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
     Entry {
         http_port: ingress.settings.http_port,
         https_port: ingress.settings.https_port,
-        trusted_proxies: trusted.filter_map(|text| network(text)).collect(),
+        trusted_proxies: trusted.filter_map(|text| network::parse(text)).collect(),
         thumbprint: ingress.thumbprint.clone(),
         routes: routes.chain(console_route(state)).collect(),
         certificates: certificates.collect(),
@@ -189,27 +237,45 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
     }
 }
 
+/// Lets other proxies reach the tasks of a service on one node, on the ports that `ports` returns.
+fn add_local_tasks(
+    table: &mut Table,
+    (state, node): (&State, NodeId),
+    service: &Service,
+    ports: impl Fn(&Task) -> [Option<u16>; 2],
+) {
+    let ends_idle_streams = ends_idle_streams(&service.spec);
+    for (task, _) in serving(state, service.id).filter(|(_, its)| *its == node) {
+        let local = table.tasks.entry(task.id.to_string()).or_default();
+        local.ports.extend(ports(task).into_iter().flatten());
+        local.ends_idle_streams = ends_idle_streams;
+        if let Some(container) = &task.status.container {
+            (local.container, local.pid) = (container.container_id.clone(), container.pid);
+        }
+    }
+}
+
 /// Returns a node's routing table, or `None` if the node should run no proxy. Only entry nodes,
 /// which accept the connections of clients, get certificates and their private keys.
 pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
     let (ingress, node) = (state.enabled_ingress()?, state.nodes().get(id)?);
+    let served = served::all(state);
     let mut table = Table {
         node: id.to_string(),
         peers: peers(state, ingress),
         tasks: BTreeMap::new(),
-        entry: is_entry(ingress, node).then(|| entry(state, ingress)),
+        entry: is_entry(ingress, node).then(|| entry(state, ingress, &served)),
     };
-    for (service, route) in all_routes(state).filter(|(_, route)| route.has_tasks()) {
-        for (task, _) in serving(state, service.id).filter(|(_, node)| *node == id) {
-            let local = table.tasks.entry(task.id.to_string()).or_default();
-            let former = former_upstream(service, route, task);
+    for one in &served {
+        let (service, route) = (one.service, &*one.route);
+        if route.has_tasks() {
             // Proxies of release 0.3.0 ask for the route's port in any case.
-            local.ports.insert(route.port);
-            local.ports.extend(former.map(|former| former.port));
-            local.ends_idle_streams = ends_idle_streams(&service.spec);
-            if let Some(container) = &task.status.container {
-                (local.container, local.pid) = (container.container_id.clone(), container.pid);
-            }
+            let former = |task: &Task| former_upstream(service, route, task);
+            let ports = |task: &Task| [Some(route.port), former(task).map(|old| old.port)];
+            add_local_tasks(&mut table, (state, id), service, ports);
+        }
+        for (_, asked, port) in auth_services(state, one) {
+            add_local_tasks(&mut table, (state, id), asked, |_| [Some(port), None]);
         }
     }
     if ingress.console.is_some() && console::servers(state).any(|server| server == id) {

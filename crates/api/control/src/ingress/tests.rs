@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ingress_routes::network::parse as network;
 use types::Timestamp;
 use types::ingress::{Attempts, IssuedCertificate};
 
 use super::certificates::failed;
-use super::network;
 use super::status::problem;
 
 #[test]

@@ -117,7 +117,7 @@ fn run(
         crud::remove(draft, Key::Service(replaced.id))?;
     }
     match (edit, old) {
-        (Edit::Remove, Some(old)) => crud::remove(draft, Key::Service(old.id)),
+        (Edit::Remove, Some(old)) => service::remove(draft, &old.id.to_string()),
         (Edit::Remove, None) => Err(ControlError::not_found(Kind::Service, name)),
         (Edit::Deploy(spec), None) => {
             service::create(draft, ServiceSpec::clone(spec), now, entropy).map(drop)

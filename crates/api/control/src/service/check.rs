@@ -128,6 +128,7 @@ impl Checker {
         if !self.answer.refusals.is_empty() {
             return self.answer;
         }
+        self.check_routes();
         let state = self.draft.state();
         match volume::first_nodes(state, &self.services, &self.later) {
             Ok(nodes) => {
@@ -140,6 +141,26 @@ impl Checker {
             Err((cause, hint)) => self.answer.refusals.push(format!("{cause}\nhint: {hint}")),
         }
         self.answer
+    }
+
+    /// Reports what the routes of the services still lack, now that all of them exist.
+    fn check_routes(&mut self) {
+        let state = self.draft.state();
+        let mut refused = crate::ingress::traefik::refusals(state);
+        for service in self
+            .services
+            .iter()
+            .flat_map(|id| state.services().get(*id))
+        {
+            let subject = format!("service {}", service.spec.annotations.name);
+            let refusals = refused.remove(&service.id).unwrap_or_default();
+            for refusal in &refusals {
+                push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
+            }
+            for text in crate::ingress::missing(state, Some(service.id), &service.spec) {
+                push_message(&mut self.answer.warnings, &subject, &text);
+            }
+        }
     }
 
     /// Remembers a service that is not deployed now. An invalid one is reported when it is.

@@ -84,6 +84,8 @@ pub fn of(
         warnings: service::warnings(state, old.map(|s| s.id), &new),
         ..Default::default()
     };
+    let missing = crate::ingress::missing(state, old.map(|s| s.id), &new);
+    reply.warnings.extend(missing);
     count(&mut reply, &simulation);
     place(&mut reply, state, old.map(|s| s.id), &simulation);
     displace(&mut reply, state, &simulation.displaced);

@@ -1,11 +1,10 @@
 //! Returns a service to a spec from one of its stack's releases.
 
-use cluster_state::{Draft, State};
+use cluster_state::Draft;
 use types::service::{UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 
 use super::{Result, check_update, scaling};
-use crate::crud;
 use crate::image::registry_login;
 
 /// Starts a rollback to `spec`, which follows the rollback policy and has no canaries.
@@ -32,6 +31,7 @@ pub(crate) fn restore(
         let label = types::image_volume::LABEL.to_owned();
         container.labels.insert(label, true.to_string());
     }
+    crate::ingress::traefik::derive(draft.state(), Some(old), &mut spec)?;
     check_update(draft.state(), old, &spec)?;
     let mut service = old.clone();
     let is_previous = old.previous_spec.as_deref() == Some(&spec);
@@ -53,5 +53,5 @@ pub(crate) fn restore(
         canary: <_>::default(),
     });
     service.job_status = orchestrator::job_after_update(old, &service.spec, now);
-    crud::update(draft, service, State::services).map(drop)
+    super::store(draft, service).map(drop)
 }

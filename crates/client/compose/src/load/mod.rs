@@ -16,6 +16,7 @@ mod reader;
 mod render;
 mod select;
 pub(crate) mod short;
+mod traefik;
 mod words;
 mod yaml;
 

@@ -2,7 +2,8 @@
 
 use docker_cli::flags::lists::List;
 use types::autoscale::Autoscale;
-use types::route::Route;
+use types::route::middleware::{MIDDLEWARES, kind};
+use types::route::{Route, quote};
 
 use super::context::is_external;
 use super::files::{FileKind, name_in_cluster};
@@ -14,6 +15,7 @@ use crate::field::Field;
 pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for item in field.items() {
         let mut route: Route = text(&item)?.parse().or_else(|why: String| item.fail(why))?;
+        ingress_routes::middleware::check(&route).or_else(|why| item.fail(why))?;
         if let Some(name) = &route.certificate {
             route.certificate = Some(secret(b, name, &item)?);
         }
@@ -44,16 +46,35 @@ fn text(item: &Field<'_>) -> Result<String> {
     }
     let mut pairs = Vec::new();
     for (key, value) in item.map()? {
-        let text = match key {
-            "strip" | "sticky" => value.boolean()?.to_string(),
-            _ => value.text()?,
+        let values = match key {
+            "strip" | "sticky" => vec![value.boolean()?.to_string()],
+            _ if MIDDLEWARES.contains(&key) && *value.value == false => Vec::new(),
+            "request-header" | "response-header" => headers(&value)?,
+            _ if value.is_null() && MIDDLEWARES.contains(&key) => vec![String::new()],
+            _ if value.value.is_array() && MIDDLEWARES.contains(&kind(key)) => {
+                vec![value.texts()?.join(" ")]
+            }
+            _ => vec![value.text()?.trim().to_owned()],
         };
-        if text.contains(',') {
-            return value.fail("the value must not contain a comma");
-        }
-        pairs.push(format!("{key}={text}"));
+        pairs.extend(values.iter().map(|text| format!("{key}={}", quote(text))));
     }
     Ok(pairs.join(","))
+}
+
+/// Reads headers from a mapping, or from a list of `NAME: VALUE`, which YAML takes for mappings
+/// unless they are quoted.
+fn headers(field: &Field<'_>) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    for item in field.items() {
+        if !item.value.is_object() {
+            lines.push(item.text()?);
+            continue;
+        }
+        for (name, _) in item.map()? {
+            lines.push(format!("{name}: {}", item.text_of(name)?).trim().to_owned());
+        }
+    }
+    Ok(lines)
 }
 
 /// Returns the name in the cluster of a route's certificate secret. The secret must not

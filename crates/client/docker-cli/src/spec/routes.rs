@@ -11,7 +11,14 @@ use crate::flags::policy::{Policies, Policy};
 
 /// Removes and adds routes. A new route replaces one with the same host and path.
 pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Result<()> {
+    // The leader derives these from Traefik's labels again.
+    routes.retain(|_, route| route.router.is_none());
     for text in edits.removed(List::Route) {
+        // `route ls` shows the scheme and the rule of a route in a form that is not a route.
+        if routes.values().any(|route| route.address() == *text) {
+            routes.retain(|_, route| route.address() != *text);
+            continue;
+        }
         let given = text
             .parse::<Route>()
             .or_else(|_| format!("{text}:1").parse());
@@ -23,12 +30,19 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
     let mut added = Vec::new();
     for text in edits.added(List::Route) {
         let invalid = |why: String| SpecError::flag(&edits.flag(List::Route), text, why);
-        let route: Route = text.parse().map_err(invalid)?;
+        let mut route: Route = text.parse().map_err(invalid)?;
+        // A route that is copied from `service inspect` becomes the user's own.
+        route.router = None;
+        ingress_routes::middleware::check(&route).map_err(invalid)?;
         let address = route.address();
         if added.contains(&address) {
             return Err(invalid(format!("the route {address} is given twice")));
         }
-        routes.retain(|_, other| other.address() != address);
+        let is_replaced = |other: &Route| {
+            other.address() == address
+                || (other.collides_with(&route) && !added.contains(&other.address()))
+        };
+        routes.retain(|_, other| !is_replaced(other));
         routes.insert(address.clone(), route);
         added.push(address);
     }

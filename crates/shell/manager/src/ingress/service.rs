@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{Change, State};
+use cluster_state::{Change, Draft, State};
 use control::ingress::{self, address, status, table};
 use replicated_store::clock;
 use replicated_store::entropy::SystemEntropy;
@@ -130,7 +130,11 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
             let why = "the file for the ACME CA holds no PEM certificate";
             return Err(Status::invalid_argument(why));
         }
-        let enable = |draft: &mut _| ingress::enable(draft, settings, &mut SystemEntropy);
+        let enable = move |draft: &mut Draft| {
+            let kept = ingress::has_traefik_labels(draft.state());
+            settings.has_traefik_labels = request.traefik_labels.unwrap_or(kept);
+            ingress::enable(draft, settings, &mut SystemEntropy)
+        };
         self.control.edit(enable).await?;
         Ok(Response::new(pb::EnableIngressResponse {}))
     }

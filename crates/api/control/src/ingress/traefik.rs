@@ -1,0 +1,291 @@
+//! Keeps the routes that come from Traefik's labels in line with those labels.
+//!
+//! Such a route is stored like any other, so readiness, draining, certificates and grants apply to
+//! it. Its key `router` marks it as the leader's: what a client sends there is discarded.
+
+use std::collections::BTreeMap;
+
+use cluster_state::{Action, Draft, State};
+use traefik_labels::{Context, Labels, Published, Refusal, Settings, Translation};
+use types::access::Stack;
+use types::container::ConfigTarget;
+use types::id::StackId;
+use types::naming::STACK_LABEL;
+use types::route::Route;
+use types::{ContainerSpec, Service, ServiceId, ServiceSpec};
+
+use super::routes::{ROUTES_MAX, check_route};
+use super::{Result, has_traefik_labels, invalid};
+use crate::access::{self, owning_stack};
+use crate::crud;
+
+/// The services that have labels of Traefik or are Traefik, each with the stack that owns it.
+struct Catalog {
+    services: Vec<(ServiceId, Option<StackId>, traefik_labels::Service)>,
+    /// A service of this transaction, which the record of its stack does not list yet.
+    newcomer: Option<(StackId, ServiceId)>,
+}
+
+/// Reads the static configuration of a service that is Traefik.
+fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
+    let arguments = [&container.command[..], &container.args[..]].concat();
+    if !traefik_labels::is_traefik(&container.image, &arguments) {
+        return None;
+    }
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = ports.map(|one| Published {
+        target: one.target_port as u16,
+        port: match one.is_scoped() || one.is_on_localhost() {
+            true => 0,
+            false => one.published_port as u16,
+        },
+    });
+    let mut settings = Settings::new(&arguments, &container.env, &[], &ports.collect::<Vec<_>>());
+    let mounts = container.mounts.iter().map(|mount| mount.target.as_str());
+    let configs = container
+        .configs
+        .iter()
+        .filter_map(|one| match &one.target {
+            ConfigTarget::File(file) => Some(file),
+            ConfigTarget::Runtime => None,
+        });
+    let mut targets = mounts.chain(configs.map(|file| file.name.as_str()));
+    let names = traefik_labels::static_file_names(&arguments);
+    let unread = targets.find(|target| {
+        let mut below = names
+            .iter()
+            .filter_map(|n| traefik_labels::below_mount(target, n));
+        below.any(|rest| rest.is_empty() || !settings.has_entry_points())
+    });
+    settings.unread_file = unread.map(str::to_owned);
+    Some(settings)
+}
+
+/// Returns `None` for a service that has nothing to do with Traefik.
+fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
+    let container = spec.task.container();
+    let labels = container.into_iter().flat_map(|c| &c.labels);
+    let labels = labels.chain(&spec.annotations.labels);
+    let labels = Labels::new(labels.map(|(key, value)| (key.as_str(), value.as_str())));
+    let settings = container.and_then(|container| settings(spec, container));
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = ports.filter(|port| port.protocol == types::service::Protocol::Tcp);
+    (!labels.is_empty() || settings.is_some()).then(|| traefik_labels::Service {
+        stack: spec.annotations.labels.get(STACK_LABEL).cloned(),
+        port: ports.map(|port| port.target_port as u16).min(),
+        labels,
+        settings,
+    })
+}
+
+impl Catalog {
+    fn of(state: &State) -> Self {
+        let services = state.services().iter().filter_map(|service| {
+            let described = describe(&service.spec)?;
+            let owner = owning_stack(state, Some(service.id), &service.spec);
+            Some((service.id, owner.map(|stack| stack.id), described))
+        });
+        Self {
+            services: services.collect(),
+            newcomer: None,
+        }
+    }
+
+    /// Translates the labels of a spec, and drops the routes that it may not have.
+    ///
+    /// A service uses only middlewares of its own owner: a deployer must neither read an admin's
+    /// password hashes, nor define what protects another's site.
+    fn translate(&self, state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
+        let Some(service) = describe(spec).filter(|_| has_traefik_labels(state)) else {
+            return Translation::default();
+        };
+        let mut stack = owning_stack(state, id, spec).map(|stack| Stack::clone(stack));
+        let owner = stack.as_ref().map(|stack| stack.id);
+        if let Some((stack, (its, newcomer))) = stack.as_mut().zip(self.newcomer)
+            && stack.id == its
+        {
+            stack.owned.services.insert(newcomer);
+        }
+        let others = self
+            .services
+            .iter()
+            .filter(|(other, ..)| Some(*other) != id);
+        let neighbors = others.clone().filter(|(_, its, _)| *its == owner);
+        let proxies = others.filter(|(_, its, _)| *its == owner || its.is_none());
+        let neighbors: Vec<_> = neighbors.map(|(.., other)| other).collect();
+        let proxies: Vec<_> = proxies.map(|(.., other)| other).collect();
+        let context = Context {
+            neighbors: &neighbors,
+            proxies: &proxies,
+        };
+        let mut result = traefik_labels::translate(&service, context);
+        if spec.options.routes.values().any(|r| r.router.is_none()) {
+            let has_routers = !result.routes.is_empty() || !result.refusals.is_empty();
+            let warning = "it has routes of its own, so its Traefik routers are ignored";
+            return Translation {
+                warnings: has_routers
+                    .then(|| warning.to_owned())
+                    .into_iter()
+                    .collect(),
+                ..Translation::default()
+            };
+        }
+        drop_forbidden(state, (id, spec), stack.as_ref(), &mut result);
+        result
+    }
+
+    /// Replaces the routes that came from labels, and returns the refusals.
+    fn derive(&self, state: &State, id: Option<ServiceId>, spec: &mut ServiceSpec) -> Vec<Refusal> {
+        let result = self.translate(state, id, spec);
+        let routes = &mut spec.options.routes;
+        routes.retain(|_, route| route.router.is_none());
+        let numbered = result.routes.into_iter().enumerate();
+        routes.extend(numbered.map(|(at, route)| (format!("traefik-{at}"), route)));
+        result.refusals
+    }
+
+    fn refresh(&self, state: &State, service: &mut Service) -> bool {
+        let id = Some(service.id);
+        orchestrator::amend(state, service, |spec| drop(self.derive(state, id, spec)))
+    }
+}
+
+/// Turns the routes that a service may not have into refusals.
+fn drop_forbidden(
+    state: &State,
+    (id, spec): (Option<ServiceId>, &ServiceSpec),
+    stack: Option<&Stack>,
+    result: &mut Translation,
+) {
+    let is_too_many = result.routes.len() > ROUTES_MAX;
+    let obstacle = |route: &Route| match is_too_many {
+        true => Some(format!("a service can have {ROUTES_MAX} routes")),
+        false => (access::may_route(state, stack, route).err())
+            .or_else(|| Some(check_route(state, id, spec, route).err()?.to_string())),
+    };
+    let mut lost = Vec::new();
+    for route in &result.routes {
+        let Some(cause) = obstacle(route) else {
+            continue;
+        };
+        lost.push(route.host.clone());
+        result.refusals.push(Refusal {
+            router: route.router.clone().unwrap_or_default(),
+            cause,
+            is_pending: false,
+        });
+    }
+    // The remaining routes of such a host could take the requests that a lost one protected.
+    result.routes.retain(|route| !lost.contains(&route.host));
+}
+
+fn is_involved(state: &State, spec: &ServiceSpec) -> bool {
+    spec.options.routes.values().any(|r| r.router.is_some())
+        || (has_traefik_labels(state) && describe(spec).is_some())
+}
+
+/// Gives the spec that a client has sent the routes of its labels.
+///
+/// # Errors
+/// If a router is refused, unless it was so before, or waits for another service.
+pub(crate) fn derive(state: &State, old: Option<&Service>, spec: &mut ServiceSpec) -> Result<()> {
+    if !is_involved(state, spec) {
+        return Ok(());
+    }
+    let (catalog, id) = (Catalog::of(state), old.map(|old| old.id));
+    let known = old.map(|old| catalog.translate(state, id, &old.spec).refusals);
+    let known = known.unwrap_or_default();
+    let mut refusals = catalog.derive(state, id, spec).into_iter();
+    match refusals.find(|one| !one.is_pending && !known.contains(one)) {
+        Some(refusal) => invalid(refusal.to_string()),
+        None => Ok(()),
+    }
+}
+
+/// Derives the routes of a service's rollback target too, before the service is stored.
+pub(crate) fn refresh(state: &State, service: &mut Service) {
+    let mut specs = service.previous_spec.iter().chain([&service.spec]);
+    if specs.any(|spec| is_involved(state, spec)) {
+        Catalog::of(state).refresh(state, service);
+    }
+}
+
+/// Derives the routes of the services that may refer to one that has just been created, updated or
+/// removed. `before` is the state without that change.
+pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<()> {
+    let after = draft.state();
+    let (old, new) = (
+        before.services().get(changed),
+        after.services().get(changed),
+    );
+    let is_relevant = |service: &&std::sync::Arc<Service>| {
+        !service.spec.options.routes.is_empty() || describe(&service.spec).is_some()
+    };
+    let relevant = old.into_iter().chain(new).find(is_relevant);
+    let Some(service) = relevant.filter(|_| has_traefik_labels(after)) else {
+        return Ok(());
+    };
+    // A new service is not in the record of its stack yet.
+    let owner = owning_stack(before, old.map(|old| old.id), &service.spec).map(|stack| stack.id);
+    let mut catalog = Catalog::of(after);
+    catalog.newcomer = owner.map(|stack| (stack, changed));
+    for (_, its, _) in catalog
+        .services
+        .iter_mut()
+        .filter(|(id, ..)| *id == changed)
+    {
+        *its = owner;
+    }
+    let affected = catalog.services.iter().filter(|(id, ..)| *id != changed);
+    let affected = affected.filter(|(_, its, _)| owner.is_none() || *its == owner);
+    update(draft, &catalog, affected.map(|(id, ..)| *id).collect())
+}
+
+/// Derives the routes of all services, after the setting or a grant has changed.
+pub(crate) fn follow_all(draft: &mut Draft) -> Result<()> {
+    let state = draft.state();
+    let involved = state.services().iter().filter(|service| {
+        let mut specs = service.previous_spec.iter().chain([&service.spec]);
+        specs.any(|spec| is_involved(state, spec))
+    });
+    let (ids, catalog) = (involved.map(|s| s.id).collect(), Catalog::of(state));
+    update(draft, &catalog, ids)
+}
+
+fn update(draft: &mut Draft, catalog: &Catalog, ids: Vec<ServiceId>) -> Result<()> {
+    for id in ids {
+        let Some(mut service) = draft.state().services().get(id).map(|s| Service::clone(s)) else {
+            continue;
+        };
+        if catalog.refresh(draft.state(), &mut service) {
+            crud::run(draft, Action::Update(service.into()))?;
+        }
+    }
+    Ok(())
+}
+
+fn translation(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
+    match is_involved(state, spec) {
+        true => Catalog::of(state).translate(state, id, spec),
+        false => Translation::default(),
+    }
+}
+
+/// Returns where a service's routes differ from what Traefik would do with its labels.
+pub(super) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
+    translation(state, id, spec).warnings
+}
+
+/// Returns the refused routers of all services.
+pub(crate) fn refusals(state: &State) -> BTreeMap<ServiceId, Vec<Refusal>> {
+    if !has_traefik_labels(state) {
+        return BTreeMap::new();
+    }
+    let catalog = Catalog::of(state);
+    let services = catalog
+        .services
+        .iter()
+        .flat_map(|(id, ..)| state.services().get(*id));
+    let all = services.map(|s| (s.id, catalog.translate(state, Some(s.id), &s.spec).refusals));
+    all.collect()
+}

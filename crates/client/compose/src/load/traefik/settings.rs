@@ -1,0 +1,165 @@
+//! Reads the static configuration of a file's own Traefik service.
+
+use std::path::Path;
+
+use serde_json::Value;
+use traefik_labels::{Published, Settings, below_mount, is_traefik, static_file_names};
+
+use super::{items, port};
+use crate::field::{Field, join};
+use crate::host::Host;
+use crate::load::{Dialect, Project, yaml};
+
+/// The keys of a configuration file, by their path.
+type Keys = Vec<(String, String)>;
+
+fn flatten(path: &str, value: &Value, keys: &mut Keys) {
+    match value {
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                flatten(&join(path, key), value, keys);
+            }
+        }
+        _ => {
+            let texts = Field::at("", value).texts().unwrap_or_default();
+            keys.push((path.to_owned(), texts.join(",")));
+        }
+    }
+}
+
+/// Reads the tables and the simple keys of TOML. Of a list on several lines only the bracket
+/// remains, which is enough to tell that there is one.
+fn toml(text: &str) -> Keys {
+    let (mut table, mut keys) = ("", Keys::new());
+    for line in text
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or_default().trim())
+    {
+        if line.starts_with('[') {
+            table = line.trim_matches(['[', ']']);
+        } else if let Some((key, value)) = line.split_once('=').filter(|(_, v)| v.trim() != "[]") {
+            let path = join(table, key.trim()).replace('"', "");
+            keys.push((path, value.trim().trim_matches(['"', '\'']).to_owned()));
+        }
+    }
+    keys
+}
+
+fn parse(name: &str, text: &str) -> Option<Keys> {
+    if name.ends_with(".toml") {
+        return Some(toml(text));
+    }
+    let mut keys = Keys::new();
+    for document in yaml::documents(name, text, Dialect::Compose).ok()? {
+        flatten("", &document.value, &mut keys);
+    }
+    Some(keys)
+}
+
+/// What a mount or a config provides at a path in the container.
+enum Found {
+    Text(String),
+    Nothing,
+    /// The file is there or may be, but not on this machine.
+    Unknown {
+        is_directory: bool,
+    },
+}
+
+fn from_mount(project: &Project, host: &Host, mount: &Value, name: &str) -> Found {
+    let Some(rest) = below_mount(mount["target"].as_str().unwrap_or_default(), name) else {
+        return Found::Nothing;
+    };
+    let source = mount["source"].as_str().filter(|_| mount["type"] == "bind");
+    let source = source.and_then(|text| project.path(&Field::at("", mount), text).ok());
+    let is_directory = !rest.is_empty();
+    let Some(source) = source.filter(|path| path.exists()) else {
+        return Found::Unknown { is_directory };
+    };
+    let file = if is_directory {
+        source.join(rest)
+    } else {
+        source
+    };
+    match host.text(&file) {
+        Ok(text) => Found::Text(text),
+        Err(_) if !file.exists() => Found::Nothing,
+        Err(_) => Found::Unknown {
+            is_directory: false,
+        },
+    }
+}
+
+fn from_config(project: &Project, host: &Host, (part, used): (&str, &Value), name: &str) -> Found {
+    let source = used["source"].as_str().unwrap_or_default();
+    let target = used["target"].as_str().unwrap_or(source);
+    let base = if part == "secrets" {
+        "/run/secrets"
+    } else {
+        "/"
+    };
+    if Path::new(base).join(target) != Path::new(name) {
+        return Found::Nothing;
+    }
+    let declared = &project.model[part][source];
+    let file = || {
+        host.text(&project.dir.join(declared["file"].as_str()?))
+            .ok()
+    };
+    let text = declared["content"]
+        .as_str()
+        .map(str::to_owned)
+        .or_else(file);
+    text.map_or(
+        Found::Unknown {
+            is_directory: false,
+        },
+        Found::Text,
+    )
+}
+
+/// Returns the settings of a service in canonical form, if it is Traefik.
+pub(super) fn read(project: &Project, host: &Host, service: &Value) -> Option<Settings> {
+    let words = |key: &str| Field::at("", &service[key]).words().unwrap_or_default();
+    let arguments = [words("entrypoint"), words("command")].concat();
+    if !is_traefik(service["image"].as_str().unwrap_or_default(), &arguments) {
+        return None;
+    }
+    let variables = Field::at("", &service["environment"])
+        .pairs()
+        .unwrap_or_default();
+    let ports = items(service, "ports").filter(|one| one["protocol"] == "tcp");
+    let ports = ports.filter_map(|one| {
+        let is_public =
+            ["", "0.0.0.0", "::"].contains(&one["host_ip"].as_str().unwrap_or_default());
+        let port = (port(&one["target"])?, port(&one["published"])?);
+        Some(Published {
+            target: port.0,
+            port: if is_public { port.1 } else { 0 },
+        })
+    });
+    let ports: Vec<_> = ports.collect();
+    let has_flags = Settings::new(&arguments, &variables, &[], &ports).has_entry_points();
+    let (mut keys, mut unread) = (Keys::new(), None);
+    for name in static_file_names(&arguments) {
+        let mounts = items(service, "volumes").map(|one| from_mount(project, host, one, &name));
+        let files = ["configs", "secrets"].into_iter();
+        let files = files.flat_map(|part| items(service, part).map(move |one| (part, one)));
+        for found in mounts.chain(files.map(|used| from_config(project, host, used, &name))) {
+            match found {
+                Found::Text(text) => match parse(&name, &text) {
+                    Some(parsed) => keys.extend(parsed),
+                    None => unread = Some(name.clone()),
+                },
+                // With entry points in its flags, Traefik has no file in such a directory.
+                Found::Unknown { is_directory: true } if has_flags => {}
+                Found::Unknown { .. } => unread = Some(name.clone()),
+                Found::Nothing => {}
+            }
+        }
+    }
+    let mut settings = Settings::new(&arguments, &variables, &keys, &ports);
+    let is_built_in = !service["build"].is_null() && !settings.has_entry_points();
+    settings.unread_file = unread.or(is_built_in.then(|| "configuration in its image".to_owned()));
+    Some(settings)
+}

@@ -1,0 +1,84 @@
+//! Translates the labels of Traefik 2 and 3 into routes. See `design/ingress.md`.
+//!
+//! A router is translated whole or refused. A refused router becomes a route that denies its
+//! requests, so that they do not reach the tasks through another router.
+
+mod labels;
+mod middlewares;
+mod router;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use types::route::Route;
+
+pub use labels::{Labels, PORT_LABEL, is_sensitive};
+pub use settings::{Published, Settings, below_mount, is_traefik, static_file_names};
+
+/// A service with its labels.
+#[derive(Debug, Clone, Default)]
+pub struct Service {
+    /// Its stack.
+    pub stack: Option<String>,
+    /// Its Traefik labels.
+    pub labels: Labels,
+    /// The lowest port that it is known to listen on.
+    pub port: Option<u16>,
+    /// Its static configuration, if it is Traefik itself.
+    pub settings: Option<Settings>,
+}
+
+/// What a service's labels may refer to.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Context<'a> {
+    /// The other services whose middlewares it may use.
+    pub neighbors: &'a [&'a Service],
+    /// The Traefik services whose entry points apply to it.
+    pub proxies: &'a [&'a Service],
+}
+
+/// Why a router is not served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The name of the router.
+    pub router: String,
+    /// The cause, which contains no password hash.
+    pub cause: String,
+    /// Whether the router only waits for a middleware that another service may yet define.
+    pub is_pending: bool,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { router, cause, .. } = self;
+        write!(f, "Traefik router {router:?} is refused: {cause}")
+    }
+}
+
+/// The result for one service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Translation {
+    /// Its routes, of which no two collide.
+    pub routes: Vec<Route>,
+    /// The routers that are not served.
+    pub refusals: Vec<Refusal>,
+    /// What else differs from Traefik.
+    pub warnings: Vec<String>,
+}
+
+/// Translates the routers of a service.
+pub fn translate(service: &Service, context: Context<'_>) -> Translation {
+    router::translate(service, context)
+}
+
+/// Returns why the route of a refused router denies all requests, or `None` for any other route.
+pub fn refusal_of(route: &Route) -> Option<Refusal> {
+    let (_, cause) = route.middlewares.iter().find(|(key, _)| key == "deny")?;
+    Some(Refusal {
+        router: route.router.clone()?,
+        cause: cause.clone(),
+        is_pending: false,
+    })
+}

@@ -1,0 +1,389 @@
+//! Translates the routers of one service.
+
+use std::cmp::Reverse;
+
+use ingress_routes::middleware;
+use ingress_routes::rule::{Remainder, Rule};
+use types::route::{ANY_HOST, Route, Scheme};
+
+use crate::labels::{Options, PORT_LABEL, boolean, list};
+use crate::middlewares::{Chain, Failure};
+use crate::settings::{self, Settings};
+use crate::{Context, Refusal, Service, Translation};
+
+/// Traefik would ask the image for its lowest port, which a manager cannot do.
+const PORT_DEFAULT: u16 = 80;
+
+/// The options of a router, by the start of their path.
+const ROUTER_OPTIONS: [&str; 7] = [
+    "entrypoints",
+    "middlewares",
+    "observability.",
+    "priority",
+    "rule",
+    "service",
+    "tls",
+];
+
+/// The options of a load balancer that do not change where a request goes.
+const IGNORED_SERVICE_OPTIONS: [&str; 7] = [
+    "healthcheck.",
+    "passivehealthcheck.",
+    "responseforwarding.",
+    "server.weight",
+    "serverstransport",
+    "sticky",
+    "strategy",
+];
+
+struct Translator<'a> {
+    service: &'a Service,
+    context: Context<'a>,
+    /// The settings of the Traefik services that read this service's labels.
+    proxies: Vec<&'a Settings>,
+    result: Translation,
+}
+
+pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation {
+    let mut translator = Translator {
+        service,
+        context,
+        proxies: Vec::new(),
+        result: Translation::default(),
+    };
+    let labels = &service.labels;
+    if labels.is_empty() || labels.is_enabled() == Some(false) {
+        return translator.result;
+    }
+    let obstacle = match translator.find_proxies() {
+        Ok(true) => (labels.unknown.as_ref()).map(|key| format!("Traefik has no label {key}")),
+        Ok(false) => return translator.result,
+        Err(cause) => Some(cause),
+    };
+    let mut is_understood = true;
+    for (name, options) in &labels.routers {
+        is_understood &= translator.router(name, options, obstacle.as_deref());
+    }
+    translator.finish(is_understood)
+}
+
+fn denial(route: Route, refusal: &Refusal) -> Route {
+    let cause = refusal.cause.replace(char::is_control, " ");
+    Route {
+        host: route.host,
+        rule: route.rule,
+        priority: route.priority,
+        router: Some(refusal.router.replace(char::is_control, " ")),
+        scheme: Scheme::Both,
+        middlewares: vec![("deny".to_owned(), cause)],
+        ..Route::default()
+    }
+}
+
+/// Returns a route without a target for each host of a rule.
+fn by_host(rule: &Rule, priority: i64) -> Result<Vec<Route>, String> {
+    let mut hosts = rule.hosts();
+    hosts.insert(ANY_HOST);
+    let mut routes = Vec::new();
+    for host in hosts {
+        let rule = match rule.for_host(host) {
+            Remainder::Never => continue,
+            Remainder::Always => None,
+            Remainder::If(rest) => Some(rest.to_string()),
+        };
+        let named: Route = format!("host={},port=1", types::route::quote(host)).parse()?;
+        routes.push(Route {
+            host: named.host,
+            rule,
+            priority: Some(priority),
+            ..Route::default()
+        });
+    }
+    Ok(routes)
+}
+
+impl<'a> Translator<'a> {
+    fn warn(&mut self, text: String) {
+        if !self.result.warnings.contains(&text) {
+            self.result.warnings.push(text);
+        }
+    }
+
+    /// Finds the Traefik services of this stack, or else of any. Returns whether the service is
+    /// exposed at all.
+    fn find_proxies(&mut self) -> Result<bool, String> {
+        let (own, labels) = (self.service, &self.service.labels);
+        let all = self.context.proxies.iter().copied().chain([own]);
+        let all = all.filter_map(|one| Some((&one.stack, one.settings.as_ref()?)));
+        let has_own = all.clone().any(|(stack, _)| *stack == own.stack);
+        let mut is_exposed = labels.is_enabled() == Some(true);
+        for (at, (_, one)) in all
+            .filter(|(s, _)| !has_own || **s == own.stack)
+            .enumerate()
+        {
+            let exposes = one.exposes(labels)?;
+            is_exposed = exposes || (at > 0 && is_exposed);
+            self.proxies.extend(exposes.then_some(one));
+        }
+        if !is_exposed && !labels.routers.is_empty() {
+            self.warn(match labels.is_enabled() {
+                None => "its Traefik routers are not served without traefik.enable=true".to_owned(),
+                Some(_) => "its Traefik routers are not served, because it does not satisfy the \
+                            constraint of the Traefik service"
+                    .to_owned(),
+            });
+        }
+        Ok(is_exposed)
+    }
+
+    fn refuse(&mut self, router: &str, Failure { cause, is_pending }: Failure) -> Refusal {
+        let refusal = Refusal {
+            router: router.to_owned(),
+            cause,
+            is_pending,
+        };
+        self.result.refusals.push(refusal.clone());
+        refusal
+    }
+
+    /// Adds the routes of a router. Returns `false` if it is unknown which requests it is for.
+    fn router(&mut self, name: &str, options: &Options, obstacle: Option<&str>) -> bool {
+        let Some(text) = options.get("rule") else {
+            self.warn(format!(
+                "Traefik router {name:?} has no rule, and is not served"
+            ));
+            return true;
+        };
+        let target = options.get("service").map_or("", String::as_str);
+        if target.ends_with("@internal") && !target.starts_with("noop") {
+            self.warn(format!(
+                "Traefik router {name:?} is left out, because it leads to {target}"
+            ));
+            return true;
+        }
+        let priority = options
+            .get("priority")
+            .map_or(Ok(0), |text| text.parse::<i64>());
+        let priority = priority.map_err(|_| "its priority is not a whole number".to_owned());
+        let priority = priority.map(|given| if given == 0 { text.len() as i64 } else { given });
+        let rule = text
+            .parse::<Rule>()
+            .map_err(|why| format!("its rule is invalid: {why}"));
+        let routes = match rule.and_then(|rule| by_host(&rule, priority?)) {
+            Ok(routes) => routes,
+            Err(cause) => {
+                self.refuse(name, cause.into());
+                return false;
+            }
+        };
+        let model = obstacle.map_or_else(
+            || self.model(name, options),
+            |why| Err(why.to_owned().into()),
+        );
+        let routes: Vec<_> = match model {
+            Ok(None) => Vec::new(),
+            Ok(Some(model)) => (routes.into_iter())
+                .map(
+                    |Route {
+                         host,
+                         rule,
+                         priority,
+                         ..
+                     }| Route {
+                        host,
+                        rule,
+                        priority,
+                        ..model.clone()
+                    },
+                )
+                .filter(|route| !is_default_redirect(route))
+                .collect(),
+            Err(failure) => {
+                let refusal = self.refuse(name, failure);
+                routes
+                    .into_iter()
+                    .map(|route| denial(route, &refusal))
+                    .collect()
+            }
+        };
+        self.result.routes.extend(routes);
+        true
+    }
+
+    /// Returns what the routes of a router have in common, or `None` if it gets no requests.
+    fn model(&mut self, name: &str, options: &Options) -> Result<Option<Route>, Failure> {
+        let get = |option: &str| options.get(option).map_or("", String::as_str);
+        let is_known = |path: &&String| ROUTER_OPTIONS.iter().any(|own| path.starts_with(own));
+        if let Some(path) = options.keys().find(|path| !is_known(path)) {
+            return Err(
+                format!("it has the option {path}, which the ingress does not have").into(),
+            );
+        }
+        settings::check_tls_options(get("tls.options"))?;
+        let has_tls = options.keys().any(|path| path.starts_with("tls"))
+            && boolean(get("tls")) != Some(false);
+        let mut route = Route {
+            router: Some(name.replace(char::is_control, " ")),
+            middlewares: Chain::keys(self.service, self.context, get("middlewares"))?,
+            ..Route::default()
+        };
+        let has = |kind: &str| route.middlewares.iter().any(|(key, _)| key == kind);
+        let (is_upgrade, is_redirect) = (has("redirect-scheme"), has("redirect-url"));
+        let named = get("entrypoints").to_ascii_lowercase();
+        let mut named: Vec<_> = list(&named).collect();
+        if named.is_empty() && self.proxies.is_empty() && is_upgrade && !has_tls {
+            named.push("web");
+        }
+        let Some(scheme) = settings::scheme(&self.proxies, &named, has_tls)? else {
+            return Ok(None);
+        };
+        route.scheme = scheme;
+        let has_no_task = self.service.settings.is_some() || get("service").starts_with("noop@");
+        if has_no_task && !is_upgrade && !is_redirect {
+            self.warn(format!(
+                "Traefik router {name:?} is left out, because it leads to Traefik"
+            ));
+            return Ok(None);
+        }
+        let only_redirects = is_upgrade && scheme == Scheme::Http;
+        if !has_no_task && !only_redirects {
+            self.target(get("service"), &mut route)?;
+        }
+        middleware::check(&route)?;
+        // What a label can hold, but the text of a route cannot, must not reach the log.
+        let stored = Route {
+            host: ANY_HOST.to_owned(),
+            ..route.clone()
+        };
+        stored.to_string().parse::<Route>()?;
+        Ok(Some(route))
+    }
+
+    /// Finds the options of the Traefik service that a router names.
+    fn service_options(&self, reference: &str) -> Result<Option<&'a Options>, String> {
+        let own = &self.service.labels.services;
+        let lower = reference.to_ascii_lowercase();
+        let (name, provider) = lower.split_once('@').unwrap_or((&lower, "docker"));
+        let mut neighbors = self.context.neighbors.iter();
+        match own.get(name) {
+            _ if !["docker", "swarm"].contains(&provider) => {
+                Err(format!("its service {reference:?} is not in labels"))
+            }
+            Some(options) => Ok(Some(options)),
+            None if name.is_empty() && own.len() > 1 => {
+                Err("it must name one of several services".to_owned())
+            }
+            None if name.is_empty() => Ok(own.values().next()),
+            // Without a definition, Traefik makes one with the name of the container.
+            None if own.is_empty() && !neighbors.any(|n| n.labels.services.contains_key(name)) => {
+                Ok(None)
+            }
+            None => Err(format!(
+                "its service {reference:?} is not defined beside it"
+            )),
+        }
+    }
+
+    fn target(&mut self, reference: &str, route: &mut Route) -> Result<(), String> {
+        let options = self.service_options(reference)?.into_iter().flatten();
+        for (path, value) in options {
+            let option = path.strip_prefix("loadbalancer.").unwrap_or_default();
+            route.sticky |=
+                option.starts_with("sticky") && (option != "sticky.cookie" || value != "false");
+            match (option, value.as_str()) {
+                ("server.port", port) => {
+                    let number = port.parse().ok().filter(|port| *port != 0);
+                    route.port = number.ok_or_else(|| format!("{port:?} is not a port"))?;
+                }
+                ("server.scheme", scheme @ ("http" | "https" | "h2c")) => {
+                    (route.tls, route.h2c) = (scheme == "https", scheme == "h2c");
+                }
+                ("passhostheader", value) if boolean(value) == Some(true) => {}
+                _ if IGNORED_SERVICE_OPTIONS
+                    .iter()
+                    .any(|own| option.starts_with(own)) => {}
+                _ => {
+                    return Err(format!(
+                        "the ingress cannot keep the option {path} of its service"
+                    ));
+                }
+            }
+        }
+        if route.port == 0 {
+            let exposed = self.service.labels.others.get(PORT_LABEL);
+            let exposed = exposed.and_then(|text| text.parse().ok());
+            let known = [exposed, self.service.port].into_iter().flatten();
+            let lowest = known.filter(|port| *port != 0).min();
+            route.port = lowest.unwrap_or(PORT_DEFAULT);
+            if lowest.is_none() {
+                self.warn(format!(
+                    "its Traefik labels name no port, so port {PORT_DEFAULT} is used; set \
+                     traefik.http.services.NAME.loadbalancer.server.port for another"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, is_understood: bool) -> Translation {
+        let labels = &self.service.labels;
+        for name in &labels.stream_routers {
+            self.warn(format!(
+                "Traefik router {name:?} is for TCP or UDP, and is not served; publish its port"
+            ));
+        }
+        if labels.routers.is_empty() && labels.others.keys().any(|key| key.contains(".frontend.")) {
+            let cause = "the labels of Traefik 1 are not supported".to_owned();
+            self.refuse("frontend", cause.into());
+        }
+        let mut all = std::mem::take(&mut self.result.routes);
+        // A rule that could not be read may have protected any request of the other routers.
+        if let Some(refusal) = self.result.refusals.first().filter(|_| !is_understood) {
+            all = all
+                .into_iter()
+                .map(|route| denial(route, refusal))
+                .collect();
+        }
+        // Of two routers for the same requests, the one with the higher priority is kept, and else
+        // the stricter one.
+        let is_denial = |route: &Route| crate::refusal_of(route).is_some();
+        all.sort_by_key(|r| {
+            Reverse((
+                is_denial(r),
+                r.priority,
+                r.is_protected(),
+                r.scheme != Scheme::Both,
+            ))
+        });
+        let kept = &mut self.result.routes;
+        for mut route in all {
+            let mut same = kept.iter().filter(|other| {
+                (&other.host, &other.rule) == (&route.host, &route.rule)
+                    && other.scheme.overlaps(route.scheme)
+            });
+            match (
+                route.scheme,
+                same.next().map(|other| other.scheme),
+                same.next(),
+            ) {
+                (_, None, _) => {}
+                (Scheme::Both, Some(Scheme::Https), None) => route.scheme = Scheme::Http,
+                (Scheme::Both, Some(Scheme::Http), None) => route.scheme = Scheme::Https,
+                _ => continue,
+            }
+            kept.push(route);
+        }
+        kept.sort_by_cached_key(Route::address);
+        self.result
+    }
+}
+
+/// Returns whether a route only sends plain requests for any host to HTTPS. The ingress does that
+/// for every host with a route.
+fn is_default_redirect(route: &Route) -> bool {
+    let mut keys = route.middlewares.iter();
+    route.host == ANY_HOST
+        && route.rule.is_none()
+        && !route.has_tasks()
+        && keys.all(|(key, _)| key.starts_with("redirect-scheme"))
+}

@@ -1,0 +1,270 @@
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+
+const USER: &str = "ann:$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0";
+
+/// Reads labels, one on each line. `r.`, `m.` and `s.` stand for the prefixes of definitions.
+fn service(text: &str) -> Service {
+    let expand = |line: &str| match line.trim().split_once('.') {
+        Some(("r", rest)) => format!("traefik.http.routers.{rest}"),
+        Some(("m", rest)) => format!("traefik.http.middlewares.{rest}"),
+        Some(("s", rest)) => format!("traefik.http.services.{rest}"),
+        _ => line.trim().to_owned(),
+    };
+    let lines = ["traefik.enable=true"].into_iter().chain(text.lines());
+    let lines: Vec<_> = lines.map(expand).collect();
+    Service {
+        labels: Labels::new(lines.iter().filter_map(|line| line.split_once('='))),
+        port: Some(8000),
+        ..Service::default()
+    }
+}
+
+fn traefik(flags: &str, ports: &[(u16, u16)]) -> Service {
+    let flags: Vec<_> = flags.split_whitespace().map(str::to_owned).collect();
+    let ports = ports
+        .iter()
+        .map(|&(port, target)| Published { target, port });
+    let settings = Settings::new(&flags, &[], &[], &ports.collect::<Vec<_>>());
+    assert_eq!(
+        Settings::new(&settings.to_arguments(), &[], &[], &[]),
+        settings
+    );
+    Service {
+        settings: Some(settings),
+        ..Service::default()
+    }
+}
+
+fn beside(own: &Service, others: &[&Service]) -> Translation {
+    let (neighbors, proxies) = (others, others);
+    translate(own, Context { neighbors, proxies })
+}
+
+fn texts(translation: &Translation) -> Vec<String> {
+    let short = |route: &Route| Route {
+        priority: None,
+        router: None,
+        ..route.clone()
+    };
+    translation
+        .routes
+        .iter()
+        .map(|r| short(r).to_string())
+        .collect()
+}
+
+#[test]
+fn the_usual_pair_of_routers_becomes_a_redirect_and_a_route() {
+    let app = service(&format!(
+        "r.plain.rule=Host(`A.test`)
+         r.plain.entrypoints=web
+         r.plain.middlewares=to-https@docker
+         r.app.rule=Host(`a.test`) && PathPrefix(`/api`)
+         r.app.entryPoints=websecure
+         r.app.tls.certresolver=le
+         r.app.middlewares=both
+         m.both.chain.middlewares=login, lan
+         m.login.basicAuth.users={USER}
+         m.lan.ipallowlist.sourcerange=10.0.0.0/8, ::1
+         s.app.loadbalancer.server.port=81"
+    ));
+    let shared = service("m.to-https.redirectscheme.scheme=https");
+    let result = beside(&app, &[&shared]);
+    assert_eq!(result.refusals, []);
+    assert_eq!(
+        texts(&result),
+        [
+            &format!(
+                "host=a.test,port=81,match=PathPrefix(`/api`),basic-auth={USER},\
+                 basic-auth.realm=traefik,allow=10.0.0.0/8 ::1"
+            ),
+            "host=a.test,scheme=http,redirect-scheme=https",
+        ]
+    );
+    let alone = beside(&app, &[]).refusals;
+    assert!(matches!(&alone[..], [one] if one.is_pending && one.cause.contains("\"to-https\"")));
+}
+
+#[test]
+fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
+    let doubling = (0..20).map(|n| format!("m.x{n}.chain.middlewares=x{0},x{0}\n", n + 1));
+    let doubling = doubling.collect::<String>() + "m.x20.compress=true\nm.x.chain.middlewares=x0";
+    for (labels, cause) in [
+        (
+            "r.admin.middlewares=sso@file",
+            "\"sso@file\" is not in labels",
+        ),
+        ("m.x.plugin.geoblock.countries=x", "of the type plugin"),
+        ("m.x.digestauth.users=a:b:hunter2", "of the type digestauth"),
+        ("m.x.basicauth.usersfile=/users", "from a file"),
+        ("m.x.basicauth.users=ann:hunter2", "not a bcrypt hash"),
+        (
+            "m.x.ipallowlist.sourcerange=::1\nm.x.ipallowlist.ipstrategy.depth=2",
+            "ipstrategy",
+        ),
+        ("m.x.headers.allowedhosts=a.test", "headers.allowedhosts"),
+        (
+            "m.x.compress=true\nm.x.ipallowlist.sourcerange=::1",
+            "ipallowlist.sourcerange",
+        ),
+        (
+            "m.x.chain.middlewares=y\nm.y.chain.middlewares=x",
+            "contains itself",
+        ),
+        (&doubling, "more than 100"),
+        ("m.x.redirectregex.regex=((a{99}){99}){99}", "size limit"),
+        ("m.x.headers.customresponseheaders.a=b\u{0}c", "line break"),
+        (
+            "m.x.compress=true\nr.admin.tls.options=mtls@file",
+            "client certificates",
+        ),
+        (
+            "m.x.compress=true\nr.admin.entrypoints=vpn",
+            "(vpn) are not known",
+        ),
+        (
+            "m.x.compress=true\nr.admin.middleware=y",
+            "option middleware,",
+        ),
+        ("m.x.compress=true\nr.admin.service=x@file", "not in labels"),
+        (
+            "r.admin.rule=Host(`a.test`) && Path('/admin')",
+            "rule is invalid",
+        ),
+    ] {
+        let result = beside(
+            &service(&format!(
+                "r.site.rule=Host(`a.test`)
+                 r.admin.rule=Host(`a.test`) && Path(`/admin`)
+                 r.admin.middlewares=x\n{labels}"
+            )),
+            &[],
+        );
+        let [refusal] = &result.refusals[..] else {
+            panic!("{labels}: {result:?}")
+        };
+        let text = refusal.to_string();
+        assert!(text.contains("\"admin\"") && text.contains(cause), "{text}");
+        assert!(!text.contains("hunter2") && !refusal.is_pending, "{text}");
+        let first = result.routes.iter().max_by_key(|route| route.priority);
+        assert!(
+            first.is_some_and(|r| refusal_of(r).is_some() && !r.has_tasks()),
+            "{labels}"
+        );
+    }
+}
+
+#[test]
+fn entry_points_decide_the_scheme_or_refuse_the_router() {
+    let both = "--entrypoints.web.address=:80 --entryPoints.tls.address :443";
+    let redirected = format!("{both} --entrypoints.web.http.redirections.entrypoint.to=tls");
+    let guarded = format!("{both} --entrypoints.tls.http.middlewares=sso@docker");
+    for (flags, ports, router, expected) in [
+        (both, &[][..], "", Ok("scheme=both")),
+        (both, &[], "r.a.tls=true", Ok("port=8000")),
+        (
+            both,
+            &[(8080, 80)],
+            "r.a.entrypoints=web",
+            Ok("scheme=http"),
+        ),
+        (&redirected, &[], "", Ok("port=8000")),
+        (&guarded, &[], "r.a.entrypoints=web", Ok("scheme=http")),
+        (
+            &guarded,
+            &[],
+            "r.a.entrypoints=tls",
+            Err("middleware sso@docker"),
+        ),
+        (&guarded, &[], "", Err("on its entry point \"tls\"")),
+        (
+            both,
+            &[(0, 80)],
+            "r.a.entrypoints=web",
+            Err("not known to be public"),
+        ),
+        (
+            "--entrypoints.web.address=10.0.0.1:80",
+            &[],
+            "",
+            Err("not known to be public"),
+        ),
+        (
+            "--entrypoints.a.address=:8000",
+            &[(80, 8000)],
+            "",
+            Ok("scheme=http"),
+        ),
+    ] {
+        let app = service(&format!("r.a.rule=Host(`a.test`)\n{router}"));
+        let result = beside(&app, &[&traefik(flags, ports)]);
+        match expected {
+            Ok(end) => assert!(texts(&result)[0].ends_with(end), "{flags}: {result:?}"),
+            Err(cause) => assert!(result.refusals[0].cause.contains(cause), "{result:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_service_that_traefik_would_not_expose_gets_no_route() {
+    let rule = [("traefik.http.routers.a.rule", "Host(`a.test`)")];
+    let unmarked = Service {
+        labels: Labels::new(rule),
+        ..Service::default()
+    };
+    let count = |own: &Service, flags: &str| beside(own, &[&traefik(flags, &[])]).routes.len();
+    assert_eq!(beside(&unmarked, &[]).routes, []);
+    assert_eq!(count(&unmarked, "--providers.docker"), 1);
+    assert_eq!(
+        count(&unmarked, "--providers.swarm.exposedByDefault=false"),
+        0
+    );
+    let rule = "r.a.rule=Host(`a.test`)";
+    assert_eq!(
+        count(&service(&format!("{rule}\ntraefik.enable=false")), ""),
+        0
+    );
+    let public = "--providers.docker.constraints=Label(`zone`,`public`)";
+    assert_eq!(count(&service(rule), public), 0);
+    assert_eq!(count(&service(&format!("{rule}\nzone=public")), public), 1);
+}
+
+#[test]
+fn a_request_must_pass_both_of_two_allow_lists() {
+    let app = service(
+        "r.a.rule=Host(`a.test`)
+         r.a.middlewares=wide,narrow
+         m.wide.ipwhitelist.sourcerange=10.0.0.0/8,192.0.2.1
+         m.narrow.ipallowlist.sourcerange[0]=10.1.0.0/16
+         m.narrow.ipallowlist.sourcerange[1]=172.16.0.0/12",
+    );
+    assert_eq!(
+        texts(&beside(&app, &[])),
+        ["host=a.test,port=8000,allow=10.1.0.0/16"]
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn every_route_can_be_stored_and_read_back(
+        lines in prop::collection::vec(
+            "(r\\.[ab,\"]\\.(rule|middlewares|priority|entrypoints|tls)\
+             |m\\.[ab]\\.(headers\\.customrequestheaders\\.x|stripprefix\\.prefixes\
+             |chain\\.middlewares|basicauth\\.realm|replacepath\\.path))\
+             =(Host\\(`[a*,]`\\)| \\|\\| Path\\(`/`\\)|[ab,\"/ 1\t]|web){0,3}",
+            0..12,
+        ),
+    ) {
+        let labels = format!("r.a.rule=Host(`a`)\nr.a.middlewares=a\n{}", lines.join("\n"));
+        let routes = beside(&service(&labels), &[]).routes;
+        for (at, route) in routes.iter().enumerate() {
+            prop_assert_eq!(route.to_string().parse(), Ok(route.clone()));
+            prop_assert!(!routes[..at].iter().any(|other| other.collides_with(route)));
+        }
+    }
+}
