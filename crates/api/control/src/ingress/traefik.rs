@@ -184,6 +184,11 @@ fn is_involved(state: &State, spec: &ServiceSpec) -> bool {
         || (has_traefik_labels(state) && describe(spec).is_some())
 }
 
+fn is_or_was_involved(state: &State, service: &Service) -> bool {
+    let mut previous = service.previous_spec.iter();
+    is_involved(state, &service.spec) || previous.any(|spec| is_involved(state, spec))
+}
+
 /// Gives the spec that a client has sent the routes of its labels.
 ///
 /// # Errors
@@ -204,8 +209,7 @@ pub(crate) fn derive(state: &State, old: Option<&Service>, spec: &mut ServiceSpe
 
 /// Derives the routes of a service's rollback target too, before the service is stored.
 pub(crate) fn refresh(state: &State, service: &mut Service) {
-    let mut specs = service.previous_spec.iter().chain([&service.spec]);
-    if specs.any(|spec| is_involved(state, spec)) {
+    if is_or_was_involved(state, service) {
         Catalog::of(state).refresh(state, service);
     }
 }
@@ -244,10 +248,8 @@ pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> R
 /// Derives the routes of all services, after the setting or a grant has changed.
 pub(crate) fn follow_all(draft: &mut Draft) -> Result<()> {
     let state = draft.state();
-    let involved = state.services().iter().filter(|service| {
-        let mut specs = service.previous_spec.iter().chain([&service.spec]);
-        specs.any(|spec| is_involved(state, spec))
-    });
+    let services = state.services().iter();
+    let involved = services.filter(|service| is_or_was_involved(state, service));
     let (ids, catalog) = (involved.map(|s| s.id).collect(), Catalog::of(state));
     update(draft, &catalog, ids)
 }
