@@ -21,7 +21,8 @@ fn project(version: &str, migration_ms: u32) -> String {
         _ => "",
     };
     format!(
-        "x-quick: &quick {{deploy: {{update_config: {{monitor: 2s}}, rollback_config: {{monitor: 1ms}}}}}}
+        "x-quick: &quick
+  deploy: {{update_config: {{monitor: 2s}}, rollback_config: {{monitor: 1ms}}}}
 services:
   migrate: {{image: 'app:{version}', labels: [sim.run-ms={migration_ms}]}}
   web: {{<<: *quick, image: 'app:{version}', labels: [{exits}],
@@ -196,7 +197,8 @@ fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -
             "services:
   web: {{image: a, labels: [{labels}], deploy: {{replicas: 2}}}}
   data: {{image: a, volumes: [/data], deploy: {{replicas: 2}}}}
-  single: {{image: a}}\n"
+  single: {{image: a}}
+  eager: {{image: a, deploy: {{update_config: {{order: start-first}}}}}}\n"
         )
     };
     shop.up(&file(""), "")?.ok()?;
@@ -209,6 +211,8 @@ fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -
     for name in ["data", "single"] {
         assert!(!policy(name)?.contains("start-first"), "{name}");
     }
+    let line = "service inspect --format {{.Spec.RollbackConfig.Order}} shop_eager";
+    assert_eq!(shop.run(0, line)?.ok()?.trim(), "start-first");
     let ids = || -> Result<Vec<String>> {
         let tasks = shop.0.wait_running(0, "shop_web", 2, SOON)?;
         Ok(tasks.into_iter().map(|task| task.id).collect())

@@ -134,7 +134,7 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
     site.refuses("as ci service ls", "not valid")?;
     let audit = site.ok("grep user:ci audit")?;
     assert!(
-        audit.contains("Control/CreateService") && audit.contains("refusal"),
+        audit.contains("Releases/Start") && audit.contains("refusal"),
         "{audit}"
     );
     site.ok("root user add ci --role deployer --stack shop; root user token ci > ci.token")?;

@@ -42,8 +42,8 @@ pub(super) async fn stack(client: &Client, project: &ProjectArgs) -> Result<Stri
     let needed = types::level::RELEASES;
     if deploy::feature_level(client).await? < needed {
         return Err(CliError::Failed(format!(
-            "releases need feature level {needed}; upgrade all managers, and see `swarmctl \
-             cluster status` for what the level waits for"
+            "releases need feature level {needed}, which a cluster has once all its managers run \
+             swarmd 0.4.0 and the level is not held"
         )));
     }
     match &project.project_name {

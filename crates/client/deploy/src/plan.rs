@@ -373,8 +373,8 @@ impl Plan {
                 keep_resolution(before, &mut spec);
             }
         }
-        if self.options.dialect == Dialect::Compose && !service.has_update_policy {
-            crate::rollout::set_default(&mut spec, deployed);
+        if self.options.dialect == Dialect::Compose {
+            crate::rollout::set_defaults(&mut spec, service.has_update_policy, deployed);
         }
         Ok(spec)
     }

@@ -1,4 +1,4 @@
-//! The update policy of a replicated service whose compose file has none.
+//! The default update and rollback policies of `compose up`.
 //!
 //! Replacing one replica after another costs one monitor period for each. Starting the new tasks
 //! beside the old ones costs one period for all, and the old ones serve until it has passed.
@@ -6,6 +6,7 @@
 use docker_cli::flags::policy::Policy;
 use wire::api::ServiceSpec;
 use wire::api::service_spec::Mode;
+use wire::api::update_config::UpdateOrder;
 
 use crate::plan::container;
 use crate::preserve::normalized;
@@ -33,23 +34,37 @@ fn may_surge(spec: &ServiceSpec) -> bool {
         && !reserves
 }
 
-/// Lets the replicas of a service be replaced together. The policy alone is no reason to update a
-/// deployed service, so one that lacks it gets it with its next new tasks.
-pub(crate) fn set_default(spec: &mut ServiceSpec, deployed: Option<&ServiceSpec>) {
-    if !may_surge(spec) {
-        return;
-    }
-    let policy = Policy {
-        parallelism: Some(PARALLELISM),
+/// Lets the replicas of a service without a policy be replaced together. A service that updates
+/// start-first also rolls back that way, because the failure of another service may roll it back.
+///
+/// A policy alone does not justify an update, so a deployed service that lacks it gets it with its
+/// next new tasks.
+pub(crate) fn set_defaults(
+    spec: &mut ServiceSpec,
+    has_policy: bool,
+    deployed: Option<&ServiceSpec>,
+) {
+    let mut policy = Policy {
         order: Some("start-first".to_owned()),
         ..Policy::default()
     };
     let mut new = spec.clone();
-    policy.apply(&mut new.update);
+    let starts_first = spec
+        .update
+        .iter()
+        .any(|own| own.order() == UpdateOrder::StartFirst);
+    if !has_policy && may_surge(spec) {
+        policy.parallelism = Some(PARALLELISM);
+        policy.apply(&mut new.update);
+    } else if !starts_first || spec.rollback.is_some() {
+        return;
+    }
     policy.apply(&mut new.rollback);
     let is_due = |deployed| {
         let specs = normalized(deployed).zip(normalized(&new));
-        specs.is_none_or(|(old, new)| old.update == new.update || old.task != new.task)
+        specs.is_none_or(|(old, new)| {
+            (old.update, old.rollback) == (new.update, new.rollback) || old.task != new.task
+        })
     };
     if deployed.is_none_or(is_due) {
         *spec = new;

@@ -67,6 +67,7 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
     let stack = newest.stack();
     let mut below = newest.number;
     match (newest.state, newest.origin) {
+        (ReleaseState::Deployed, _) if has_drifted(state, newest) => below += 1,
         (ReleaseState::Deployed, _) => {
             while let Ok(Origin::Rollback(to)) = find(state, stack, below).map(|r| r.origin) {
                 below = to;
@@ -82,6 +83,21 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
         ControlError::Precondition(format!(
             "stack {stack} has no successful release before release {below}"
         ))
+    })
+}
+
+/// Returns whether a service runs something else than in its release, as after `service update` or
+/// a deploy by an older client.
+fn has_drifted(state: &State, release: &Release) -> bool {
+    let mut members = release.members.iter().filter(|member| !member.runs_once);
+    members.any(|member| {
+        let both = service_named(state, &member.name).zip(member.spec.as_ref());
+        both.is_some_and(|(service, spec)| {
+            let mut spec = ServiceSpec::clone(spec);
+            // A restart changes nothing that a rollback could undo.
+            spec.task.force_update = service.spec.task.force_update;
+            orchestrator::replaces_tasks(&spec, &service.spec)
+        })
     })
 }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use manager_client::client::{Client, call, map_transport_error};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
-use manager_client::wait::{WaitArgs, snapshot};
+use manager_client::wait::{WaitArgs, crash_loop_advice, interrupted_message, snapshot};
 use tokio::time::{Instant, sleep};
 use wire::swarm::v1::{
-    Release, ReleaseService, ReleaseServiceState, ReleaseState, WatchReleaseRequest,
+    Release, ReleaseAction, ReleaseService, ReleaseServiceState, ReleaseState, WatchReleaseRequest,
 };
 
 /// The delay before reconnecting to the manager.
@@ -126,7 +126,7 @@ impl Follower {
 }
 
 fn is_changed(service: &ReleaseService) -> bool {
-    service.action() != wire::swarm::v1::ReleaseAction::Keep
+    service.action() != ReleaseAction::Keep
 }
 
 fn is_waiting(service: &ReleaseService) -> bool {
@@ -154,15 +154,10 @@ async fn unfinished(client: &Client, release: &Release, timeout: Option<Duration
         names(release, ReleaseServiceState::Deploying),
         names(release, ReleaseServiceState::Waiting),
     );
+    let shown = if open.is_empty() { &waiting } else { &open };
     let mut text = match timeout {
-        Some(timeout) if !open.is_empty() => {
-            snapshot::timeout_message(client, &open, timeout).await
-        }
-        _ => format!(
-            "{}: the operation continues in the background (`swarmctl service ps {}` shows it)",
-            timeout.map_or("interrupted", |_| "not converged in time"),
-            [&open[..], &waiting[..]].concat().join(" ")
-        ),
+        Some(timeout) => snapshot::timeout_message(client, shown, timeout).await,
+        None => interrupted_message(shown),
     };
     text += &format!("; the cluster completes release {}", release.number);
     if !waiting.is_empty() {
@@ -204,10 +199,9 @@ async fn advised(client: &Client, service: &ReleaseService) -> String {
     let (name, error) = (&service.name, &service.error);
     match snapshot::failure(client, name).await {
         Some(why) => why,
-        None if error.starts_with(control::release::CRASH_LOOP) => format!(
-            "{error}; `swarmctl service logs --tail 20 {name}` shows their output; the cluster \
-             keeps restarting them"
-        ),
+        None if error.starts_with(control::release::CRASH_LOOP) => {
+            format!("{error}; {}", crash_loop_advice(name))
+        }
         None => error.clone(),
     }
 }

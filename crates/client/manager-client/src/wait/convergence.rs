@@ -170,11 +170,19 @@ pub(super) fn crash_loop(all: &mut [Convergence]) -> Option<String> {
         .iter()
         .find(|w| w.verdict.is_none() && w.is_in_crash_loop())?;
     let name = &looping.target.name;
+    let state = super::view::unfinished(&looping.progress, &super::view::counts(looping));
+    let advice = crash_loop_advice(name);
     Some(format!(
-        "service {name}: its tasks keep ending ({}); `swarmctl service logs --tail 20 {name}` \
-         shows their output; the cluster keeps restarting them",
-        super::view::unfinished(&looping.progress, &super::view::counts(looping))
+        "service {name}: its tasks keep ending ({state}); {advice}"
     ))
+}
+
+/// Says what to do about a service whose tasks keep exiting.
+pub fn crash_loop_advice(name: &str) -> String {
+    format!(
+        "`swarmctl service logs --tail 20 {name}` shows their output; the cluster keeps restarting \
+         them"
+    )
 }
 
 #[cfg(test)]

@@ -115,11 +115,16 @@ async fn follow(
 
 fn interrupted(all: &[Convergence]) -> CliError {
     let names: Vec<_> = all.iter().map(|w| w.target.name.as_str()).collect();
-    CliError::NotConverged(format!(
+    CliError::NotConverged(interrupted_message(&names))
+}
+
+/// Returns the error message for a wait that the user has interrupted.
+pub fn interrupted_message(names: &[&str]) -> String {
+    format!(
         "interrupted: the operation continues in the background (`swarmctl service ps {}` shows \
          it)",
         names.join(" ")
-    ))
+    )
 }
 
 /// Forwards the progress of one service, reconnecting as needed.

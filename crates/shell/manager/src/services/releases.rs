@@ -34,7 +34,7 @@ impl ReleasesApi {
     }
 }
 
-/// Identifies the caller. One on the control socket is no user, and states their own name.
+/// Identifies the caller. One on the control socket is not a user, and states a name.
 fn caller(state: &State, local_user: &str) -> Result<Caller, Status> {
     let user = transport::current_login()?.and_then(|login| state.user_of(login, clock::now()));
     Ok(Caller {
@@ -62,7 +62,10 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         let (masks, (first, mut cursor)) = (self.control.masks.clone(), self.store.subscribe());
         let (out, stream) = mpsc::channel(1);
         tokio::spawn(async move {
-            let is_it = |change: &Change| matches!(change, Change::Release(diff) if diff.latest().stack() == stack);
+            let is_it = |change: &Change| match change {
+                Change::Release(diff) => diff.latest().stack() == stack,
+                _ => false,
+            };
             let mut next = Some(first);
             while let Some(state) = next {
                 let state = masks.visible(state, principal.clone());

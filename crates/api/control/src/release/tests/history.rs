@@ -46,6 +46,20 @@ fn each_rollback_goes_further_back_and_restores_the_set_of_services() {
 }
 
 #[test]
+fn after_an_update_by_hand_a_rollback_returns_to_the_current_release() {
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1")]);
+    shop.deploy(&[spec("web", "app:2")]);
+    let update = ServiceUpdate::to(&shop.service("web").unwrap(), spec("web", "app:3"));
+    let now = shop.0.now;
+    (shop.0.write(|draft, _| service::update(draft, update, now))).unwrap();
+    assert_eq!(shop.image("web"), "app:3");
+    shop.roll_back(&ADMIN, 0).unwrap();
+    assert_eq!(shop.finish().rollback_to, 2);
+    assert_eq!(shop.image("web"), "app:2");
+}
+
+#[test]
 fn services_from_before_the_first_release_become_one() {
     let mut shop = Shop::new();
     let now = shop.0.now;
