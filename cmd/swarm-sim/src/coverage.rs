@@ -49,6 +49,7 @@ pub const MARKS: &[&str] = &[
     "agent paused",
     "agents reach everybody but the leader",
     "an address moves",
+    "DNS records are written",
     "an agent refused by the gate",
     "an operator has tasks moved",
     "assignments of a stream that was replaced",

@@ -95,6 +95,27 @@ fn flapping_nodes_do_not_make_addresses_flap() {
 }
 
 #[test]
+fn dns_records_are_never_empty_and_foreign_ones_stay() {
+    let text = scenario!(dns_records_follow_the_working_nodes);
+    let marks = run(text, text);
+    for mark in [
+        "the DNS provider fails",
+        "a DNS write of a former leader lands",
+    ] {
+        assert!(marks.contains_key(mark), "{mark}: {marks:?}");
+    }
+    assert!(marks.get("DNS records are written") > Some(&9), "{marks:?}");
+    for (bug, rule) in [(Bug::DeleteRecordsFirst, "N1"), (Bug::AdoptEveryName, "N2")] {
+        let options = Options {
+            bug: Some(bug),
+            ..Options::default()
+        };
+        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+        assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
+    }
+}
+
+#[test]
 fn a_restored_cluster_resumes_an_address_that_one_of_its_nodes_holds() {
     let text = scenario!(a_restored_cluster_finds_the_holder_of_its_address);
     let marks = run(text, text);
@@ -343,6 +364,8 @@ scenarios! {
     an_update_that_cannot_run_is_rolled_back,
     certificates_are_shortened_whoever_leads,
     containers_that_ignore_their_stop_are_waited_for,
+    demoted_managers_needed_for_quorum_keep_leading,
+    dns_records_follow_the_working_nodes,
     every_node_is_drained_in_the_middle_of_an_update,
     everything_is_drained_and_scaled_to_zero_and_comes_back,
     everything_is_rotated_while_machines_are_away,
@@ -350,10 +373,9 @@ scenarios! {
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
     leaders_die_while_they_order_certificates,
-    demoted_managers_needed_for_quorum_keep_leading,
+    no_duplicate_tasks_when_no_node_fits,
     nodes_change_before_a_rollback,
     nodes_that_were_away_follow_an_update_one_after_another,
-    no_duplicate_tasks_when_no_node_fits,
     only_nodes_without_data_that_stay_down_are_removed,
     releases_end_whole_despite_new_leaders_and_lost_nodes,
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,

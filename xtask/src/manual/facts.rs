@@ -34,6 +34,8 @@ Constraints of a published port | types/src/port_scope | CONSTRAINTS_MAX
 Constraints of a service | validate/ | CONSTRAINTS_MAX
 Stored images | types/src/image | IMAGES_MAX
 Floating addresses | types/src/ingress/address | ADDRESSES_MAX
+DNS zones | control/src/ingress/dns | ZONES_MAX
+Names with managed DNS records | ingress-entry/src/records | NAMES_MAX
 Layers of a stored image | types/src/image | LAYERS_MAX
 Size of an image's configuration or manifest | types/src/image | DOCUMENT_BYTES_MAX
 Entries in an image archive | image-archive/ | ENTRIES_MAX

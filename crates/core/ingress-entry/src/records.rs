@@ -11,6 +11,8 @@ mod intent;
 mod keeper;
 mod pool;
 mod report;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -173,8 +173,8 @@ mod tests {
             "\u{feff}swarm:c2VjcmV0Lw==\r\n",
             "HMAC-SHA256.:Swarm.:c2VjcmV0Lw==",
             "key \"swarm\" {\n\talgorithm hmac-sha256;\n\tsecret \"c2VjcmV0Lw==\";\n};\n",
-            "# hmac-sha256:swarm:c2VjcmV0Lw==\nkey:\n  - id: swarm\n    algorithm: hmac-sha256\n    \
-             secret: c2VjcmV0Lw==\n",
+            "# hmac-sha256:swarm:c2VjcmV0Lw==\nkey:\n  - id: swarm\n    \
+             algorithm: hmac-sha256\n    secret: c2VjcmV0Lw==\n",
         ] {
             assert_eq!(signature(form), signature("hmac-sha256:swarm:c2VjcmV0Lw=="));
         }

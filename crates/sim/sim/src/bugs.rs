@@ -198,6 +198,10 @@ bugs! {
     KeepDeadHolder,
     /// Nodes never remove a floating address.
     ForgetAddress,
+    /// The leader deletes the addresses of a DNS name before it writes the new ones.
+    DeleteRecordsFirst,
+    /// The leader replaces foreign DNS records without an adoption.
+    AdoptEveryName,
 }
 
 #[cfg(test)]

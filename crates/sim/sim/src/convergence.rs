@@ -223,7 +223,8 @@ impl World {
         self.roots_settled()?;
         self.keys_settled()?;
         self.traffic_keys_settled()?;
-        self.addresses_settled()
+        self.addresses_settled()?;
+        self.dns_records_settled()
     }
 
     /// L1: no rebalance is pending. An automatic move can follow once the previous task has passed

@@ -2,6 +2,7 @@
 
 mod autoscaler;
 pub(crate) mod dispatch;
+pub(crate) mod dns_records;
 mod expiry;
 pub(crate) mod floating_addresses;
 pub(crate) mod host;

@@ -114,6 +114,7 @@ impl World {
             Act::MoveVolume | Act::BackUpVolume | Act::RestoreVolume => {
                 self.start_operation(at, step)
             }
+            Act::AddZone => self.add_zone(at, step),
             Act::AddAddress => self.add_address(at, step),
             Act::Deploy | Act::RollBackRelease => self.release(at, step),
             Act::RotateTrafficKeys => self.rotate_traffic_keys(at),

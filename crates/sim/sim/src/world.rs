@@ -14,6 +14,7 @@ use crate::bugs::Bug;
 use crate::bugs::planted::Leadership;
 use crate::clients::Clients;
 use crate::clock::Clock;
+use crate::manager::dns_records::DnsProvider;
 use crate::manager::floating_addresses::FloatingAddresses;
 use crate::manager::host::{Host, ProposalOutcome, Waiter};
 use crate::manager::ingress_certificates::AcmeCa;
@@ -153,6 +154,7 @@ pub(crate) struct World {
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
     pub(crate) acme: AcmeCa,
+    pub(crate) dns: DnsProvider,
     /// Partitions between managers, as (sender, receiver).
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// Partitions between agents and managers, as (agent, manager).
@@ -201,6 +203,7 @@ impl World {
             identities: Identities::new(ClusterId::MAX, None),
             recovery: Recovery::default(),
             acme: AcmeCa::default(),
+            dns: DnsProvider::default(),
             cut: BTreeSet::new(),
             agent_cut: BTreeSet::new(),
             dead_links: BTreeSet::new(),
@@ -408,6 +411,7 @@ impl World {
                 self.report_copies();
                 self.work_on_traffic_keys();
                 self.keep_addresses();
+                self.keep_dns_records();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();

@@ -1,6 +1,7 @@
 //! What deployers may and may not do, tried on a small cluster state.
 
 mod console;
+mod dns_zones;
 mod endpoints;
 mod errors;
 mod escalation;

@@ -92,6 +92,14 @@ const RELEASES: &[Part] = &[
     (Act::Heal, 10_000, 5_000, 0),
 ];
 
+const ZONES: &[Part] = &[
+    (Act::AddZone, 10_000, 0, 0),
+    (Act::CrashManager, 6_000, 8_000, 5_000),
+    (Act::CutAgent, 7_000, 30_000, 0),
+    (Act::OldLeader, 5_000, 12_000, 20_000),
+    (Act::Heal, 10_000, 40_000, 0),
+];
+
 /// How many seeds in 10,000 have episodes of each kind.
 const SHARE: u64 = 3_000;
 
@@ -104,7 +112,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation].into_iter().chain(all).chain([RELEASES]) {
+    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

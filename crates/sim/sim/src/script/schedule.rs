@@ -187,6 +187,8 @@ acts! {
     RotateTrafficKeys = "rotate-traffic-keys",
     /// The floating address that `how` selects is added, or resumed after a restore.
     AddAddress = "add-address",
+    /// A DNS zone with managed records and some routes is added, or resumed after a restore.
+    AddZone = "add-zone",
     /// Workers without data are removed once they have been down for `ms`.
     RemoveDownNodes = "remove-down-nodes",
     /// Certificates live for `ms` from now on. Every manager must be an agent too.
