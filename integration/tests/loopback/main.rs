@@ -18,6 +18,7 @@ mod daily;
 mod deploy_output;
 mod dev;
 mod disks;
+mod dns_zones;
 mod doctor;
 mod engine_api;
 mod engine_api_clients;

@@ -176,7 +176,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-entry",
         about: "floating addresses and DNS records, on hosts",
-        covers: "ingress-entry",
+        covers: "ingress-entry ingress-dns ingress-acme",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },
