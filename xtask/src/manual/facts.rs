@@ -115,6 +115,7 @@ fn labels(sources: &[File]) -> BTreeSet<String> {
     };
     let mut literals = literals_below(sources, "crates/core/types/");
     literals.extend(literals_below(sources, "crates/core/pki/"));
+    literals.extend(literals_below(sources, "crates/core/ingress-entry/"));
     literals.into_iter().filter(is_label).collect()
 }
 

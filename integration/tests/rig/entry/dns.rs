@@ -13,7 +13,7 @@ const SECRET: &str = "dGhlIHNlY3JldC";
 /// The HMAC key of the external account.
 const BINDING: &str = "c2VjcmV0IG9mIHRoZSBleHRlcm5hbCBhY2NvdW50IGtleQ";
 
-/// The host with the secondary name server, which is no node.
+/// The host with the secondary name server, which is not a node.
 const SECONDARY: usize = 4;
 
 /// Forms three managers with the ingress, starts the name servers, and stores the keys as secrets.
