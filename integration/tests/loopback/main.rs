@@ -30,6 +30,7 @@ mod forcing;
 mod idle;
 mod images;
 mod ingress;
+mod ingress_middleware;
 mod ingress_updates;
 mod install;
 mod leaving;

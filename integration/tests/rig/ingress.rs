@@ -3,6 +3,7 @@
 mod certificates;
 mod differential;
 mod scaling;
+mod traefik;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -174,6 +175,7 @@ fn fetch(cluster: &Cluster, name: &str, host: usize, ca: &str) -> Result<String>
         "curl",
         "-fsS",
         "-m20",
+        "-uann:secret",
         "--noproxy",
         "*",
         "-w",

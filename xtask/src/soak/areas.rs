@@ -169,7 +169,8 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "rig-networks",
         about: "networks and the ingress, on hosts",
-        covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker",
+        covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker \
+                 traefik-labels",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },

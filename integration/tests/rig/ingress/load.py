@@ -25,6 +25,10 @@ IS_SOAK = "SOAK" in os.environ
 DEADLINE = time.monotonic() + (3_000 if IS_SOAK else 600)
 REQUESTS_MAX = 2_000_000
 
+# The user ann with the password "secret", for the routes that ask for a login.
+LOGIN = "Basic YW5uOnNlY3JldA=="
+HEADERS = {"Host": HOST, "Authorization": LOGIN}
+
 # Name, method, path and size of the body. The task answers with the size that it received.
 KINDS = [
     ("get", "GET", "/zero", 0),
@@ -56,7 +60,7 @@ def echo(address: str) -> None:
     try:
         connection.connect()
         head = f"GET /echo HTTP/1.1\r\nHost: {HOST}\r\nConnection: upgrade\r\nUpgrade: websocket"
-        connection.sock.sendall(head.encode() + b"\r\n\r\n")
+        connection.sock.sendall(f"{head}\r\nAuthorization: {LOGIN}\r\n\r\n".encode())
         lines = connection.sock.makefile("rb")
         while lines.readline().strip():
             pass
@@ -75,7 +79,7 @@ def send(address: str, kind: tuple[str, str, str, int]) -> None:
     connection = Connection(address)
     while continues():
         try:
-            connection.request(method, path, b"x" * size or None, {"Host": HOST})
+            connection.request(method, path, b"x" * size or None, HEADERS)
             response = connection.getresponse()
             body = response.read().strip()
             is_right = response.status == 200 and body == str(size).encode()
@@ -91,6 +95,7 @@ def send_http2(address: str) -> None:
     """As a browser does, curl sends a request again that a closing connection has refused."""
     command = ["curl", "-s", "-m60", "--noproxy", "*", "--cacert", CA_FILE, "--rate", "20/s"]
     command += ["--resolve", f"{HOST}:443:{address}", "--data-binary", "x" * 1_000]
+    command += ["-H", f"Authorization: {LOGIN}"]
     command += ["-w", " %{http_version} %{http_code} %{exitcode}|"]
     command += [f"https://{HOST}/cgi-bin/count?[1-100]"]
     while continues():

@@ -11,6 +11,13 @@ const VERSIONED: &str = "mkdir -p /www/cgi-bin; echo 0 >/www/zero; cd /www/cgi-b
     printf '#!/bin/sh\\necho Status: $STATUS x; echo; hostname\\n' >who; chmod +x who; \
     exec httpd -f -p 8000 -h /www";
 
+/// A rate limit above the load, and the user `ann` with the password `secret`.
+const GUARD: &str = "rate-limit=5000/s,\
+    basic-auth=ann:$$2y$$04$$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+
+const WITHOUT_LOGIN: &str =
+    "curl -sk -m20 --noproxy '*' --connect-to ::127.0.0.1: https://shop.internal/zero";
+
 const ECHO: &str = include_str!("echo.sh");
 
 /// The maximum number of rounds for reaching the request count.
@@ -126,13 +133,22 @@ fn none_of_100_000_requests_fails_through_scaling_updates_upgrades_and_a_drain()
         return Ok(());
     };
     ctl(&cluster, 0, "ingress enable")?;
-    let web = "x-routes: ['shop.internal:8000'], deploy: {update_config: {monitor: 1s}}, \
-               x-scale: {min: 2, max: 3, requests: 1, cooldown: 5s}";
-    let echo = "x-routes: ['shop.internal/echo:8000'], \
-                deploy: {placement: {constraints: [node.role==manager]}}";
-    let services = [("web", SERVER, web), ("echo", ECHO, echo)];
+    let web = format!(
+        "x-routes: ['shop.internal:8000,{GUARD},forward-auth=http://auth:8000/zero'], \
+         deploy: {{update_config: {{monitor: 1s}}}}, \
+         x-scale: {{min: 2, max: 3, requests: 1, cooldown: 5s}}"
+    );
+    let on_manager = "deploy: {placement: {constraints: [node.role==manager]}}";
+    let echo = format!("x-routes: ['shop.internal/echo:8000,{GUARD}'], {on_manager}");
+    let services = [
+        ("web", SERVER, web.as_str()),
+        ("echo", ECHO, echo.as_str()),
+        ("auth", SERVER, on_manager),
+    ];
     deploy(&cluster, &services)?;
     let ca = served(&cluster)?;
+    let refused = cluster.rig()?.on(1, &["sh", "-c", WITHOUT_LOGIN])?;
+    assert_eq!(refused.trim(), "a login is required");
     let least = std::env::var("SWARM_SOAK_REQUESTS").map_or(Ok(100_000), |text| text.parse())?;
     let outcomes = under_load(&mut cluster, ("SOAK=1", &ca), |cluster| {
         for round in 0..ROUNDS_MAX {

@@ -8,6 +8,7 @@ mod escalation;
 mod histories;
 mod host_paths;
 mod inside_tasks;
+mod middleware;
 mod nodes;
 mod project_data;
 mod quota;

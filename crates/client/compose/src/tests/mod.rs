@@ -8,6 +8,7 @@ mod project;
 mod properties;
 mod sources;
 mod stack;
+mod traefik;
 
 use std::path::{Path, PathBuf};
 
