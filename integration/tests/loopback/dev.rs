@@ -62,7 +62,7 @@ fn serves(url: &str, text: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Deploys an image without a command, and a command that listens on another port than the one
+/// Deploys an image without a command, and a command that listens on a different port from the one
 /// that is published. Returns their URLs.
 fn deploy_with_ports(dir: &Path) -> anyhow::Result<[String; 2]> {
     let free = || anyhow::Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
