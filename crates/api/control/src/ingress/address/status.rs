@@ -1,8 +1,12 @@
 //! The status of floating addresses, and the hosts that depend on one machine.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use cluster_state::State;
 use ingress_entry::eligibility::{self, public_addresses};
 use ingress_entry::floating::{self, Unfit};
+use ingress_entry::records;
 use types::ingress::Ingress;
 use types::ingress::address::{FloatingAddress, Phase};
 use types::{Node, NodeId};
@@ -95,10 +99,13 @@ fn in_service(state: &State, address: &FloatingAddress, is_alone: bool) -> (&'st
     (name, problem)
 }
 
-/// Returns the nodes that managed DNS records can list.
-fn listed_nodes(state: &State) -> impl Iterator<Item = &Node> {
-    let nodes = state.nodes().iter().map(|node| &**node);
-    nodes.filter(move |n| eligibility::check(state, n).is_ok() && !public_addresses(n).is_empty())
+/// Returns the public addresses of each node that managed DNS records can list. Nodes behind one
+/// router have the same addresses, and count once.
+fn listable(state: &State) -> BTreeSet<Vec<IpAddr>> {
+    let nodes = state.nodes().iter();
+    let eligible = nodes.filter(|node| eligibility::check(state, node).is_ok());
+    let all = eligible.map(|node| public_addresses(node));
+    all.filter(|addresses| !addresses.is_empty()).collect()
 }
 
 /// Returns the routed hosts that fail with the machine at which their names point.
@@ -109,25 +116,26 @@ pub fn unprotected_hosts(state: &State) -> Vec<&str> {
     let floats = |ingress: &Ingress| ingress.addresses.iter().any(|a| a.phase == Phase::Active);
     let ingress = state.enabled_ingress().filter(|_| state.nodes().len() > 1);
     let ingress = ingress.filter(|i| i.settings.trusted_proxies.is_empty() && !floats(i));
-    let Some(ingress) = ingress else {
+    if ingress.is_none() {
         return Vec::new();
-    };
-    let has_alternative = listed_nodes(state).nth(1).is_some();
+    }
+    let has_alternative = listable(state).len() > 1;
     let is_protected = |host: &str| {
         let is_local = host == "localhost" || host.ends_with(".localhost");
-        is_local || (has_alternative && ingress.managed_name(host).is_some())
+        let is_managed = records::manages(state, host) || records::is_pending(state, host);
+        is_local || (has_alternative && is_managed)
     };
-    let hosts = crate::ingress::hosts(state).into_keys();
+    let hosts = records::routed_hosts(state).into_iter();
     hosts.filter(|host| !is_protected(host)).collect()
 }
 
 /// Returns whether managed DNS records list a node, and could list another one instead.
 pub(crate) fn can_leave_records(state: &State, node: &Node) -> bool {
-    let (own, hosts) = (public_addresses(node), crate::ingress::hosts(state));
-    let names = hosts.into_keys();
-    let mut names = names.filter_map(|host| state.enabled_ingress()?.managed_name(host));
+    let (own, hosts) = (public_addresses(node), records::routed_hosts(state));
+    let hosts = hosts.into_iter();
+    let mut names = hosts.filter_map(|host| state.enabled_ingress()?.managed_name(host));
     names.any(|name| own.iter().any(|address| name.addresses.contains(address)))
-        && listed_nodes(state).any(|other| other.id != node.id)
+        && listable(state).iter().any(|other| *other != own)
 }
 
 /// Predicts where the addresses of a node go. `after` is the state in which that node is down.
