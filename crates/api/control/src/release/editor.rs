@@ -114,7 +114,7 @@ fn run(
     if let Edit::Deploy(spec) | Edit::Restore(spec, _) = edit
         && let Some(replaced) = old.take_if(|old| changes_kind(&old.spec, spec))
     {
-        crud::remove(draft, Key::Service(replaced.id))?;
+        service::remove(draft, &replaced.id.to_string())?;
     }
     match (edit, old) {
         (Edit::Remove, Some(old)) => service::remove(draft, &old.id.to_string()),
