@@ -72,7 +72,8 @@ impl Step {
         let is_over = before.update_status.as_ref().is_none_or(|update| {
             [UpdateState::Completed, UpdateState::RollbackCompleted].contains(&update.state())
         });
-        !is_over || !specs.is_some_and(|(old, new)| is_same(&old, &new))
+        let is_equal = specs.is_some_and(|(old, new)| is_same(&old, &new));
+        self.action != Action::Keep && !(is_over && is_equal)
     }
 
     fn line(&self) -> String {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::{Draft, Key, Kind};
+use cluster_state::{Draft, Kind};
 use types::entropy::SeededEntropy;
 use types::options::DependencyCondition;
 use types::release::Release;
@@ -13,7 +13,6 @@ use types::{Entropy, ServiceSpec, UpdateOrigin};
 
 use super::{Result, service_named};
 use crate::access::{self, EditOutcome, Principal};
-use crate::crud;
 use crate::error::ControlError;
 use crate::service::{self, ServiceUpdate};
 

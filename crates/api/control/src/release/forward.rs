@@ -69,10 +69,22 @@ fn interference(state: &State, release: &Release) -> Option<String> {
             {
                 "changed"
             }
+            (Some(service), _) if was_stopped(member, service) => "stopped",
             _ => return None,
         };
         Some(format!("service {} was {what} meanwhile", member.name))
     })
+}
+
+/// Returns whether somebody has stopped a service that the release or its rollback would start.
+fn was_stopped(member: &Member, service: &Service) -> bool {
+    let known = match member.state {
+        MemberState::Waiting => &member.before,
+        _ => &member.spec,
+    };
+    member.action != MemberAction::Keep
+        && service.spec.options.stopped.is_some()
+        && known.iter().any(|spec| spec.options.stopped.is_none())
 }
 
 /// Returns whether the service's own failure action has rolled it back during the release.

@@ -346,6 +346,25 @@ fn a_change_by_hand_or_a_restore_interrupts_a_release() {
 }
 
 #[test]
+fn a_service_that_is_stopped_during_a_release_stays_stopped() {
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1"), spec("worker", "app:1")]);
+    shop.start(&[spec("web", "broken"), spec("worker", "app:2")]);
+    shop.0.run(SECOND / 2).unwrap();
+    let mut stopped = spec("worker", "app:2");
+    stopped.options.stopped = Some(<_>::default());
+    let (stop, now) = (
+        ServiceUpdate::to(&shop.service("worker").unwrap(), stopped),
+        shop.0.now,
+    );
+    (shop.0.write(|draft, _| service::update(draft, stop, now))).unwrap();
+    assert_eq!(
+        shop.finish().failure,
+        "service shop_worker was stopped meanwhile"
+    );
+}
+
+#[test]
 fn a_release_is_refused_below_its_level_and_above_its_size() {
     let mut shop = Shop::new();
     let mut large = spec("web", "app:1");
