@@ -16,7 +16,7 @@ use crate::support::{SOON, cluster, empty_cluster};
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/daily-commands.sh");
 const SSHD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/sshd.sh");
 
-/// The host that is no node. It runs Docker Compose's project, and builds the images of all runs.
+/// The host outside the cluster. It runs Docker Compose's project, and builds all images.
 const COMPOSE_HOST: usize = 3;
 
 /// Longer than the lease of a one-off command.

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use clap::Args;
 use compose::Host;
+use deploy::release::with_lease;
 
 use super::build::{self, Builds};
 use super::{ProjectArgs, report};
@@ -100,7 +101,9 @@ pub(super) async fn run(
     if dry_run {
         return Box::pin(build::preview(Some(client), &mut stack, builds)).await;
     }
-    Box::pin(build::run(client, &stack, builds)).await?;
+    // The push moves tags that a deploy may be reading.
+    let built = Box::pin(build::run(client, &stack, builds));
+    Box::pin(with_lease(client, (&stack.name, None), built)).await?;
     let is_pushed = |service: &&compose::Service| {
         args.push && service.build.as_ref().is_some_and(|build| build.has_image)
     };

@@ -1,6 +1,7 @@
 //! `compose down`.
 
 use clap::Args;
+use types::level::STOPPED_SERVICES;
 use wire::api;
 
 use super::{Deployed, ProjectArgs, stop, volumes};
@@ -60,7 +61,12 @@ pub(super) async fn run(
             .try_for_each(|line| out::print(&line));
     }
     if args.timeout.is_some() {
-        stop::stop(client, services.clone(), args.timeout, false).await?;
+        match deploy::feature_level(client).await? < STOPPED_SERVICES {
+            true => out::note(&format!(
+                "warning: --timeout is ignored below feature level {STOPPED_SERVICES}"
+            )),
+            false => stop::stop(client, services.clone(), args.timeout, false).await?,
+        }
     }
     match remove(client, &deployed.name, (&services, &kept), args).await {
         Err(CliError::NoSuch { kind: "stack", .. }) if volumes.is_empty() => {

@@ -84,8 +84,8 @@ pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
 /// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
 ///
 /// An update reruns a job unless it has a schedule, only backup settings change, or the job is only
-/// stopped or started. A scheduled job runs only when it is due or `force_update` changes. A changed
-/// or resumed schedule applies from `now`, so earlier due times are not treated as missed.
+/// stopped or started. A scheduled job runs only when it is due or `force_update` changes. A
+/// changed or resumed schedule applies from `now`, so earlier due times are not treated as missed.
 pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
     if !spec.mode.is_job() {
         return None;

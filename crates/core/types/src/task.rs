@@ -324,8 +324,8 @@ impl TaskStatus {
         self.err.starts_with(DISPLACED) || &*self.err == EVICTED
     }
 
-    /// Copies the error of an eviction, a deadline or a stopped service from the `known` status into
-    /// an agent's report, because the agent does not know why the task was stopped.
+    /// Copies the error of an eviction, a deadline or a stopped service from the `known` status
+    /// into an agent's report, because the agent does not know why the task was stopped.
     pub fn with_reason_of(mut self, known: &Self) -> Self {
         let is_explained = known.has_eviction_message() || known.err.starts_with(DEADLINE_EXCEEDED);
         if (self.err.is_empty() && is_explained) || known.is_stopped_with_service() {

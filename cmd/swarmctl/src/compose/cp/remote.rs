@@ -103,7 +103,7 @@ impl<'a> Container<'a> {
         Err(refusal(&attempt, body))
     }
 
-    /// Extracts a tar archive in a directory. With `chown`, the files belong to the container's user.
+    /// Extracts a tar archive in a directory. `chown` gives the files to the container's user.
     pub(super) async fn put(
         &self,
         dir: &str,

@@ -63,6 +63,10 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
 
 /// Returns `None` for a service that has nothing to do with Traefik.
 fn describe(spec: &ServiceSpec) -> Option<traefik_labels::Service> {
+    // A one-off command has the labels of its service, but must not get its requests.
+    if types::one_off::OneOff::of(spec).is_some() {
+        return None;
+    }
     let container = spec.task.container();
     let labels = container.into_iter().flat_map(|c| &c.labels);
     let labels = labels.chain(&spec.annotations.labels);

@@ -17,7 +17,7 @@ use types::one_off::{LABEL, OneOff};
 
 use super::{Lifecycle, RECHECK_INTERVAL, wait_for_change};
 use crate::attach::Proxy;
-use crate::engine::Engine;
+use crate::engine::{Engine, is_not_found};
 use crate::inspect::Phase;
 use crate::{exec, forward, spec};
 
@@ -131,6 +131,7 @@ impl Attachment {
                     (Ok(CommandOutput::Data(_, data)), Some(frames)) => {
                         frames.split(data).into_iter().map(Ok).collect()
                     }
+                    (Ok(CommandOutput::Exit(_)), _) => vec![self.end_of_output().await],
                     (message, _) => vec![message],
                 };
                 for message in messages {
@@ -143,6 +144,17 @@ impl Attachment {
             () = self.write(size, client.input, input) => {}
             () = client.output.closed() => {}
         }
+    }
+
+    /// The streams also end if the engine restarts, which a container may survive.
+    async fn end_of_output(&self) -> Result<CommandOutput, ExecError> {
+        let docker = self.engine.docker();
+        match docker.inspect_container(&self.container, None).await {
+            Ok(inspect) if matches!(Phase::of(&inspect), Phase::Ended { .. } | Phase::Created) => {}
+            Err(error) if is_not_found(&error) => {}
+            _ => return Err(ExecError::retry("the engine has closed the streams early")),
+        }
+        Ok(CommandOutput::Exit(0))
     }
 
     async fn write(
