@@ -21,7 +21,7 @@ mod objects;
 mod ownership;
 mod push;
 mod quota;
-mod shared_network;
+pub(crate) mod shared_network;
 mod spec;
 #[cfg(test)]
 mod tests;

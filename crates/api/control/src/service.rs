@@ -238,6 +238,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = problems.chain(crate::ingress::warnings(state, id, spec));
     let problems = problems.chain(scaling::warning(spec));
     let problems = problems.chain(crate::access::warnings(state, spec));
+    let problems = problems.chain(crate::access::shared_network::warning(state, spec));
     let problems = problems.chain(escaped::originals(spec).map(|name| {
         format!(
             "{} was stored before the name was reserved, and has no effect; to use the setting, \

@@ -1,18 +1,18 @@
 //! Keeps deployers out of the network namespaces of other stacks and of privileged services.
 //!
-//! A member has all the network access of its owner, and reaches what the owner serves on
-//! localhost. It names the owner, and either of them can be written first, so both are checked.
+//! Each service in a namespace has the network access of all others, and reaches what they serve on
+//! localhost. So if one of them is privileged, all of them are.
 
 use std::sync::Arc;
 
 use cluster_state::{Record, State};
 use types::access::Stack;
-use types::shared_network::{is_owner, joined};
+use types::shared_network::{LABEL, is_owner, joined, namespace};
 use types::{Service, ServiceSpec};
 
 use super::escalation::privilege;
 use super::spec::Verdict;
-use super::{Result, is_within, services_of};
+use super::{Result, is_within, owner, services_of};
 use crate::error::ControlError;
 
 /// Returns the specs that a service has, or may return to without a request.
@@ -30,26 +30,63 @@ fn running_specs(state: &State) -> impl Iterator<Item = &Arc<ServiceSpec>> {
     running.map(|task| &task.service_spec)
 }
 
-/// Whether a spec joins no namespace, or one that the stack's deployers could have created.
-pub(super) fn joins_own_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
-    let Some(name) = joined(spec) else {
+/// Returns why a spec would be privileged even in a network namespace of its own.
+fn own_privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Option<String> {
+    let mut alone = spec.clone();
+    alone.task.container_mut()?.labels.remove(LABEL);
+    privilege(state, stack, &alone)
+}
+
+/// Whether the stack's deployers could have created everything else in a spec's namespace.
+pub(super) fn stays_in_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
+    let Some(name) = namespace(spec) else {
         return Ok(());
     };
-    let Some(owner) = services_of(state, stack).find(|service| service.name() == name) else {
-        return Err(format!(
-            "service {name:?}, whose network namespace it joins, does not belong to stack {}",
+    let foreign = |service: &str| {
+        Err(format!(
+            "service {service:?}, whose network namespace it shares, does not belong to stack {}",
             stack.name()
-        ));
+        ))
     };
-    // The tasks of an earlier spec, or of a removed service with this name, may still run.
-    let running = running_specs(state).filter(|spec| spec.annotations.name == name);
-    let mut owners = possible_specs(owner).chain(running).filter(|s| is_owner(s));
-    match owners.find_map(|spec| privilege(state, stack, spec)) {
-        None => Ok(()),
-        Some(why) => Err(format!(
-            "only an admin may join the network namespace of service {name:?}: {why}"
-        )),
+    if !is_owner(spec) && services_of(state, stack).all(|service| service.name() != name) {
+        return foreign(name);
     }
+    let is_peer = |other: &&Arc<ServiceSpec>| {
+        namespace(other) == Some(name) && other.annotations.name != spec.annotations.name
+    };
+    // The tasks of an earlier spec, or of a removed service, may still run.
+    let mut peers: Vec<_> = running_specs(state).filter(is_peer).collect();
+    for service in state.services().iter() {
+        for peer in possible_specs(service).filter(is_peer) {
+            if !stack.owned.services.contains(&service.id) {
+                return foreign(service.name());
+            }
+            peers.push(peer);
+        }
+    }
+    peers
+        .into_iter()
+        .try_for_each(|peer| match own_privilege(state, stack, peer) {
+            None => Ok(()),
+            Some(why) => Err(format!(
+                "only an admin may share the network namespace of service {:?}: {why}",
+                peer.annotations.name
+            )),
+        })
+}
+
+/// Warns if a member brings privileges into a namespace that has been open to deployers.
+pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let name = joined(spec)?;
+    let service = state.services().by_name(name).next()?;
+    let stack = owner(state, |owned| owned.services.contains(&service.id))?;
+    let is_open = own_privilege(state, stack, &service.spec).is_none();
+    own_privilege(state, stack, spec).filter(|_| is_open)?;
+    Some(format!(
+        "it has settings that are for admins, and shares them with {name} and its other members; \
+         make sure that no deployer of stack {} wrote those",
+        stack.name()
+    ))
 }
 
 /// Rejects an admin's owner that would take a member of a deployer into a privileged namespace.

@@ -98,10 +98,10 @@ pub(super) fn labels(all: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) 
 /// Whether a service stays within its stack.
 pub(super) fn service(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     own_settings(state, stack, spec)?;
-    super::shared_network::joins_own_stack(state, stack, spec)
+    super::shared_network::stays_in_stack(state, stack, spec)
 }
 
-/// Like [`service`], without what the service gets by joining another's network namespace.
+/// Like [`service`], without what the service gets by sharing a network namespace.
 fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
     let ServiceSpec {
         annotations,
@@ -395,7 +395,7 @@ fn run(options: &RunOptions) -> Verdict {
         privileged: _, devices: _, device_cgroup_rules: _, gpus: _, security: _, pid: _, ipc: _,
         uts: _, userns: _, cgroupns: _,
         runtime,
-        // Checked by `shared_network::joins_own_stack`.
+        // Checked by `shared_network::stays_in_stack`.
         network_mode: _,
         // Checked by `cpu_weight`.
         cpu_shares: _,

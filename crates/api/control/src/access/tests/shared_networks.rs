@@ -56,11 +56,11 @@ fn a_deployer_joins_only_an_existing_service_of_the_same_stack() {
 fn a_privileged_namespace_and_its_members_are_for_admins() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     world.create(&ADMIN, tunnel()).unwrap();
-    assert_refused(world.create(&shop, member()), "only an admin may join");
+    assert_refused(world.create(&shop, member()), "only an admin may share");
     world.create(&ADMIN, member()).unwrap();
     let new_command = |spec: &mut ServiceSpec| container_mut(spec).args = vec!["sh".to_owned()];
     let changed = world.update(&shop, "shop_app", new_command);
-    assert_refused(changed, "only an admin may join");
+    assert_refused(changed, "only an admin may share");
     world.update(&ADMIN, "shop_vpn", new_command).unwrap();
 }
 
@@ -85,10 +85,34 @@ fn a_namespace_stays_closed_while_its_privileges_can_return() {
     let lower = |spec: &mut ServiceSpec| container_mut(spec).capability_add.clear();
     world.update(&ADMIN, "shop_vpn", lower).unwrap();
     world.set_update_state("shop_vpn", UpdateState::Updating);
-    assert_refused(world.create(&shop, member()), "only an admin may join");
+    assert_refused(world.create(&shop, member()), "only an admin may share");
     world.set_update_state("shop_vpn", UpdateState::Completed);
     let mut old = Task::new(TaskId::MIN, owner.spec.clone());
     (old.service_id, old.status.state) = (Some(owner.id), types::TaskState::Running);
     world.store(Action::Create(old.into()));
-    assert_refused(world.create(&shop, member()), "only an admin may join");
+    assert_refused(world.create(&shop, member()), "only an admin may share");
+}
+
+#[test]
+fn a_privileged_or_foreign_member_closes_the_whole_namespace() {
+    let mut sidecar = with_mode("shop_sidecar", "service:shop_vpn");
+    allow_routing(&mut sidecar);
+    let foreign = with_mode("blog_app", "service:shop_vpn");
+    for (spec, why, is_warned) in [
+        (sidecar, "only an admin may share", true),
+        (foreign, "does not belong to stack shop", false),
+    ] {
+        let (mut world, shop) = (World::new(), deployer("shop"));
+        let owner = || with_mode("shop_vpn", "shareable");
+        let id = world.create(&shop, owner()).unwrap().id.to_string();
+        let warning = shared_network::warning(&world.state, &spec);
+        assert_eq!(warning.is_some(), is_warned);
+        world.create(&ADMIN, spec).unwrap();
+        assert_refused(world.create(&shop, member()), why);
+        let force = |spec: &mut ServiceSpec| spec.task.force_update += 1;
+        assert_refused(world.update(&shop, "shop_vpn", force), why);
+        world.update(&ADMIN, "shop_vpn", force).unwrap();
+        world.edit(&ADMIN, |d, _| service::remove(d, &id)).unwrap();
+        assert_refused(world.create(&shop, owner()), why);
+    }
 }
