@@ -165,6 +165,11 @@ fn is_job(service: &pb::ServiceSummary) -> bool {
     service.mode.ends_with("job")
 }
 
+/// Whether `compose run` has created a service. Its result says nothing about the application.
+fn is_one_off(service: &pb::ServiceSummary) -> bool {
+    service.mode == "one-off job"
+}
+
 pub(crate) fn has_ended(task: &pb::TaskSummary) -> bool {
     types::TaskState::from_name(&task.state).is_some_and(types::TaskState::is_terminal)
 }
@@ -192,6 +197,7 @@ fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
     match service.update.as_str() {
         _ if service.canary_waits => (tone::OLD, "canary"),
         paused if paused.ends_with("paused") => (tone::WARN, paused),
+        "" if is_one_off(service) => (tone::IDLE, job_state(service).1),
         "" if is_job(service) => job_state(service),
         "" if service.desired == 0 => (tone::IDLE, "stopped"),
         "" if service.running >= service.desired => (tone::GOOD, "healthy"),

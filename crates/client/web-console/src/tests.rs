@@ -268,6 +268,13 @@ fn a_job_shows_its_result_and_its_next_run() {
         assert!(html.contains(&format!(">{state}<")), "{html}");
         assert!(html.contains("next run in 2 hours") && !html.contains("0/2"));
     }
+    let stack_fails = |snapshot: &Snapshot| {
+        let html = stacks::list(snapshot, &Ingress::default()).render();
+        html.unwrap().contains("badge bad")
+    };
+    assert!(stack_fails(&snapshot));
+    snapshot.overview.services[0].mode = "one-off job".into();
+    assert!(!stack_fails(&snapshot));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::naming::STACK_LABEL;
+use types::one_off::OneOff;
 use types::service::UpdateState;
 use types::{Node, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskSpec, TaskState, Timestamp};
 use wire::swarm::v1 as pb;
@@ -161,7 +162,9 @@ fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::Servi
         version: service.meta.version,
         name: spec.annotations.name.clone(),
         stack: stack(spec),
-        mode: spec.mode.name().into(),
+        mode: OneOff::of(spec)
+            .map_or(spec.mode.name(), |_| "one-off job")
+            .into(),
         image: image(&spec.task),
         desired: counts.desired,
         running: counts.running,

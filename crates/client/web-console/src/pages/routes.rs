@@ -29,30 +29,36 @@ impl Ingress {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let port = Some(format!(":{port}")).filter(|_| port != usual);
         let url = format!("{scheme}://{host}{}{path}", port.unwrap_or_default());
-        (!host.starts_with('*')).then_some(url)
+        // A Traefik router that was refused has a row, but neither a host nor a target.
+        let is_router = name == "router" && route.target.is_empty();
+        (!host.starts_with('*') && !is_router).then_some(url)
     }
 
     /// Returns the routes of these services, those that redirect last.
     pub(super) fn of(&self, services: &[&pb::ServiceSummary]) -> Vec<&pb::RouteStatus> {
         let is_own = |route: &&pb::RouteStatus| services.iter().any(|s| s.name == route.service);
         let mut own: Vec<_> = self.routes.iter().filter(is_own).collect();
-        own.sort_by_key(|route| (is_redirect(route), route.route.len()));
+        own.sort_by_key(|route| (needs_no_task(route), route.route.len()));
         own
     }
 
     /// A link to the route's site.
     pub(super) fn link(&self, route: &pb::RouteStatus) -> Cell {
         let rule = route.route.split_once(' ').map_or("", |(_, rule)| rule);
+        let middlewares = route.middlewares.join(", ");
         match self.url(route) {
-            Some(url) => Cell::styled("external", &url).to(url).note(rule),
-            None => Cell::styled("strong", &route.route),
+            Some(url) => {
+                let note = format!("{rule}\n{middlewares}");
+                Cell::styled("external", &url).to(url).note(note.trim())
+            }
+            None => Cell::styled("strong", &route.route).note(middlewares),
         }
     }
 
     /// A route is `ok` only if a request would reach a task, and recent ones have not failed.
     pub(crate) fn state(&self, snapshot: &Snapshot, route: &pb::RouteStatus) -> Cell {
         let serves = |proxy: &pb::ProxyStatus| proxy.entry && proxy.state == "ready";
-        let lacks_task = route.ready_tasks == 0 && !is_redirect(route);
+        let lacks_task = route.ready_tasks == 0 && !needs_no_task(route);
         let is_stopped = (snapshot.service(&route.service)).is_some_and(|s| s.desired == 0);
         let badge = match route.errors {
             _ if !route.problem.is_empty() => {
@@ -75,7 +81,8 @@ impl Ingress {
             _ if left.is_zero() => "expired".into(),
             _ => format!("expires in {}", human::duration(left).to_lowercase()),
         };
-        let target = match (is_redirect(route), route.weight) {
+        let target = match (needs_no_task(route), route.weight) {
+            (true, _) if route.target.is_empty() => String::new(),
             (true, _) => format!("redirects to {}", route.target),
             (_, None) => format!("{} ready", route.ready_tasks),
             (_, Some(weight)) => format!("{} ready, weight {weight}", route.ready_tasks),
@@ -105,7 +112,8 @@ impl Ingress {
     }
 }
 
-fn is_redirect(route: &pb::RouteStatus) -> bool {
+/// Whether the proxy answers by itself, with a redirect or through middleware.
+fn needs_no_task(route: &pb::RouteStatus) -> bool {
     !route.service.is_empty() && !route.target.starts_with(':')
 }
 

@@ -7,7 +7,7 @@ use wire::api;
 use wire::swarm::v1 as pb;
 
 use super::routes::{self, Ingress};
-use super::{Snapshot, is_job, service_state, settings, utc};
+use super::{Snapshot, is_job, is_one_off, service_state, settings, utc};
 use crate::view::{Cell, Page, Part, Table};
 
 pub(super) const DEPLOY: &str = "swarmctl compose up -d";
@@ -116,7 +116,7 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
     let offered = [
         ("Promote", "service/promote", service.can_promote),
         ("Scale", "service/scale", service.mode == "replicated"),
-        (restart, "service/restart", true),
+        (restart, "service/restart", !is_one_off(service)),
         ("Roll back", "service/rollback", service.can_roll_back),
     ];
     let offered = offered.into_iter().filter(|(.., is_offered)| *is_offered);
