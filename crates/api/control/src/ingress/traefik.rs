@@ -162,9 +162,12 @@ fn drop_forbidden(
     result: &mut Translation,
 ) {
     let is_too_many = result.routes.len() > ROUTES_MAX;
-    let obstacle = |route: &Route| match is_too_many {
-        true => Some(format!("a service can have {ROUTES_MAX} routes")),
-        false => (access::may_route(state, stack, route).err())
+    let obstacle = |route: &Route| match (is_too_many, types::shared_network::joined(spec)) {
+        (true, _) => Some(format!("a service can have {ROUTES_MAX} routes")),
+        (false, Some(owner)) => Some(format!(
+            "the service shares the network namespace of {owner}; move the labels there"
+        )),
+        (false, None) => (access::may_route(state, stack, route).err())
             .or_else(|| Some(check_route(state, id, spec, route).err()?.to_string())),
     };
     let mut lost = Vec::new();
