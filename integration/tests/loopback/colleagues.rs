@@ -186,15 +186,15 @@ fn a_stack_with_a_privileged_service_is_not_handed_over() -> Result<()> {
 }
 
 #[test]
-fn a_host_that_is_shared_with_another_service_is_not_granted() -> Result<()> {
-    let office = Office::new(SHOP)?;
+fn a_shared_host_and_the_catch_all_host_are_not_granted() -> Result<()> {
+    let office = Office::new(&SHOP.replace("x-routes: [", "x-routes: ['host=*,port=80', "))?;
     let other = "service create -d --name admin --route www.example.com/admin:80 a";
     ctl(&office.cluster, other)?.ok()?;
     let added = ctl(&office.cluster, "user add ci --role deployer --stack shop")?;
     assert_has(&added.err, "\"admin\" has a route for host www.example.com");
     let grants = ctl(&office.cluster, "stack grant shop")?.ok()?;
     assert_has(&grants, "host shop.example.com\nport 8080\n");
-    assert!(!grants.contains("www") && !grants.contains("admin"));
+    assert!(!grants.contains("www") && !grants.contains("admin") && !grants.contains('*'));
 
     // A host that is refused adds no user.
     let line = "user add eve --role deployer --stack blog --host shop.example.com";

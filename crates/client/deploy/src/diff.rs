@@ -126,7 +126,9 @@ fn shown(key: &str, value: &str) -> String {
     let text = format!("{key} {value}").to_lowercase();
     let names_secret = ["pass", "token", "secret", "key"].map(|word| text.contains(word));
     match value.split_once("@sha256:").filter(|_| key == "image") {
-        _ if key.starts_with("environment.") => "(hidden)".to_owned(),
+        _ if key.starts_with("environment.") || key.ends_with("auth.users") => {
+            "(hidden)".to_owned()
+        }
         _ if is_option && names_secret.contains(&true) => "(hidden)".to_owned(),
         Some((name, digest)) => {
             let name = name.trim_start_matches(types::image::PREFIX);

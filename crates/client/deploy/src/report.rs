@@ -17,6 +17,7 @@ use docker_cli::spec::options;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out::overlay;
+use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use tokio::time::timeout;
 use types::options::DependencyCondition;
@@ -54,7 +55,8 @@ impl Plan {
         for (at, service) in self.stack.services.iter().enumerate() {
             let before = self.services.get(&service.name);
             let decided = Box::pin(self.decide(Some(client), at, before)).await;
-            let mut row = Row::new(&self.stack.name, &service.name, before);
+            let replaced = self.replaced.iter().find(|old| old.name() == service.name);
+            let mut row = Row::new(&self.stack.name, &service.name, before.or(replaced));
             row.planned = decided.ok().map(|(action, _)| action);
             let all = options::read(&service.spec).0.depends_on.into_iter();
             let awaited = all.filter(|one| one.condition != DependencyCondition::Started);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State, Table};
 use types::access::{Owned, Stack};
+use types::route::ANY_HOST;
 use types::{Service, ServiceSpec};
 use wire::swarm::v1 as pb;
 
@@ -51,7 +52,9 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     let mut warnings = used_outside(adopted, stack);
     // One request each, so that a host that is shared with another service blocks only itself.
     let (hosts, ports) = ungranted(stack, services_of(adopted, stack));
-    let hosts = hosts.into_iter().map(|host| (vec![host], Vec::new()));
+    // A grant of the catch-all host would cover every host name that is not in use yet.
+    let hosts = hosts.into_iter().filter(|host| host != ANY_HOST);
+    let hosts = hosts.map(|host| (vec![host], Vec::new()));
     let ports = ports.into_iter().map(|port| (Vec::new(), vec![port]));
     for (add_hosts, add_ports) in hosts.chain(ports) {
         let request = pb::GrantRequest {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use docker_cli::out::{human, object, pretty};
 use serde_json::{Value, json};
 use types::naming::STACK_LABEL;
+use types::route::LABEL_PREFIX;
 
 /// The values of each key. A key with a list has several.
 pub(super) type Keys = BTreeMap<String, Vec<String>>;
@@ -79,6 +80,8 @@ const LABELS: &[(&str, &str)] = &[
     ("swarm.volume.copies", "x-copies"),
     ("swarm.volume.exclusive", "x-exclusive"),
     ("swarm.volume.backup.", "x-backup."),
+    ("swarm.update.stopped", "stopped"),
+    ("swarmd.run.network-mode", "network_mode"),
     ("swarmd.run.device", "devices"),
     ("swarmd.run.device-cgroup-rule", "device_cgroup_rules"),
     ("swarmd.run.security-opt", "security_opt"),
@@ -217,7 +220,9 @@ impl Reader {
         });
         match known {
             _ if label == STACK_LABEL => {}
-            _ if label.starts_with(types::route::LABEL_PREFIX) => self.add("x-routes", value),
+            // The leader derives such a route from Traefik's labels, which are shown themselves.
+            _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}
+            _ if label.starts_with(LABEL_PREFIX) => self.add("x-routes", value),
             Some(key) if key == "depends_on" => {
                 for one in value.split(',') {
                     self.add(&key, self.short(&one.into()));

@@ -82,12 +82,16 @@ impl<'a> Observer<'a> {
         redraw.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             for (at, row) in self.rows.iter().enumerate() {
-                if let Some(service) = row.service.as_ref().filter(|_| watched.insert(at)) {
+                if let Some(service) = row
+                    .service
+                    .as_ref()
+                    .filter(|s| watched.insert(s.id.clone()))
+                {
                     let (client, id) = (self.client.clone(), service.id.clone());
                     watchers.spawn(wait::watch_service(client, id, at, sender.clone()));
                 }
             }
-            let is_incomplete = !self.has_plan || watched.len() < self.rows.len();
+            let is_incomplete = !self.has_plan || self.rows.iter().any(Row::is_missing);
             tokio::select! {
                 // The change itself reports a cluster that does not answer.
                 Some((at, report)) = reports.recv() => if let Ok(progress) = report {
@@ -124,7 +128,7 @@ impl<'a> Observer<'a> {
     fn adopt(&mut self, found: Vec<api::Service>) {
         for service in found {
             match self.rows.iter_mut().find(|row| row.name == service.name()) {
-                Some(row) => row.service = Some(service),
+                Some(row) => row.set_service(service),
                 None if self.has_plan => {}
                 None => {
                     let mut row = Row::new(&self.stack, service.name(), None);

@@ -76,8 +76,30 @@ impl Row {
         }
     }
 
+    /// Takes the service that now has the row's name. A change of its mode replaces a service.
+    pub(super) fn set_service(&mut self, service: api::Service) {
+        if self
+            .service
+            .as_ref()
+            .is_some_and(|old| old.id != service.id)
+        {
+            let is_restored = self.before.take().is_none();
+            (self.revisions, self.progress) = (usize::from(is_restored), None);
+        }
+        self.service = Some(service);
+    }
+
+    /// Returns whether the service does not exist, as far as is known.
+    pub(super) fn is_missing(&self) -> bool {
+        let phase = self.progress.as_ref().map(ServiceProgress::phase);
+        self.service.is_none() || phase == Some(Phase::Removed)
+    }
+
     /// Applies a progress report.
     pub(super) fn take(&mut self, progress: ServiceProgress, now: Duration) {
+        if (self.service.iter()).any(|service| service.id != progress.service_id) {
+            return;
+        }
         let index = |version: Option<api::Version>| version.map(|version| version.index);
         let last = match &self.progress {
             Some(last) if index(last.version) > index(progress.version) => return,

@@ -4,11 +4,10 @@ use docker_cli::parse::port;
 use docker_cli::spec::options;
 use manager_client::client::{Client, call};
 use manager_client::out::escape;
-use wire::swarm::v1::{GetIngressRequest, ListRoutesRequest, RouteStatus};
+use types::route::{ANY_HOST, Route, Scheme};
+use wire::swarm::v1::{GetIngressRequest, IngressSettings, ListRoutesRequest, RouteStatus};
 
 use super::row::Row;
-
-const HTTPS_PORT: u32 = 443;
 
 /// A URL or a published port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,24 +20,18 @@ pub(super) struct Address {
 /// Returns the URLs of the routes, and then the published ports.
 pub(super) async fn addresses(client: &Client, rows: &[Row]) -> Vec<Address> {
     let (mut routes, mut ports) = (Vec::new(), Vec::new());
-    for row in rows {
-        let Some(service) = &row.service else {
-            continue;
-        };
-        let specs = service.spec.iter();
+    for row in rows.iter().filter(|row| !row.is_missing()) {
+        let specs = row.service.iter().flat_map(|service| &service.spec);
         let own = specs.flat_map(|spec| options::read(spec).0.routes.into_values());
         routes.extend(own.map(|route| (route, row)));
-        let published = service.endpoint.iter().flat_map(|e| &e.ports);
+        let endpoints = row.service.iter().flat_map(|service| &service.endpoint);
+        let published = endpoints.flat_map(|endpoint| &endpoint.ports);
         ports.extend(published.map(|one| (port::shown(one), row.short.clone())));
     }
-    let (https_port, statuses) = match routes.is_empty() {
-        true => None,
-        false => Box::pin(ingress(client)).await,
-    }
-    .unwrap_or((HTTPS_PORT, Vec::new()));
-    let port = match https_port {
-        HTTPS_PORT => String::new(),
-        other => format!(":{other}"),
+    routes.retain(|(route, _)| route.host != ANY_HOST);
+    let (settings, statuses) = match routes.is_empty() {
+        true => <_>::default(),
+        false => Box::pin(ingress(client)).await.unwrap_or_default(),
     };
     routes.sort_by_key(|(route, _)| (route.redirect.is_some(), route.address()));
     let urls = routes.into_iter().map(|(route, row)| {
@@ -50,29 +43,38 @@ pub(super) async fn addresses(client: &Client, rows: &[Row]) -> Vec<Address> {
         if let Some(status) = status.filter(|status| !status.problem.is_empty()) {
             target += &format!(" ({})", status.problem);
         }
-        (
-            format!("https://{}{port}{}", route.host, route.path),
-            target,
-        )
+        (url(&route, &settings), target)
     });
-    urls.chain(ports)
-        .map(|(address, target)| Address {
-            address: escape::line(&address),
-            target: escape::line(&target),
-        })
-        .collect()
+    let mut all: Vec<_> = urls.chain(ports).collect();
+    all.dedup();
+    let escaped = all.into_iter().map(|(address, target)| Address {
+        address: escape::line(&address),
+        target: escape::line(&target),
+    });
+    escaped.collect()
 }
 
-/// Returns the ingress's port for HTTPS, and the status of all routes.
-async fn ingress(client: &Client) -> Option<(u32, Vec<RouteStatus>)> {
+fn url(route: &Route, settings: &IngressSettings) -> String {
+    let (scheme, port, usual) = match route.scheme {
+        Scheme::Http => ("http", settings.http_port, 80),
+        Scheme::Https | Scheme::Both => ("https", settings.https_port, 443),
+    };
+    match port == usual || port == 0 {
+        true => format!("{scheme}://{}{}", route.host, route.path),
+        false => format!("{scheme}://{}:{port}{}", route.host, route.path),
+    }
+}
+
+/// Returns the settings of the ingress, and the status of all routes.
+async fn ingress(client: &Client) -> Option<(IngressSettings, Vec<RouteStatus>)> {
     const ATTEMPT: &str = "read the ingress";
     let mut ingress = client.ingress();
     let status = call(ATTEMPT, ingress.get(GetIngressRequest {})).await;
-    let port = status.ok()?.settings?.https_port;
+    let settings = status.ok()?.settings?;
     let routes = call(ATTEMPT, ingress.list_routes(ListRoutesRequest {})).await;
     let (mut routes, mut all) = (routes.ok()?, Vec::new());
     while let Ok(Some(route)) = routes.message().await {
         all.push(route);
     }
-    Some((port, all))
+    Some((settings, all))
 }

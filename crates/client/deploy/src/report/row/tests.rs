@@ -128,3 +128,21 @@ fn an_earlier_rollback_is_not_taken_for_one_of_this_deploy() {
     all[0].take(progress, SECOND);
     assert_eq!(all[0].final_status(&all, true).verb, "unchanged");
 }
+
+#[test]
+fn a_service_that_is_replaced_is_followed_under_its_new_id() {
+    let mut all = [row("seed", Action::Update)];
+    all[0].take(report(Phase::Removed, 0), SECOND);
+    assert!(all[0].is_missing());
+    all[0].set_service(api::Service {
+        id: "new".into(),
+        ..<_>::default()
+    });
+    let progress = ServiceProgress {
+        service_id: "new".into(),
+        ..report(Phase::Converging, 1)
+    };
+    all[0].take(progress, SECOND);
+    all[0].take(report(Phase::Removed, 0), SECOND);
+    assert_eq!(line(&all, 0, 1), "shop_seed: starting, 1/2 running");
+}
