@@ -81,12 +81,13 @@ const DOCKER_MODULES: [&str; 8] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 9] = [
+const COMPOSE_MODULES: [&str; 10] = [
     "applications",
     "compose",
     "daily",
     "images",
     "one_machine",
+    "releases",
     "rollout",
     "run_options",
     "shared_networks",
