@@ -1,3 +1,5 @@
+//! What labels become, and what is refused.
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -1,3 +1,5 @@
+//! Which route a request gets, also when it tries to avoid a protected one.
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -1,3 +1,5 @@
+//! The values that middleware keys accept, and what they mean.
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use types::route::Route;

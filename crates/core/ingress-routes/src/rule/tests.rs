@@ -1,3 +1,5 @@
+//! Parsing and matching rules, and splitting them by host.
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

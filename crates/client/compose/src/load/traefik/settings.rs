@@ -27,7 +27,7 @@ fn flatten(path: &str, value: &Value, keys: &mut Keys) {
     }
 }
 
-/// Reads the tables and the simple keys of TOML. Of a list on several lines only the bracket
+/// Reads the sections and the simple keys of TOML. Of a list on several lines only the bracket
 /// remains, which is enough to tell that there is one.
 fn toml(text: &str) -> Keys {
     let (mut table, mut keys) = ("", Keys::new());
