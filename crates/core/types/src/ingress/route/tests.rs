@@ -1,3 +1,5 @@
+//! The text form of a route.
+
 use super::*;
 use crate::Entropy;
 use crate::entropy::SeededEntropy;
