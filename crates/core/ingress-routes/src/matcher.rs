@@ -210,7 +210,7 @@ impl<T> Matcher<T> {
     pub fn lookup(&self, request: &Request<'_>) -> Found<'_, T> {
         let hosts = self.candidates(request.host);
         let found = best(hosts, request, false)?;
-        if !hosts.iter().flatten().any(|host| host.is_guarded) {
+        if !needs_second_look(hosts) {
             return Ok(found);
         }
         // Servers decode and tidy paths in many ways. Whichever a task uses, the request must have
@@ -232,6 +232,14 @@ impl<T> Matcher<T> {
         let named = self.hosts.values().chain(self.wildcards.values());
         named.chain(&self.any).flat_map(|host| &host.routes)
     }
+}
+
+/// Returns whether another reading of a path could change what protects it.
+fn needs_second_look<T>(hosts: [Option<&Host<T>>; 3]) -> bool {
+    let hosts = hosts.iter().flatten();
+    let mut groups = hosts.clone().flat_map(|host| &host.groups);
+    hosts.clone().any(|host| host.is_guarded)
+        && (groups.next().is_some_and(|first| first.rule.is_some()) || groups.next().is_some())
 }
 
 fn best<'a, T>(

@@ -312,7 +312,7 @@ pub(super) fn change_grants(draft: &mut Draft, request: &pb::GrantRequest) -> Re
     if request.adopt {
         adoption::adopt(draft, &request.stack)?;
     }
-    if !request.add_hosts.is_empty() {
+    if request.adopt || !request.add_hosts.is_empty() {
         crate::ingress::traefik::follow_all(draft)?;
     }
     let state = draft.state();

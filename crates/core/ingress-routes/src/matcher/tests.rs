@@ -81,6 +81,8 @@ fn no_spelling_of_a_protected_path_reaches_an_open_route() {
             assert_eq!(routes.ask(&format!("https://a{path}")), Ok(0), "{path}");
         }
     }
+    let whole = parsed(&["a:80,allow=::1"]);
+    assert_eq!(whole.ask("https://a/x%3Fy%2Fz"), Ok(0));
     let nested = parsed(&["a:80", "a/admin:80,allow=::1", "a/admin/public:80"]);
     assert_eq!(nested.ask("https://a/%61dmin/PUBLIC"), Err(Miss::Ambiguous));
     let exempt = parsed(&["a:80,allow=::1", "a:80,match=PathRegexp(`\\.css$`)"]);
