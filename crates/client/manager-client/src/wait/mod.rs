@@ -1,4 +1,4 @@
-//! Waits for services to converge, interrupted_message, and shows their progress.
+//! Waits for services to converge, and shows their progress.
 
 mod convergence;
 pub mod removal;
@@ -12,7 +12,7 @@ use wire::api::service_spec::Mode;
 
 pub use convergence::crash_loop_advice;
 pub use view::canary;
-pub use watch::{ProgressReport, converge, read as watch_service};
+pub use watch::{ProgressReport, converge, interrupted_message, read as watch_service};
 
 use docker_cli::parse::scalar;
 
