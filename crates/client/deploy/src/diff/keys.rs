@@ -63,6 +63,14 @@ const FIELDS: &[(&str, &str)] = &[
 /// The fields that no file sets.
 const INTERNAL: [&str; 3] = ["Name", "TaskTemplate.ForceUpdate", "TaskTemplate.Runtime"];
 
+/// The labels that a deploy adds by itself, and only along with a change of the file.
+const BOOKKEEPING: [&str; 4] = [
+    STACK_LABEL,
+    types::naming::RESOLVE_STARTING_LABEL,
+    types::claim::FIRST_NODE_LABEL,
+    types::image_volume::LABEL,
+];
+
 /// The labels that store a key of their own. One that ends with a dot is a prefix, and the rest of
 /// the label is appended to the key. The first match wins.
 #[rustfmt::skip]
@@ -219,7 +227,7 @@ impl Reader {
             (rest.is_empty() || known.ends_with('.')).then(|| format!("{key}{rest}"))
         });
         match known {
-            _ if label == STACK_LABEL => {}
+            _ if BOOKKEEPING.contains(&label) => {}
             // The leader derives such a route from Traefik's labels, which are shown themselves.
             _ if label.starts_with(LABEL_PREFIX) && value.contains(",router=") => {}
             _ if label.starts_with(LABEL_PREFIX) => self.add("x-routes", value),
