@@ -179,3 +179,16 @@ fn an_automatic_rollback_gets_the_current_users_of_a_shared_middleware() {
     world.fail_update("web");
     assert!(world.route_texts("web").contains("basic-auth=bob:"));
 }
+
+#[test]
+fn a_one_off_command_gets_no_route_from_the_labels_of_its_service() {
+    let mut world = World::with_hosts("a.test");
+    world.serve_labels();
+    let mut job = with_labels("shop_web-run-1", &["routers.r.rule=Host(`a.test`)"]);
+    job.mode = types::ServiceMode::GlobalJob;
+    let kind = types::one_off::OneOff::Attached.as_str().to_owned();
+    let labels = &mut container_mut(&mut job).labels;
+    labels.insert(types::one_off::LABEL.to_owned(), kind);
+    world.create(&deployer("shop"), job).unwrap();
+    assert_eq!(world.route_texts("shop_web-run-1"), "");
+}
