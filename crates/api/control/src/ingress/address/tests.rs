@@ -42,7 +42,7 @@ impl World {
             https_port: 443,
             ..<_>::default()
         };
-        let mut entropy = types::SeededEntropy::new(1);
+        let mut entropy = types::entropy::SeededEntropy::new(1);
         let enabled = world.edit(|draft| crate::ingress::enable(draft, settings, &mut entropy));
         enabled.unwrap();
         for number in 1..=3 {
