@@ -57,7 +57,7 @@ pub(super) fn bare_hosts(hosts: usize) -> Result<Option<Cluster>> {
         test_skip::skip(&why);
         return Ok(None);
     }
-    Cluster::on_rig_with(Rig::up_bare(hosts)?, Binaries::built()?, "sim").map(Some)
+    Cluster::on_rig_with(Rig::up_bare(hosts)?, Binaries::built()?, "process").map(Some)
 }
 
 /// Forms a cluster of managers whose proxies answer `shop.internal` themselves, with a redirect.
@@ -68,8 +68,12 @@ pub(super) fn redirecting(managers: usize, hosts: usize) -> Result<Option<Cluste
     cluster.form(managers, 0)?;
     ctl(&cluster, 0, "ingress enable")?;
     let route = "--route shop.internal,redirect=www.shop.internal";
-    let flags = "--detach --no-resolve-image --name web";
-    ctl(&cluster, 0, &format!("service create {flags} {route} none"))?;
+    let flags = "--detach --no-resolve-image --replicas 0 --name web";
+    ctl(
+        &cluster,
+        0,
+        &format!("service create {flags} {route} none true"),
+    )?;
     Ok(Some(cluster))
 }
 

@@ -200,7 +200,7 @@ pub fn record_routing(draft: &mut Draft, seen: &FloatingAddress, new: Routing) -
 }
 
 /// Pauses all addresses of a restored cluster state.
-pub(crate) fn pause_all(draft: &mut Draft, now: Timestamp) -> Result<()> {
+pub fn pause_all(draft: &mut Draft, now: Timestamp) -> Result<()> {
     let Some(mut ingress) = draft.state().ingress().map(|row| Ingress::clone(row)) else {
         return Ok(());
     };

@@ -99,6 +99,7 @@ impl Backup {
             ended.meta = release.meta;
             control::crud::update(&mut expected, ended, State::releases).map_err(broken)?;
         }
+        control::ingress::address::pause_all(&mut expected, now).map_err(broken)?;
         control::volume::generations::begin_epoch(&mut expected).map_err(broken)?;
         control::ingress::dns::pause(&mut expected).map_err(broken)?;
         match without.state().digest() == expected.state().digest() {
