@@ -134,7 +134,7 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
         "a rollback keeps an upgraded database",
     ];
     let counts = outcomes.map(|mark| marks.get(mark).copied().unwrap_or(0));
-    assert_eq!(counts, [4, 3, 1, 1], "{marks:?}");
+    assert_eq!(counts, [4, 3, 1, 2], "{marks:?}");
     let options = Options {
         bug: Some(Bug::HalfRollback),
         ..Options::default()

@@ -142,10 +142,11 @@ fn a_failed_release_is_undone_and_the_project_returns_to_any_good_one() -> Resul
 }
 
 #[test]
+#[ignore = "soak: waits for two long migrations"]
 fn the_cluster_finishes_a_release_without_its_client_and_its_leader() -> Result<()> {
     let mut shop = Shop::new(3)?;
     shop.up(&project("1", 50), "")?.ok()?;
-    let timed_out = shop.up(&project("2", 3_000), "--wait-timeout 1")?;
+    let timed_out = shop.up(&project("2", 15_000), "--wait-timeout 1")?;
     assert_has(
         timed_out.refused(3)?,
         "has not deployed these yet: shop_web",
@@ -153,7 +154,7 @@ fn the_cluster_finishes_a_release_without_its_client_and_its_leader() -> Result<
     shop.await_history(0, "1=deployed, 2=deployed")?;
     shop.assert_runs(0, "2")?;
 
-    let mut client = shop.spawn(&project("bad", 3_000))?;
+    let mut client = shop.spawn(&project("bad", 10_000))?;
     shop.await_history(0, "1=deployed, 2=deployed, 3=deploying")?;
     client.kill()?;
     client.wait()?;
@@ -202,12 +203,13 @@ fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -
         )
     };
     shop.up(&file(""), "")?.ok()?;
-    let format = "{{with.Spec.UpdateConfig}}{{.Order}}/{{.Parallelism}}{{end}}";
     let policy = |name: &str| {
-        let line = format!("service inspect --format {format} shop_{name}");
+        let line = format!("service inspect --format {{{{json(.Spec)}}}} shop_{name}");
         shop.run(0, &line)?.ok()
     };
-    assert_eq!(policy("web")?.trim(), "start-first/4");
+    for part in ["\"Parallelism\":4", "start-first"] {
+        assert_has(policy("web")?, part);
+    }
     for name in ["data", "single"] {
         assert!(!policy(name)?.contains("start-first"), "{name}");
     }

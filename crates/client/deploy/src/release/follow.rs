@@ -40,6 +40,9 @@ pub async fn follow(
         () = sleep(timeout), if wait.timeout.is_some() => true,
         _ = tokio::signal::ctrl_c() => false,
     };
+    if has_timed_out {
+        follower.refresh(client).await?;
+    }
     let release = &follower.release;
     match release.state() {
         ReleaseState::Deployed => Ok(()),
@@ -81,6 +84,16 @@ impl Follower {
             }
             sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Reads the release once more. A short timeout may expire before the first report.
+    async fn refresh(&mut self, client: &Client) -> Result<()> {
+        let all = super::list(client, &self.release.stack).await;
+        let mut all = all.into_iter().flatten();
+        if let Some(release) = all.find(|release| release.number == self.release.number) {
+            self.release = release;
+        }
+        self.print()
     }
 
     /// Reads one stream. Returns whether the wait is over.
