@@ -71,9 +71,15 @@ impl Site {
         })
     }
 
+    /// On a busy machine, the proxy may take longer to start than the command waits.
+    fn enable(&self) -> Result<String> {
+        ctl(&self.cluster, &format!("ingress enable {PORTS}"))?;
+        self.shows(0, "ingress status", "ready")
+    }
+
     /// Starts to serve some hosts, and adds the zone. Returns what that command prints.
     fn serve(&self, hosts: &[&str]) -> Result<String> {
-        self.ok(0, &format!("ingress enable {PORTS}"))?;
+        self.enable()?;
         self.set_address(0, "127.0.0.11")?;
         let routes = hosts.iter().map(|host| format!("--route {host}:80"));
         let routes = Vec::from_iter(routes).join(" ");
@@ -209,7 +215,7 @@ fn a_zone_that_cannot_be_written_is_refused() -> Result<()> {
         let add = site.add.clone();
         let with = |secret: &str| format!("{add} --credentials {secret}");
         let off = site.refuses(&with("writing"), "need the ingress")?;
-        site.ok(0, &format!("ingress enable {PORTS}"))?;
+        site.enable()?;
         let enable = advice("DNS zones need the ingress\nhint: run `swarmctl ingress enable`");
         enable.printed_in(&off)?.run(&mut site.cluster, 0)?;
         site.refuses(&with("unknown"), "unknown token <token>")?;

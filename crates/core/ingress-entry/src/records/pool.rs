@@ -16,6 +16,19 @@ const QUIET_TIME: Duration = Duration::from_secs(60);
 /// An address is closed after this many failed probes in a row.
 const PROBE_FAILURES_MAX: u32 = 3;
 
+/// The most addresses of each family in a name. Providers limit the size of a set, and the number
+/// of records in a zone.
+const ADDRESSES_MAX: usize = 8;
+
+/// Chooses among too many addresses. Those that are published stay.
+fn limited(all: BTreeSet<IpAddr>, published: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+    let mut ranked = Vec::from_iter(all);
+    ranked.sort_by_key(|address| !published.contains(address));
+    let (v4, v6): (Vec<_>, Vec<_>) = ranked.into_iter().partition(IpAddr::is_ipv4);
+    let first = |family: Vec<IpAddr>| family.into_iter().take(ADDRESSES_MAX);
+    first(v4).chain(first(v6)).collect()
+}
+
 /// The addresses of the eligible nodes, as one leader has seen them.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
@@ -96,11 +109,11 @@ impl Pool {
         });
         let steady: BTreeSet<_> = steady.map(|(address, _)| *address).collect();
         if !steady.is_empty() {
-            return steady;
+            return limited(steady, published);
         }
         // A node that has just returned is better than none.
         let connected = open().filter(|(_, member)| member.is_connected);
-        connected.map(|(address, _)| *address).collect()
+        limited(connected.map(|(address, _)| *address).collect(), published)
     }
 
     /// Says why an address is added to a name, or removed from it.

@@ -380,3 +380,17 @@ fn a_clock_that_was_ahead_delays_no_failover() {
     world.wait(0);
     assert_eq!(world.published(), ips(&[1, 3]));
 }
+
+#[test]
+fn a_name_has_at_most_eight_addresses_of_a_family_and_keeps_those_that_work() {
+    let mut world = World::serving();
+    let many = (1..=20).map(|last| format!("10.0.0.{last},"));
+    let label = many.collect::<String>() + "192.0.2.3,2001:db8::1";
+    world.edit_node(3, |node| {
+        let key = eligibility::PUBLIC_ADDRESS_LABEL.to_owned();
+        node.spec.annotations.labels.insert(key, label);
+    });
+    world.wait(100);
+    let published = world.published();
+    assert!(published.len() == 9 && published.is_superset(&ips(&[1, 2, 3])));
+}
