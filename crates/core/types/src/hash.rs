@@ -1,7 +1,7 @@
 //! A hash whose results never change, for names that are derived from text.
 
 /// Returns the 32-bit FNV-1a hash of a text. Existing volumes and services are found by names that
-/// contain it. It is no protection against deliberate collisions.
+/// contain it. It does not protect against deliberate collisions.
 pub fn fnv1a(text: &str) -> u32 {
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     text.bytes().fold(0x811c_9dc5, step)

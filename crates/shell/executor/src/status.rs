@@ -94,8 +94,8 @@ pub enum ExitCause {
     Stopped,
     /// The engine or the machine restarted. This is neither a success nor a failure of the task.
     Interrupted,
-    /// The task whose network namespace it had joined was stopped or has ended. This is no failure
-    /// of the task either.
+    /// The task whose network namespace it had joined was stopped or has ended. This is not a
+    /// failure of the task either.
     OwnerEnded,
     /// It was removed outside the executor, or lost in a crash of the node.
     Lost,
