@@ -13,14 +13,14 @@ x-web: &web
   command: sh -c 'echo ok > /tmp/index.html; exec httpd -f -p 80 -h /tmp'
 x-check: &check {interval: 1s, timeout: 10s, retries: 120}
 services:
-  a: {<<: *web, healthcheck: {<<: *check, test: "wget -qO- -T3 http://b/"}}
-  b: {<<: *web, healthcheck: {<<: *check, test: "wget -qO- -T3 http://a/"}}
+  a: {<<: *web, healthcheck: {<<: *check, test: "timeout 3 wget -qO- http://b/"}}
+  b: {<<: *web, healthcheck: {<<: *check, test: "timeout 3 wget -qO- http://a/"}}
   old: {<<: *web, network_mode: bridge}
   linked:
     <<: *web
     network_mode: bridge
     links: ["old:legacy"]
-    healthcheck: {<<: *check, test: "wget -qO- -T3 http://legacy/ http://shop-a-1/"}
+    healthcheck: {<<: *check, test: "timeout 3 wget -qO- http://legacy/ http://shop-a-1/"}
   exporter:
     <<: *web
     volumes: ["/:/host:ro"]
@@ -43,7 +43,7 @@ services:
       - sh
       - -c
       - |
-        trap 'sleep 4; wget -qO- -T9 http://db/ >> /log/index.html; exit' TERM
+        trap 'sleep 4; timeout 9 wget -qO- http://db/ >> /log/index.html; exit' TERM
         echo start >> /log/index.html
         httpd -p 80 -h /log
         while :; do sleep 0.2; done
@@ -75,7 +75,14 @@ fn names_work_before_health_checks_pass_and_across_bridges() -> Result<()> {
 
 fn wait_page(cluster: &Cluster, expected: &str) -> Result<()> {
     cluster.wait("the port to answer", 2 * SOON, |cluster| {
-        let get = ["busybox", "wget", "-qO-", "-T3", "http://198.18.0.1:8090/"];
+        let get = [
+            "timeout",
+            "3",
+            "busybox",
+            "wget",
+            "-qO-",
+            "http://198.18.0.1:8090/",
+        ];
         let page = cluster.rig()?.client(&get)?;
         ensure!(page == expected, "{page}");
         Ok(Some(()))

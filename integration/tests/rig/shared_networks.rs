@@ -91,7 +91,14 @@ fn wait_joined(cluster: &Cluster, replicas: usize) -> Result<(usize, String)> {
 /// Waits until the owner's port serves the application's log with this many starts and no leak.
 fn wait_starts(cluster: &Cluster, starts: usize) -> Result<(usize, String)> {
     cluster.wait("the application to start", 4 * SOON, |cluster| {
-        let get = ["busybox", "wget", "-qO-", "-T3", "http://198.18.0.1:8092/"];
+        let get = [
+            "timeout",
+            "3",
+            "busybox",
+            "wget",
+            "-qO-",
+            "http://198.18.0.1:8092/",
+        ];
         let log = cluster.rig()?.on(2, &get)?;
         assert!(!log.contains("leak"), "{log}");
         ensure!(log == "start\n".repeat(starts), "{log}");
