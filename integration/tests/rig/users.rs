@@ -160,7 +160,7 @@ services:
         assert_eq!(plain, ["crm-base"]);
     }
     let private = "build.swarmd.internal/crm-web";
-    let refused = run("ci", &format!("{create}2 {private} || true"))?;
+    let refused = run("ci", &format!("{create}2 {private} 2>&1 || true"))?;
     assert!(refused.contains("does not belong"), "{refused}");
     Ok(())
 }
