@@ -95,6 +95,9 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
     if !node.remedy.is_empty() {
         text += &format!("  hint: {}\n", escape::line(&node.remedy));
     }
+    if node.has_unprotected_hosts {
+        text += &format!("  hint: {}\n", crate::ingress::address::PROTECT_HOSTS);
+    }
     text
 }
 

@@ -25,7 +25,8 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(90);
 /// The number of hosts that a warning names.
 const HOSTS_NAMED_MAX: usize = 3;
 
-const PROTECT_HOSTS: &str = "run `swarmctl ingress address add ADDRESS`, or let the cluster manage \
+/// The hint for a host that depends on one machine.
+pub(crate) const PROTECT_HOSTS: &str = "run `swarmctl ingress address add ADDRESS`, or let the cluster manage \
                              the DNS records (`ingress dns add`)";
 
 /// Commands for floating addresses.
