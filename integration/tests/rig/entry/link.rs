@@ -84,6 +84,9 @@ fn the_ingress_and_a_published_port_answer_again_after_a_power_cut() -> Result<(
             .then_some(()))
     })?;
 
+    let event = format!("{address} to {}: ", name(&cluster, second));
+    shows(&cluster, second, "events --filter type=address", &event)?;
+
     cluster.power_on(first)?;
     shows(
         &cluster,

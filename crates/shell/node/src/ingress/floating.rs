@@ -115,8 +115,6 @@ fn read_if_any() -> Interfaces {
 
 /// Returns the machine's addresses without the floating ones, which may leave at any time.
 pub(crate) fn fixed_addresses() -> Vec<if_addrs::Interface> {
-    // The second list is the later one, so it has every floating address that was in the first
-    // and is still there.
     let mut all = if_addrs::get_if_addrs().unwrap_or_default();
     let floating = read_if_any().all_floating();
     all.retain(|interface| !floating.contains(&interface.ip()));

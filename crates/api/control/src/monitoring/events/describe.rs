@@ -2,6 +2,7 @@
 
 use cluster_state::{Change, Diff, State};
 use types::ingress::HostCertificate;
+use types::ingress::address::{FloatingAddress, Phase as AddressPhase};
 use types::ingress::dns::Zone;
 use types::operation::{OperationKind, Phase};
 use types::service::UpdateState;
@@ -31,10 +32,11 @@ pub(super) fn change(state: &State, change: &Change) -> Option<Event> {
         Change::HostCertificate(diff) => certificate(diff.old.as_deref(), diff.new.as_deref()?),
         Change::Ingress(diff) => {
             let (old, new) = (diff.old.as_deref()?, diff.new.as_deref()?);
-            new.dns_zones.iter().find_map(|zone| {
+            let of_dns = new.dns_zones.iter().find_map(|zone| {
                 let event = dns_zone(old.dns_zones.iter().find(|z| z.name == zone.name)?, zone)?;
                 Some(about("dns", &zone.name, &zone.name, event))
-            })
+            });
+            of_dns.or_else(|| moved_addresses(state, &old.addresses, &new.addresses))
         }
         Change::Network(d) => plain("network", &d.latest().id, &d.latest().spec.annotations.name),
         Change::Secret(d) => plain("secret", &d.latest().id, &d.latest().spec.annotations.name),
@@ -279,6 +281,31 @@ fn dns_zone(old: &Zone, new: &Zone) -> Option<Event> {
         event.message = format!("{} (and {others} more)", event.message);
     }
     Some(event)
+}
+
+/// Describes the floating addresses that have a new holder. A change has only one event, which is
+/// named after the first of them.
+fn moved_addresses(
+    state: &State,
+    old: &[FloatingAddress],
+    new: &[FloatingAddress],
+) -> Option<Event> {
+    let moved = new.iter().filter_map(|new| {
+        let old = old.iter().find(|old| old.address == new.address)?;
+        let has_moved = old.phase == AddressPhase::Active && old.holder != new.holder;
+        Some((new, state.node_name(new.holder.filter(|_| has_moved)?)))
+    });
+    let moved: Vec<_> = moved.collect();
+    let (first, node) = moved.first()?;
+    let texts = moved
+        .iter()
+        .map(|(row, node)| format!("{} to {node}: {}", row.address, row.reason));
+    let event = Event {
+        node: node.clone(),
+        ..info("moved", texts.collect::<Vec<_>>().join("; "))
+    };
+    let name = first.address.to_string();
+    Some(about("address", &name, &name, event))
 }
 
 fn certificate(old: Option<&HostCertificate>, new: &HostCertificate) -> Option<Event> {
