@@ -71,7 +71,7 @@ impl Site {
         })
     }
 
-    /// On a busy machine, the proxy may take longer to start than the command waits.
+    /// The command does not wait for the proxy of a node that simulates its tasks.
     fn enable(&self) -> Result<String> {
         ctl(&self.cluster, &format!("ingress enable {PORTS}"))?;
         self.shows(0, "ingress status", "ready")
@@ -277,6 +277,7 @@ fn a_restored_copy_writes_nothing_until_it_is_resumed_and_then_prevails() -> Res
     site.cluster.start(drill, &["restore", "--drill", &file])?;
     site.cluster.ready(drill)?;
     site.set_address(drill, "127.0.0.12")?;
+    site.ok(drill, "node update --availability active n2")?;
     let paused = site.shows(drill, "cluster status", "management is paused")?;
     assert_eq!(site.read("calls")?, calls);
     resume()

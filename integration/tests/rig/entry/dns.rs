@@ -31,7 +31,10 @@ fn with_name_servers() -> Result<Option<Cluster>> {
         SECONDARY,
         &[&script, &dir, "secondary", &secondary, &primary],
     )?;
-    ctl(&cluster, 0, "ingress enable")?;
+    // The command does not wait for the proxies of nodes that simulate their tasks.
+    cluster.ctl(0, &["ingress", "enable"])?;
+    let states = "ingress status --format {{.State}}";
+    shows(&cluster, 0, states, "ready\nready\nready")?;
     for name in ["key", "acme-key", "wrong-key"] {
         ctl(&cluster, 0, &format!("secret create {name} {dir}/{name}"))?;
     }
