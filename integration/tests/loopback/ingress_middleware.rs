@@ -117,6 +117,7 @@ fn a_file_for_traefik_is_served_with_its_protection_or_refused() -> Result<()> {
     labels: ['traefik.http.middlewares.login.basicauth.users={}']
   web:
     image: none
+    network_mode: host
     command: busybox httpd -f -p 127.0.0.1:{port} -h {dir}/www
     depends_on: [proxy]
     expose: [{port}]

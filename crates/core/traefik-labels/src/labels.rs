@@ -31,6 +31,7 @@ pub fn is_sensitive(key: &str) -> bool {
         ".basicauth.users",
         ".customrequestheaders",
         ".digestauth.users",
+        ".forwardauth.address",
         ".plugin.",
         ".redis.",
         ".tls.key",

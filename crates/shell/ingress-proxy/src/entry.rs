@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use ingress_routes::{Cause, Entry, Miss, Route, Target, console, path};
+use ingress_routes::{Cause, Entry, Miss, Route, Target, path};
 
 use crate::body::{Body, BodyLimit, Payload, plain};
 use crate::forward::{Exchange, Visitor, forward, not_found, stripped_path};
@@ -213,10 +213,10 @@ async fn deliver(
         Target::Redirect(other) => {
             return to_https(view, other, stripped_path(route, &arrival.head), &arrival);
         }
-        // The web console has no port either, but is reached through a Unix socket.
-        Target::Tasks {
-            port: 0, backends, ..
-        } if !backends.iter().any(|one| console::is_task(&one.task)) => return not_found(),
+        // The web console has no port either, but it has no middleware.
+        Target::Tasks { port: 0, .. } if !route.options.middlewares.is_empty() => {
+            return not_found();
+        }
         Target::Tasks { .. } => {}
     }
     let kind = arrival.head.headers.get(CONTENT_TYPE);

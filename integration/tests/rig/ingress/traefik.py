@@ -182,8 +182,9 @@ def compose() -> str:
         "traefik": {**proxy, "command": [flag.format(**INGRESS) for flag in FLAGS]}
     }
     for name, (_, labels) in services().items():
-        model[name] = {"image": "none", "command": ["sleep", "900"], "labels": labels}
-    return json.dumps({"services": model}).replace("$", "$$")
+        task = {"image": "none", "command": ["sleep", "900"], "networks": ["host"]}
+        model[name] = {**task, "labels": labels}
+    return json.dumps({"services": model, "networks": {"host": {"external": True}}}).replace("$", "$$")
 
 
 class Handler(http.server.BaseHTTPRequestHandler):

@@ -328,6 +328,8 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     for (key, value) in routes.flat_map(|route| &mut route.middlewares) {
         if ["basic-auth", "request-header"].contains(&key.as_str()) {
             hide(value);
+        } else if let Some((url, _)) = value.split_once('?').filter(|_| key == "forward-auth") {
+            *value = format!("{url}?{HIDDEN}");
         }
     }
     let drivers = spec.task.log_driver.iter_mut();

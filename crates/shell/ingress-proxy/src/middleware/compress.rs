@@ -37,7 +37,8 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
     let (status, size) = (response.status().as_u16(), response.body().size_hint());
     let headers = response.headers_mut();
     let kind = headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
-    if matches!(status, ..200 | 204 | 206 | 304)
+    if !is_accepted
+        || matches!(status, ..200 | 204 | 206 | 304)
         || !settings.applies_to(kind.unwrap_or_default())
         || headers.contains_key(CONTENT_ENCODING)
         || headers::has_token(headers, CACHE_CONTROL, "no-transform")
@@ -45,10 +46,9 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
         return;
     }
     add_vary(headers, "Accept-Encoding");
-    if !is_accepted
-        || size
-            .exact()
-            .is_some_and(|size| size < settings.min_size.max(1))
+    if size
+        .exact()
+        .is_some_and(|size| size < settings.min_size.max(1))
     {
         return;
     }

@@ -85,6 +85,7 @@ fn a_deployers_forward_authentication_stays_in_the_stack() {
 fn others_see_no_password_hash_and_no_request_header() {
     let (mut world, shop) = (World::with_hosts("a.test"), deployer("shop"));
     let text = format!("a.test:80,basic-auth={USER},request-header=X-Key: hunter2");
+    let text = format!("{text},forward-auth=http://auth/?key=hunter2");
     world.create(&shop, routed("shop_web", &text)).unwrap();
     world
         .update(&shop, "shop_web", |s| s.task.force_update = 1)
