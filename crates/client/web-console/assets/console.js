@@ -2,6 +2,7 @@
 "use strict";
 
 const REFRESH_MS = 5000;
+const RETRY_MS = 2000;
 const ANSWER_TIMEOUT_MS = 20000;
 // A page is no longer called live when a refresh takes this long.
 const SLOW_MS = 5000;
@@ -125,8 +126,11 @@ async function follow() {
     if (document.hidden) continue;
     const start = performance.now();
     await refresh();
+    const hasFailed = status.className === "bad";
+    isStale ||= hasFailed;
     // A busy cluster must not spend its time on open pages.
-    await sleep(Math.min(2 * REFRESH_MS, Math.max(300, 3 * (performance.now() - start))));
+    const pause = Math.min(REFRESH_MS, Math.max(300, 3 * (performance.now() - start)));
+    await sleep(hasFailed ? RETRY_MS : pause);
   }
   closeStreams();
 }

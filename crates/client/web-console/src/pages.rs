@@ -120,9 +120,16 @@ impl Snapshot {
             ]
         };
         let mut tasks: Vec<_> = self.overview.tasks.iter().collect();
+        // Each update leaves such tasks behind, and they would push the logs off the screen.
+        tasks.retain(|task| task.state != "shutdown" || !task.error.is_empty());
+        let replaced = self.overview.tasks.len() - tasks.len();
         tasks.sort_by_key(|task| has_ended(task));
         let head = ("Tasks", "Task,State,Node,CPU,Memory,Restarts,Since,");
         let mut table = Table::new(head, tasks.into_iter().map(row), ("No tasks.", ""));
+        if replaced > 0 {
+            let text = format!("Tasks that were shut down: {replaced}.");
+            table.footer.push(Cell::text(text));
+        }
         if let more @ 1.. = self.overview.tasks_omitted {
             let text = format!("{more} more tasks are not listed.");
             table.footer.push(Cell::text(text));

@@ -25,6 +25,18 @@ async fn roll_back(
     call("roll back", client.releases().rollback(request)).await
 }
 
+/// Returns a sentence for each kind of change, such as `This updates web, worker. `.
+fn describe_changes(release: &pb::Release) -> String {
+    let sentence = |action: &str| {
+        let services = release.services.iter();
+        let changed = services.filter(|one| releases::action(one) == action);
+        let names: Vec<_> = changed.map(|one| one.name.as_str()).collect();
+        (!names.is_empty()).then(|| format!("This {action}s {}. ", names.join(", ")))
+    };
+    let actions = ["update", "create", "remove"];
+    actions.into_iter().filter_map(sentence).collect()
+}
+
 pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
     let stack = query.get("id");
     let kept = list_releases(client, stack).await?;
@@ -45,14 +57,10 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
         let head = ("What changes", "Service,Setting,Now,After the rollback");
         before.push(releases::differences(head, &compared));
     }
-    let changes = |one: &&pb::ReleaseService| one.action() != pb::ReleaseAction::Keep;
-    let changed = planned.services.iter().filter(changes);
-    let changed = changed.map(|one| format!("{} {}", releases::action(one), one.name));
     let form = Form {
         text: format!(
-            "The stack returns to release {number}. This will {}. The data in its volumes stays \
-             as it is.",
-            changed.collect::<Vec<_>>().join(", ")
+            "The stack returns to release {number}. {}The data in its volumes stays as it is.",
+            describe_changes(&planned)
         ),
         warnings: [planned.notes, preview.warnings].concat(),
         hidden: vec![

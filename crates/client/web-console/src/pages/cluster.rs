@@ -267,7 +267,7 @@ pub(crate) fn events(snapshot: &Snapshot, chosen: &str) -> Page {
         let text = if key.is_empty() { "all" } else { key };
         Cell::styled(class, text).to(crate::view::path("events", key))
     };
-    let keys = ",warnings,task,service,node,volume,backup,certificate".split(',');
+    let keys = ",warnings,task,service,node,volume,backup,certificate,dns".split(',');
     Page {
         buttons: keys.map(choice).collect(),
         ..Page::new("events", "Events", vec![snapshot.event_table("")])

@@ -26,7 +26,7 @@ fn tone_of(release: &pb::Release) -> &'static str {
 
 fn badge(release: &pb::Release) -> Cell {
     match release.is_current {
-        true => Cell::badge(tone_of(release), format!("{}, current", release.outcome)),
+        true => Cell::badge(tone_of(release), "current"),
         false => Cell::badge(tone_of(release), &release.outcome),
     }
 }

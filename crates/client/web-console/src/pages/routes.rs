@@ -147,7 +147,9 @@ pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
             Cell::text(if proxy.entry { "yes" } else { "no" }),
         ]
     };
-    let proxies = ingress.status.nodes.iter().map(proxy);
+    let mut proxies: Vec<_> = ingress.status.nodes.iter().collect();
+    proxies.sort_by(|a, b| a.node.cmp(&b.node));
+    let proxies = proxies.into_iter().map(proxy);
     parts.extend(Table::unless_empty(
         ("Proxies", "Node,Status,Entry node"),
         proxies,

@@ -114,7 +114,11 @@ fn all(spec: &api::ServiceSpec) -> Vec<(&'static str, Lines)> {
     let configs = container.configs.into_iter().map(|one| one.config_name);
     let needed = options.depends_on.iter().map(|one| one.service.clone());
     let schedule = options.schedule.iter().map(|one| one.cron.clone());
-    let labels = labels.iter().map(|(key, value)| format!("{key}={value}"));
+    // A deploy adds labels for its own use.
+    let is_internal =
+        |key: &str| key.starts_with("com.docker.stack.") || key.starts_with("swarmctl.");
+    let labels = labels.iter().filter(|(key, _)| !is_internal(key));
+    let labels = labels.map(|(key, value)| format!("{key}={value}"));
     vec![
         ("Image", text(&container.image)),
         ("Replicas", replicas),
