@@ -29,7 +29,7 @@ use types::{
 use crate::budget::{Budget, Guarded};
 use crate::node_fit;
 use crate::service_view::ServiceView;
-use crate::shared_networks::SharedNetworks;
+use crate::shared_networks::{SEPARATED, SharedNetworks};
 use crate::slot::age;
 use crate::spec_diff::Difference;
 
@@ -109,13 +109,13 @@ impl Enforcer {
             let is_enforced = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
             if let Some(node) = node.filter(is_enforced) {
                 for eviction in evictions(view, node, &self.recent) {
-                    budget.push(eviction.step(view, node, now));
+                    budget.push(eviction.step(view, node, EVICTED, now));
                 }
             }
         }
         for (task, node) in self.shared_networks.misplaced(view) {
             let crowded_by = Vec::new();
-            budget.push(Eviction { task, crowded_by }.step(view, node, now));
+            budget.push(Eviction { task, crowded_by }.step(view, node, SEPARATED, now));
         }
         let mut plan = budget.into_plan();
         self.planned = Guarded::by(&plan);
@@ -303,7 +303,7 @@ fn take_generic(left: &mut Vec<GenericResource>, unit: &GenericResource) -> bool
 }
 
 impl Eviction<'_> {
-    fn step(&self, view: &State, node: &Node, now: Timestamp) -> Step {
+    fn step(&self, view: &State, node: &Node, why: &str, now: Timestamp) -> Step {
         let task = self.task;
         debug_assert!(
             !task.is_unmanaged(),
@@ -315,7 +315,7 @@ impl Eviction<'_> {
         let crowded_by = self.crowded_by.iter().map(|t| Guard::task(t));
         let status = TaskStatus {
             timestamp: now,
-            err: EVICTED.into(),
+            err: why.into(),
             ..task.status.clone()
         };
         let report = Action::Report {

@@ -75,7 +75,9 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
         other => other,
     };
     let allowed = match condition {
-        RestartCondition::None => false,
+        RestartCondition::None => {
+            crate::shared_networks::was_interrupted(task) && !ended_by_itself(task)
+        }
         RestartCondition::OnFailure => !task.status.has_finished(),
         RestartCondition::Any => true,
     };

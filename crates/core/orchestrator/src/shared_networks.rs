@@ -18,6 +18,9 @@ use types::{Node, NodeId, Task, TaskId, TaskReason};
 use crate::enforcer::eligibility_changed;
 use crate::node_fit::constraints_hold;
 
+/// The error of an evicted task while it stops.
+pub(crate) const SEPARATED: &str = "it follows a service that shares its network namespace";
+
 /// The tasks that have a role in a shared network namespace, and are meant to run.
 #[derive(Debug, Default)]
 pub(crate) struct SharedNetworks {
@@ -27,6 +30,15 @@ pub(crate) struct SharedNetworks {
 
 fn takes_part(task: &Task) -> bool {
     task.is_runnable() && task.service_id.is_some() && Role::of(&task.service_spec).is_some()
+}
+
+/// Whether a member was stopped for the sake of its owner. It is replaced under any restart policy,
+/// because Docker Compose creates it again too. A job is not, because it must not run twice.
+pub(crate) fn was_interrupted(task: &Task) -> bool {
+    let spec = &task.service_spec;
+    let is_stopped =
+        task.eviction.is_some() || task.status.reason() == Some(TaskReason::Interrupted);
+    is_stopped && !spec.mode.is_job() && shared_network::joined(spec).is_some()
 }
 
 impl SharedNetworks {
