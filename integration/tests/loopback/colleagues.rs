@@ -20,8 +20,13 @@ services:
     ports: ["8080:80"]
     volumes: ["data:/data"]
     secrets: [key]
-    x-routes: ["shop.example.com:80", "www.example.com:80"]
     deploy: {update_config: {monitor: 1ms}}
+  # Simulated nodes run no task with a route.
+  site:
+    image: nginx
+    environment: {VERSION: "${VERSION:-1}"}
+    x-routes: ["shop.example.com:80", "www.example.com:80"]
+    deploy: {replicas: 0, update_config: {monitor: 1ms}}
 volumes: {data: {}}
 secrets: {key: {content: word}}
 "#;
@@ -53,7 +58,7 @@ impl Office {
             address: reserved.local_addr()?,
             _reserved: reserved,
         };
-        office.admin("swarmctl compose -p shop up -d")?.ok()?;
+        office.admin("swarmctl compose -p shop up -d --wait-timeout 40")?.ok()?;
         Ok(office)
     }
 
