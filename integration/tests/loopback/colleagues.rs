@@ -58,7 +58,9 @@ impl Office {
             address: reserved.local_addr()?,
             _reserved: reserved,
         };
-        office.admin("swarmctl compose -p shop up -d --wait-timeout 40")?.ok()?;
+        office
+            .admin("swarmctl compose -p shop up -d --wait-timeout 40")?
+            .ok()?;
         Ok(office)
     }
 

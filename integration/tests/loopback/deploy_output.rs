@@ -12,18 +12,19 @@ use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 
 const PROJECT: &str = r#"
-x-quick: &quick {image: none, deploy: {update_config: {monitor: 2s}}}
+x-quick: &quick {image: none, network_mode: host, deploy: {update_config: {monitor: 2s}}}
 services:
   db: {<<: *quick, command: [sleep, "600"], environment: [A=$UNSET]}
   migrate:
     image: none
+    network_mode: host
     command: [sh, -c, 'MIGRATE']
     depends_on: {db: {condition: service_started}}
   web:
     <<: *quick
     command: [sh, -c, 'WEB']
-    x-routes: ["shop.example.com/app:8000"]
     depends_on: {migrate: {condition: service_completed_successfully}}
+  site: {<<: *quick, scale: 0, x-routes: ["shop.example.com/app:8000"]}
 "#;
 
 const WORKS: &str = "exec sleep 600";
@@ -47,7 +48,9 @@ impl Shop {
         let text = PROJECT.replace("MIGRATE", migrate).replace("WEB", web);
         std::fs::write(&path, text)?;
         let path = path.display();
-        Ok(format!("compose -p shop -f {path} up -d --pull never"))
+        Ok(format!(
+            "compose -p shop -f {path} up -d --pull never --wait-timeout 50"
+        ))
     }
 
     fn piped(&self, migrate: &str, web: &str) -> Result<Output> {
@@ -79,8 +82,7 @@ impl Shop {
 
 /// Returns what was written after the live view was erased for the last time.
 fn settled(written: &str) -> &str {
-    let erased = written.rsplit("\x1b[2K").next().unwrap_or_default();
-    erased.rsplit("A ✔").next().unwrap_or_default()
+    written.rsplit("\x1b[2K").next().unwrap_or_default()
 }
 
 #[test]
@@ -88,17 +90,16 @@ fn a_log_has_short_lines_and_ends_with_the_urls_the_warnings_and_the_release() -
     let shop = Shop::new()?;
     let first = shop.piped("sleep 2", WORKS)?;
     let log = first.err.clone();
-    let created =
-        "created service shop_db\ncreated service shop_migrate\ncreated service shop_web\n";
-    assert!(first.ok()?.ends_with(created));
+    let created = ["db", "migrate", "web", "site"].map(|s| format!("created service shop_{s}\n"));
+    assert_eq!(first.ok()?, created.concat());
     let progress: Vec<_> = log.lines().filter(|l| l.starts_with("shop_")).collect();
-    assert!(progress.len() <= 15, "{log}");
+    assert!(progress.len() <= 18, "{log}");
     assert!(progress.iter().all(|line| line.len() < 60), "{log}");
     let mut rest = log.as_str();
     for part in [
         "shop_web: waiting for migrate\n",
         "shop_web: converged, 1/1 running\n",
-        "\n  https://shop.example.com/app  web (the ingress is disabled)\n",
+        "\n  https://shop.example.com/app  site (the ingress is disabled)\n",
         "\nWarnings:\n  - not set, and taken as empty: UNSET\n",
         "\nRelease 1 of shop is running (",
     ] {
@@ -144,8 +145,8 @@ fn a_terminal_gets_one_line_for_each_service_and_no_escape_sequence_of_a_task() 
     assert_has(&written, " · web      waiting    for migrate");
     assert_has(
         settled(&written),
-        " db       created  1/1 running\n ✔ migrate  created  1/1 completed\n \
-         ✔ web      created  1/1 running\n\n  https://shop.example.com/app  web",
+        " ✔ db       created  1/1 running\n ✔ migrate  created  1/1 completed\n \
+         ✔ web      created  1/1 running\n ✔ site     created  0/0 running\n\n  https://",
     );
     assert!(!written.contains("created service"), "{written}");
     assert_eq!(written.matches("UNSET").count(), 1, "{written}");

@@ -24,6 +24,7 @@ use types::options::DependencyCondition;
 
 use self::observer::Observer;
 use self::row::Row;
+pub(crate) use self::row::undone_cause;
 use self::screen::Screen;
 use crate::plan::Plan;
 
@@ -113,6 +114,10 @@ impl Report {
         if !is_interrupted && (is_shown || outcome.is_err()) {
             let _stale = timeout(LOOKUP_TIMEOUT, Box::pin(observer.refresh())).await;
         }
+        let failures = match &outcome {
+            Err(error) if !is_interrupted => Box::pin(observer.failures(&error.to_string())).await,
+            _ => Vec::new(),
+        };
         screen.close(&observer.final_statuses(outcome.is_ok()));
         match &outcome {
             Ok(release) if is_shown => {
@@ -125,12 +130,9 @@ impl Report {
                 screen.conclusion(&format!("Release {release} of {stack} has started."));
             }
             Ok(_) => {}
-            Err(_) if is_interrupted => screen.warnings(),
-            Err(error) => {
+            Err(_) => {
                 screen.warnings();
-                for failure in Box::pin(observer.failures(&error.to_string())).await {
-                    screen.failure(&failure);
-                }
+                failures.iter().for_each(|failure| screen.failure(failure));
             }
         }
         outcome.map(drop)

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::list;
 use crate::out::human;
 
-/// Returns the IDs of the ended tasks whose slot has run a later task.
+/// Returns the IDs of the ended tasks that have a successor which has run.
 pub(super) async fn tasks(client: &Client, service_ids: &[String]) -> Result<BTreeSet<String>> {
     let filters = api::list_tasks_request::Filters {
         service_ids: service_ids.to_vec(),
@@ -20,31 +20,74 @@ pub(super) async fn tasks(client: &Client, service_ids: &[String]) -> Result<BTr
 }
 
 fn among(all: &[Task]) -> BTreeSet<String> {
-    let state = |task: &Task| task.status.as_ref().map(api::TaskStatus::state);
-    let created = |task: &Task| {
-        let meta = task.meta.as_ref();
-        human::to_timestamp(meta.and_then(|meta| meta.created_at.as_ref()))
+    let state = |task: &Task| (task.status.as_ref()).map_or(TaskState::New, api::TaskStatus::state);
+    // A running task outranks a later one that a rollback has stopped.
+    let rank = |task: &Task| {
+        let created = task.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
+        match task.job_iteration {
+            Some(run) => (false, run.index, None),
+            None => (
+                state(task) == TaskState::Running,
+                0,
+                Some(human::to_timestamp(created)),
+            ),
+        }
     };
-    // All tasks of a global service have slot 0.
-    let slot = |task: &Task| {
+    // The run of a job replaces all tasks of earlier runs. A global service has a task per node.
+    let place = |task: &Task| {
         let node = (task.slot == 0).then(|| task.node_id.clone());
-        (task.service_id.clone(), task.slot, node)
+        let slot = task.job_iteration.is_none().then_some((task.slot, node));
+        (task.service_id.clone(), slot)
     };
     let mut latest = BTreeMap::new();
-    let has_run =
-        |task: &&Task| (Some(TaskState::Starting)..=Some(TaskState::Failed)).contains(&state(task));
+    let has_run = |task: &&Task| (TaskState::Starting..=TaskState::Failed).contains(&state(task));
     for task in all.iter().filter(has_run) {
-        let known = latest.entry(slot(task)).or_insert(created(task));
-        *known = created(task).max(*known);
+        let known = latest.entry(place(task)).or_insert(rank(task));
+        *known = rank(task).max(*known);
     }
     let is_replaced = |task: &&Task| {
-        state(task) > Some(TaskState::Running)
-            && latest
-                .get(&slot(task))
-                .is_some_and(|at| *at > created(task))
+        state(task) > TaskState::Running
+            && latest.get(&place(task)).is_some_and(|at| *at > rank(task))
     };
-    all.iter()
-        .filter(is_replaced)
-        .map(|t| t.id.clone())
-        .collect()
+    let replaced = all.iter().filter(is_replaced);
+    replaced.map(|task| task.id.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the replaced ones of some tasks, which are named by their order of creation.
+    fn replaced(tasks: &[(u64, &str, Option<u64>, TaskState)]) -> String {
+        let task = |(seconds, &(slot, node, run, state)): (i64, &(u64, &str, _, TaskState))| Task {
+            id: seconds.to_string(),
+            slot,
+            node_id: node.into(),
+            job_iteration: Option::map(run, |index| api::Version { index }),
+            meta: Some(api::Meta {
+                created_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
+                ..<_>::default()
+            }),
+            status: Some(api::TaskStatus {
+                state: state.into(),
+                ..<_>::default()
+            }),
+            ..<_>::default()
+        };
+        let all: Vec<_> = (1..).zip(tasks).map(task).collect();
+        among(&all).into_iter().collect()
+    }
+
+    #[test]
+    fn only_the_latest_output_of_a_slot_or_a_job_is_kept() {
+        use TaskState::{Complete, Failed, Ready, Running, Shutdown};
+        let crashes = [Failed, Failed, Ready].map(|state| (1, "a", None, state));
+        assert_eq!(replaced(&crashes), "1");
+        let undone = [Running, Shutdown].map(|state| (1, "a", None, state));
+        assert_eq!(replaced(&undone), "2");
+        let global = [(0, "a", None, Failed), (0, "b", None, Running)];
+        assert_eq!(replaced(&global), "");
+        let job = [("a", 1), ("b", 2), ("c", 2)].map(|(node, run)| (0, node, Some(run), Complete));
+        assert_eq!(replaced(&job), "1");
+    }
 }

@@ -185,7 +185,7 @@ async fn failure(client: &Client, release: &Release) -> String {
     for service in release.services.iter().filter(|s| !s.error.is_empty()) {
         let why = match service.state() {
             ReleaseServiceState::Failed if !is_rejected(service) => advised(client, service).await,
-            _ => service.error.clone(),
+            _ => crate::report::undone_cause(&service.error),
         };
         causes.push(format!("service {}: {why}", service.name));
     }

@@ -170,6 +170,14 @@ impl Row {
         !self.is_changed() || self.has_rolled || has_lasted
     }
 
+    /// Returns whether the services that depend on this one still have to wait for it.
+    fn is_open(&self, now: Duration) -> bool {
+        let is_kept = self.planned == Some(Action::Keep);
+        self.progress.as_ref().map_or(!is_kept, |progress| {
+            !((is_kept || self.is_changed()) && progress.converged && self.is_stable(progress, now))
+        })
+    }
+
     fn counts(&self, progress: &ServiceProgress) -> String {
         let desired = progress.tasks_desired;
         match progress.phase() {
@@ -198,12 +206,7 @@ impl Row {
         match &self.progress {
             Some(progress) if self.is_changed() || !is_due => self.reported(progress, all, now),
             _ => {
-                let is_open = |row: &&Self| {
-                    let is_done = |p: &ServiceProgress| p.converged && row.is_stable(p, now);
-                    let is_sent = row.is_changed() || row.planned == Some(Action::Keep);
-                    self.awaits.contains(&row.name)
-                        && !(is_sent && row.progress.as_ref().is_some_and(is_done))
-                };
+                let is_open = |row: &&Self| self.awaits.contains(&row.name) && row.is_open(now);
                 let open: Vec<_> = all.iter().filter(is_open).map(|r| &r.short[..]).collect();
                 let detail = match open.is_empty() {
                     true => String::new(),
@@ -315,6 +318,16 @@ pub(super) fn cause(error: &str) -> String {
     let exit = error.strip_prefix("task: non-zero exit (");
     match exit.and_then(|rest| rest.split_once(')')) {
         Some((code, rest)) => format!("exit code {code}{rest}"),
+        None => error.to_owned(),
+    }
+}
+
+/// Rewords why an update was paused, for a service that has been rolled back since.
+pub(crate) fn undone_cause(error: &str) -> String {
+    let task = error.strip_prefix("update paused due to failure or early termination of task ");
+    let parts = task.and_then(|task| task.split_once(" (")?.1.split_once("): it is "));
+    match parts.and_then(|(name, status)| Some((name, status.split_once(": ")?.1))) {
+        Some((name, why)) => format!("task {name} failed: {}", cause(why)),
         None => error.to_owned(),
     }
 }

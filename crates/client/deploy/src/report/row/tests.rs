@@ -146,3 +146,11 @@ fn a_service_that_is_replaced_is_followed_under_its_new_id() {
     all[0].take(report(Phase::Removed, 0), SECOND);
     assert_eq!(line(&all, 0, 1), "shop_seed: starting, 1/2 running");
 }
+
+#[test]
+fn a_service_that_was_rolled_back_is_not_called_paused() {
+    let paused = "update paused due to failure or early termination of task c79f (web.2): it is \
+                  failed: task: non-zero exit (3)";
+    assert_eq!(undone_cause(paused), "task web.2 failed: exit code 3");
+    assert_eq!(undone_cause("no progress"), "no progress");
+}
