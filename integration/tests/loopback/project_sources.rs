@@ -78,9 +78,12 @@ fn a_large_source_is_encrypted_on_the_managers_for_as_long_as_it_is_needed() -> 
     assert!(stored.len() > 1 << 20 && !stored.windows(SECRET.len()).any(|part| part == SECRET));
     assert_eq!(deploy(1)?, "unchanged service shop_web\n");
 
-    // The previous version stays for a rollback.
-    for version in [2, 3] {
-        assert_has(deploy(version)?, "updated service shop_web");
+    // A version stays for as long as a kept release or the previous spec has it.
+    assert_has(deploy(2)?, "updated service shop_web");
+    assert_has(deploy(3)?, "updated service shop_web");
+    blobs(&cluster, 1, 3)?;
+    for _ in 3..=types::release::RELEASES_KEPT {
+        compose(&cluster, "up -d --pull never --force-recreate")?.ok()?;
     }
     blobs(&cluster, 1, 2)?;
     assert_eq!(deploy(2)?, "updated service shop_web\n");

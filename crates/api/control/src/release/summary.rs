@@ -80,10 +80,7 @@ fn failure(release: &Release) -> String {
 /// Says which services are not where the outcome suggests, and why.
 fn notes(release: &Release) -> Vec<String> {
     let mut notes: Vec<_> = release.members.iter().filter_map(note).collect();
-    if !matches!(
-        release.state,
-        ReleaseState::Failed | ReleaseState::Interrupted
-    ) {
+    if release.is_active() {
         return notes;
     }
     if release.state == ReleaseState::Failed && !release.message.is_empty() {
@@ -95,14 +92,19 @@ fn notes(release: &Release) -> Vec<String> {
         let names: Vec<_> = members.map(|member| member.name.as_str()).collect();
         notes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
     };
-    let changed = [
-        MemberState::Deploying,
-        MemberState::Deployed,
-        MemberState::Failed,
-    ];
-    list("changed by this release", &changed);
-    let undone = [MemberState::RollingBack, MemberState::RolledBack];
-    list("rolled back", &undone);
+    if matches!(
+        release.state,
+        ReleaseState::Failed | ReleaseState::Interrupted
+    ) {
+        let changed = [
+            MemberState::Deploying,
+            MemberState::Deployed,
+            MemberState::Failed,
+        ];
+        list("changed by this release", &changed);
+        let undone = [MemberState::RollingBack, MemberState::RolledBack];
+        list("rolled back", &undone);
+    }
     let waiting = [MemberState::Waiting];
     list("not deployed, and left as they were", &waiting);
     notes
