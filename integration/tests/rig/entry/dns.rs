@@ -245,27 +245,50 @@ fn dns_01_gives_wildcards_although_the_leader_dies_and_a_secondary_lags() -> Res
     let log = pebble_log(&cluster)?;
     let counts = ["Added order", "Issued certificate"].map(|event| log.matches(event).count());
     assert_eq!(counts, [2, 2], "{log}");
+    challenges_follow_a_cname(&cluster)?;
+    resolves(&cluster, "example.org A", &[""; 0])?;
+    assert_no_key(&cluster);
+    Ok(())
+}
 
-    // One host delegates its challenges by a CNAME, one does not, and one wants no ACME.
-    ctl(&cluster, 0, "ingress dns add example.org --credentials key")?;
+/// `inner` has a CNAME within the zone, `lab` has one from another zone, and the others have none.
+fn challenges_follow_a_cname(cluster: &Cluster) -> Result<()> {
+    ctl(cluster, 0, "ingress dns add example.org --credentials key")?;
     let routes = [
+        "*.inner.example.org",
         "*.lab.example.net",
         "*.example.net",
         "cdn.example.net,certificate=local",
     ];
-    route(&cluster, "lab", &routes)?;
+    route(cluster, "lab", &routes)?;
+    let (rig, name) = (cluster.rig()?, "lab.acme.example.org");
+    let server = format!("@{}", rig.client_address());
+    cluster.wait("a value behind the CNAME", SLOW, |_| {
+        let answer = rig.client(&["kdig", "+short", &server, name, "TXT"])?;
+        Ok(answer.contains('"').then_some(()))
+    })?;
+    is_served(cluster, 0, "a.inner.example.org")?;
+    // Pebble asks Knot, which does not follow a CNAME into another zone as a resolver would.
     shows(
-        &cluster,
+        cluster,
         0,
         "route ls",
-        "in none of the cluster's DNS zones",
+        "the CA does not find the TXT record",
     )?;
-    shows(&cluster, 0, "route ls", "local CA")?;
-    is_served(&cluster, 0, "a.lab.example.net")?;
-    resolves(&cluster, "lab.acme.example.org TXT", &[""; 0])?;
-    assert_eq!(pebble_log(&cluster)?.matches("Added order").count(), 3);
-    resolves(&cluster, "example.org A", &[""; 0])?;
-    assert_no_key(&cluster);
+    for name in [name, "inner.acme.example.org"] {
+        resolves(cluster, &format!("{name} TXT"), &[""; 0])?;
+    }
+    shows(cluster, 0, "route ls", "in none of the cluster's DNS zones")?;
+    shows(cluster, 0, "route ls", "local CA")?;
+    for host in ["*.example.net", "cdn.example.net"] {
+        let ordered = format!("ordered a certificate host={host:?}");
+        ensure!(
+            cluster
+                .nodes()
+                .iter()
+                .all(|n| !n.logged().contains(&ordered))
+        );
+    }
     Ok(())
 }
 

@@ -80,6 +80,7 @@ old A 192.0.2.80
 old AAAA 2001:db8::80
 old TXT "kept"
 *.parked CNAME parking.example.net.
+_acme-challenge.inner CNAME inner.acme
 _acme-challenge TXT "of somebody else"
 ZONE
   echo '_acme-challenge.lab CNAME lab.acme.example.org.' >>"$dir/example.net.zone"
