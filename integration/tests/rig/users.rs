@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result};
 use integration::{Role, program_or_skip};
 
-use crate::support::empty_cluster;
+use crate::support::{SOON, empty_cluster, sleepers};
 
 const PROJECT: &str = "
 services:
@@ -80,23 +80,19 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
     ci("volume backup shop_data")?;
     ci("exec shop_web mv /data/rows /data/renamed")?;
     ci("volume restore shop_data")?;
-    cluster.wait("the restored data", crate::support::SOON, |_| {
+    cluster.wait("the restored data", SOON, |_| {
         Ok(ci("exec shop_web cat /data/rows")
             .ok()
             .filter(|rows| rows == "seeded\n"))
     })?;
     ci("backup verify shop_data")?;
-    let kept = cluster.wait(
-        "the previous data to be listed",
-        crate::support::SOON,
-        |_| {
-            let all = root("volume ls -q")?;
-            Ok(all
-                .lines()
-                .find(|name| name.contains(".before-"))
-                .map(str::to_owned))
-        },
-    )?;
+    let kept = cluster.wait("the previous data to be listed", SOON, |_| {
+        let all = root("volume ls -q")?;
+        Ok(all
+            .lines()
+            .find(|name| name.contains(".before-"))
+            .map(str::to_owned))
+    })?;
     ci(&format!("volume rm {kept}"))?;
     ci("volume restore shop_data --as other 2>&1 | grep 'does not belong'")?;
     ci("compose down --volumes")?;
@@ -213,4 +209,37 @@ fn the_pipeline_of_the_manual_builds_and_deploys_after_one_command() -> Result<(
     let log = run(&token, &format!("! ({script}) 2>&1"))?;
     assert!(log.contains("exit code 3\n  | no such module\n"), "{log}");
     Ok(())
+}
+
+#[test]
+#[ignore = "soak: fills the buffers between a container and a client"]
+fn a_removed_user_loses_a_command_whose_output_nobody_reads() -> Result<()> {
+    let Some(mut cluster) = empty_cluster(1)? else {
+        return Ok(());
+    };
+    cluster.form_with(1, 0, &["--api", "tcp://0.0.0.0:2376"])?;
+    sleepers(&cluster, 0, "app", 1)?;
+    cluster.ctl_ok(0, &["user", "add", "boss", "--role", "admin"])?;
+    let token = cluster.dir().join("token");
+    fs::write(&token, cluster.ctl_ok(0, &["user", "token", "boss"])?)?;
+    let script = format!(
+        "(SWARMCTL_TOKEN_FILE={} {} --host https://127.0.0.1 exec app yes | sleep 900) \
+         </dev/null >/dev/null 2>&1 &",
+        token.display(),
+        cluster.ctl_command(0, &[]).get_program().display(),
+    );
+    cluster.rig()?.on(1, &["sh", "-c", &script])?;
+    let holds = |what: &str, script: &str| {
+        cluster.wait(what, 3 * SOON, |cluster| {
+            let line = ["exec", "app", "sh", "-c", script];
+            cluster.ctl_ok(0, &line).map(|_| Some(()))
+        })
+    };
+    holds(
+        "the command to stall",
+        r#"io=/proc/$(pidof yes)/io && a=$(grep wchar $io) && [ "$a" != "wchar: 0" ] &&
+           sleep 5 && [ "$a" = "$(grep wchar $io)" ]"#,
+    )?;
+    cluster.ctl_ok(0, &["user", "rm", "boss"])?;
+    holds("the command to end", "! pidof yes")
 }

@@ -48,6 +48,9 @@ const DEPOSED_MS: u64 = 2_000;
 /// How often a user's open calls are authorized again, because the credential may have expired.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
 
+/// The call that runs a command for as long as its request is open.
+const EXEC: &str = "/swarm.v1.Exec/Run";
+
 /// The authenticated caller. It is stored in the extensions of every authorized request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
@@ -93,6 +96,7 @@ struct CallInfo {
 }
 
 /// An authorized call.
+#[derive(Clone)]
 struct AuthorizedCall {
     call_info: CallInfo,
     decision: Decision,
@@ -240,6 +244,12 @@ where
     let caller = admitted.caller();
     let is_revocable = !matches!(caller.kind, CallerKind::Anonymous | CallerKind::LocalSocket);
     request.extensions_mut().insert(caller);
+    // A response is interrupted only while it is read. A caller who stops reading must not keep a
+    // command and its input, so the request ends too.
+    if is_revocable && admitted.decision.row.method == EXEC {
+        let interrupt = Box::pin(access_revoked(shared.clone(), admitted.clone()));
+        request = request.map(|body| Body::new(InterruptibleBody::access_revoked(body, interrupt)));
+    }
     let serve = admitted.decision.row.serve;
     let leader = serve.is_by_leader().then(|| shared.view.leader());
     let answered = on_behalf_of(admitted.call_info.call().login(), inner.call(request));

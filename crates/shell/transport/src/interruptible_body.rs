@@ -1,4 +1,4 @@
-//! A response body that can be ended early with a status: when the leader is deposed or lost, or
+//! A body that can be ended early with a status: when the leader is deposed or lost, or
 //! when the caller loses access.
 //!
 //! Otherwise a stream from a dead leader would hang until its connection times out, and a demoted
@@ -44,7 +44,7 @@ impl InterruptibleBody {
         }
     }
 
-    /// Wraps a response that ends at once, without further frames, when the caller loses access.
+    /// Wraps a body that ends at once, without further frames, when the caller loses access.
     pub(crate) fn access_revoked(inner: Body, interrupt: Interrupt) -> Self {
         Self {
             inner,
