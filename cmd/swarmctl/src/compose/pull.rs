@@ -4,6 +4,7 @@
 use clap::Args;
 use compose::{Host, Pull, Service};
 use manager_client::pin;
+use wire::api::ServiceSpec;
 
 use super::{ProjectArgs, report};
 use crate::client::Client;
@@ -63,7 +64,7 @@ pub(super) async fn run(
     for service in &stack.services {
         let (name, image) = (&service.name, &service.image);
         let before = deployed.iter().find(|before| before.name() == name);
-        let before = image_of(before.and_then(|before| before.spec.as_ref()));
+        let before = before.and_then(|before| before.spec.as_ref());
         let text = match Box::pin(look_up(client, service, before, args)).await {
             Ok(Found::Skipped(why)) => format!("skipped, because {why}"),
             Ok(Found::Current) => "is up to date".to_owned(),
@@ -93,11 +94,11 @@ pub(super) async fn run(
 async fn look_up(
     client: &Client,
     service: &Service,
-    before: &str,
+    before: Option<&ServiceSpec>,
     args: &PullArgs,
 ) -> Result<Found> {
     let (image, build) = (&service.image, service.build.as_ref());
-    let is_deployed = before == image || pin::is_pinned(before, image);
+    let is_deployed = before.is_some_and(|before| deploy::names_same_image(before, &service.spec));
     if build.is_some_and(|build| args.ignore_buildable || build.is_always || !build.has_image) {
         return Ok(Found::Skipped("it is built"));
     } else if service.pull == Some(Pull::Never) {
@@ -109,7 +110,7 @@ async fn look_up(
     }
     let newest = pin::in_registry(client, image, args.with_registry_auth).await?;
     Ok(
-        match is_deployed && !newest.is_empty() && newest != before {
+        match is_deployed && !newest.is_empty() && newest != image_of(before) {
             true => Found::Newer,
             false => Found::Current,
         },

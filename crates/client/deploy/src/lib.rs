@@ -31,6 +31,7 @@ pub use diff::spec_changes;
 pub use image_volumes::require_named_volumes;
 pub use one_off::{OneOffOptions, one_offs};
 pub use plan::{Options, Plan};
+pub use preserve::names_same_image;
 pub use remove::{remove, remove_in_order, services, stop_order};
 pub use report::{Report, Subject};
 pub use take_over::TakeOver;

@@ -123,7 +123,7 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
 }
 
 /// Whether the files of two deploys name the same image for the same platform.
-pub(crate) fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool {
+pub fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool {
     let named = |spec: &ServiceSpec| {
         let labels = &spec.annotations.as_ref()?.labels;
         let image = labels.get(IMAGE_LABEL)?.trim_end_matches(":latest");
