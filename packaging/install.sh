@@ -76,7 +76,7 @@ unpack() {
     tar -C "$work" --strip-components=1 --no-same-owner -xzf "$work/$archive"
     version=$("$work/usr/bin/swarmctl" --version) ||
         die "the programs do not run on this machine; nothing was installed" \
-            "they need glibc 2.17 or newer, and a TMPDIR that allows execution"
+            "they need glibc 2.28 or newer, and a TMPDIR that allows execution"
 }
 
 # Replaces a file in one step, so that a running program and an interrupted script do no harm.

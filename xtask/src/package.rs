@@ -10,8 +10,8 @@ use crate::workspace::{cargo, root, stdout_of};
 const USAGE: &str = "usage: cargo xtask package [--programs DIR] [--profile dist|release] \
                      [--out DIR] [--format deb|rpm|tar]";
 
-/// The oldest glibc that Rust's standard library supports.
-const GLIBC: &str = "2.17";
+/// The glibc of the oldest distributions that are still maintained, such as RHEL 8.
+const GLIBC: &str = "2.28";
 
 /// Builds the packages. With `--programs`, it packages programs that are already built.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
