@@ -76,11 +76,14 @@ fn image_of(spec: &ServiceSpec) -> &str {
     spec.task.container().map_or("", |c| &c.image)
 }
 
-/// Returns whether two specs are equal apart from their logins and forced updates.
+/// Returns whether two specs are equal apart from their logins, forced updates and the routes that
+/// the leader derives from Traefik's labels.
 pub fn is_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let essence = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
         spec.task.force_update = 0;
+        let routes = &mut spec.options.routes;
+        routes.retain(|_, route| route.router.is_none());
         if let Some(container) = spec.task.container_mut() {
             container.pull_options = None;
         }
