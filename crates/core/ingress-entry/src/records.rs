@@ -112,11 +112,14 @@ pub fn zone_problem(state: &State, zone: &Zone) -> Option<String> {
         return Some(zone.problem.clone());
     }
     let ingress = state.enabled_ingress().filter(|_| zone.is_managed())?;
-    let mut nodes = state.nodes().iter();
-    let has_address = nodes.any(|node| {
-        eligibility::check(state, node).is_ok() && !eligibility::public_addresses(node).is_empty()
-    });
-    if !has_address {
+    let nodes = state.nodes().iter();
+    let mut working = nodes
+        .filter(|node| eligibility::check(state, node).is_ok())
+        .peekable();
+    if working.peek().is_none() {
+        return Some("no entry node works, so the records stay as they are".to_owned());
+    }
+    if working.all(|node| eligibility::public_addresses(node).is_empty()) {
         return Some(format!(
             "no working entry node has a public address, so the records stay as they are; a node \
              behind NAT needs the label {}",

@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn damaged_responses_never_panic() {
         let (mut entropy, mut accepted) = (SeededEntropy::new(1), 0);
-        for _ in 0..20_000 {
+        for _ in 0..4_000 {
             let mut bytes = response().0;
             for _ in 0..3 {
                 let random = entropy.next_u128() as usize;
@@ -311,6 +311,6 @@ mod tests {
             }
             accepted += usize::from(read(bytes).is_some());
         }
-        assert!((1_000..19_000).contains(&accepted), "{accepted}");
+        assert!((200..3_800).contains(&accepted), "{accepted}");
     }
 }

@@ -243,7 +243,7 @@ fn the_records_stay_when_no_node_works_and_follow_the_first_that_returns() {
         (1, ips(&[1, 2, 3]))
     );
     let problem = zone_problem(&world.state, world.stored_zone());
-    assert!(problem.unwrap().starts_with("no working entry node"));
+    assert!(problem.unwrap().starts_with("no entry node works"));
     world.set(3, NodeState::Ready);
     world.wait(0);
     assert_eq!(world.published(), ips(&[3]));
