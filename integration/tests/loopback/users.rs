@@ -30,7 +30,8 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new() -> Result<Self> {
         let mut cluster = Cluster::loopback("sim")?;
-        cluster.form(1, 0)?;
+        let first_audit = format!("--audit-log={}/first-audit", cluster.dir().display());
+        cluster.form_with(1, 0, &[&first_audit])?;
         let port = reserve_port()?;
         let address = port.local_addr()?.to_string();
         let audit = cluster.dir().join("audit").display().to_string();

@@ -142,23 +142,20 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
 
     console.log_in("ci")?;
     assert_has(console.post("ci", "/node/drain", "")?, " 403");
-    // Either manager may have served a request. The first logs refusals to standard error.
+    // Either manager may have served a request.
     let reasons = [
         "link has been used",
         "wrong host or origin",
         "role deployer may not",
     ];
-    site.cluster.wait(
-        "the refusals to be logged",
-        crate::support::SOON,
-        |cluster| {
-            let audit = site.ok("cat audit")? + &cluster.node(0).logged();
+    site.cluster
+        .wait("the refusals to be logged", crate::support::SOON, |_| {
+            let audit = site.ok("cat first-audit audit")?;
             Ok(reasons
                 .iter()
                 .all(|reason| audit.contains(reason))
                 .then_some(()))
-        },
-    )?;
+        })?;
     site.ok("root console unpublish; ! root user ls | grep session")?;
     site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
 }
@@ -167,7 +164,7 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
 fn deploy_twice(site: &Site) -> Result<()> {
     site.ok("root user token ci > ci.token; root stack grant shop --port 8080")?;
     site.eventually("as ci compose -p shop up -d")?;
-    site.ok("sed -i 's/PASSWORD: canary/PASSWORD: other/' compose.yaml")?;
+    site.ok("sed -i 's/PASSWORD: canary/PASSWORD: second-canary/' compose.yaml")?;
     site.ok("as ci compose -p shop up -d").map(drop)
 }
 
@@ -178,15 +175,8 @@ fn running_task(site: &Site, service: &str) -> Result<String> {
 
 #[test]
 fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> Result<()> {
-    let mut console = Published::new()?;
-    // Either manager may serve a request, so both need an audit log.
-    let cluster = &mut console.site.cluster;
-    let flag = format!("--audit-log={}/audit0", cluster.dir().display());
-    cluster.stop(0)?;
-    cluster.node_mut(0).flags.push(flag);
-    cluster.resume(0)?;
+    let console = Published::new()?;
     let site = &console.site;
-    site.eventually("root route ls | grep -E 'console +2'")?;
     deploy_twice(site)?;
     console.log_in("ci")?;
     console.log_in("eye")?;
@@ -206,24 +196,22 @@ fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> 
     assert_has(shell("ci", "other", URL)?, "does not belong");
     assert_has(shell("ci", "shop_web", URL)?, "HTTP/1.1 101");
 
-    // A viewer sees what has changed, but no value.
     for path in ["/release?id=shop&number=2", "/service?id=shop_web"] {
+        assert_has(console.get("ci", path)?, "second-canary");
         let page = console.get("eye", path)?;
-        assert!(
-            page.contains("PASSWORD") && !page.contains("canary"),
-            "{page}"
-        );
+        assert!(page.ends_with(" 200") && !page.contains("canary"), "{page}");
     }
     let roll_back = |form| console.post("ci", "/stack/rollback", form);
     assert_has(roll_back("id=shop&number=1&newest=1")?, "since you opened");
     assert_has(roll_back("id=shop&number=9&newest=2")?, "release 9");
     assert_has(roll_back("id=shop&number=1&newest=2")?, "number=3");
-    site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep canary")?;
+    site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep PASSWORD=canary")?;
     let restore = |form| console.post("ci", "/volume/restore", form);
     assert_has(restore("id=shop_data&slot=0")?, "choose a snapshot");
     assert_has(restore("id=other&slot=0&snapshot=1234")?, " 403");
 
-    let audit = site.ok("cat audit audit0")?;
+    // Either manager may have served a request.
+    let audit = site.ok("cat first-audit audit")?;
     for call in ["Exec/Run", "Releases/Rollback", "Backups/Start"] {
         let is_entry = |line: &str| line.contains("user:ci") && line.contains(call);
         assert!(audit.lines().any(is_entry), "{call}: {audit}");
@@ -311,7 +299,7 @@ fn a_login_outlasts_a_manager_and_shows_the_loss_of_the_quorum() -> Result<()> {
     let overview = console.curl("boss", "/ | grep 'No quorum'");
     console.site.eventually(&overview)?;
     assert_has(console.get("boss", "/services")?, "other");
-    // Only the second manager has an audit log, and nobody else is left.
+    // Only the second manager is left.
     let form = "id=none&version=1";
     assert_has(console.post("boss", "/service/promote", form)?, " 503");
     console

@@ -120,7 +120,7 @@ pub(crate) fn differences(
             Cell::styled("value added wide", &one.new),
         ]
     };
-    let empty = ("No setting differs.", "");
+    let empty = ("No setting that you may read differs.", "");
     Part::Table(Table::new(
         head,
         compared.differences.iter().map(row),
