@@ -11,8 +11,9 @@ impl World {
     pub(crate) fn mark_change(&mut self, change: &Change) {
         match change {
             Change::HostCertificate(diff) => {
-                let is_issued = diff.new.as_ref().is_some_and(|row| row.issued.is_some());
-                self.mark_if(is_issued, "certificate of a host stored");
+                let rows = [&diff.old, &diff.new];
+                let [old, new] = rows.map(|row| row.as_ref()?.issued.as_ref().map(|i| i.at));
+                self.mark_if(new.is_some() && new != old, "certificate of a host stored");
             }
             Change::Task(diff) => {
                 let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
