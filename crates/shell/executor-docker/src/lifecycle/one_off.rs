@@ -87,7 +87,13 @@ impl Lifecycle {
             .append_pair("stdin", if has_input { "1" } else { "0" })
             .append_pair("detachKeys", exec::DETACH_KEYS)
             .finish();
-        let headers = [("Connection", "Upgrade"), ("Upgrade", "tcp")];
+        // The engine does not read the body. Without a length, it would be chunked, and the last
+        // chunk could arrive after the upgrade, as input of the process.
+        let headers = [
+            ("Connection", "Upgrade"),
+            ("Upgrade", "tcp"),
+            ("Content-Length", "0"),
+        ];
         let request = EngineRequest {
             method: "POST".to_owned(),
             operation: "attach".to_owned(),
