@@ -190,10 +190,16 @@ pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     Some(explainer.finish())
 }
 
-/// Why a node could not run a task even if it had the task's volumes.
+/// Why a node could not run a task even if it had the task's volumes, and the owner of its network
+/// namespace, which follows those volumes.
 pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String> {
     let mut explainer = Explainer::new(view, task, Timestamp::ZERO);
     explainer.binding = Ok(volume_claims::Binding::default());
+    if volume_claims::single_namespace(view, &task.service_spec).is_some() {
+        let written = &task.service_spec.options.affinities;
+        explainer.reqs.affinities.clone_from(written);
+        explainer.constraints = filter::parse_constraints(&explainer.reqs);
+    }
     explainer.evaluate(node);
     explainer.nearest.map(|(_, nearest)| nearest.example.detail)
 }

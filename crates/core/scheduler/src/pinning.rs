@@ -1,7 +1,7 @@
 //! The nodes that a task's volumes pin it to, and the related pending reasons.
 
 use cluster_state::State;
-use types::{NodeId, Task};
+use types::{Availability, NodeId, NodeState, Task};
 use volume_claims::{Binding, Group, RequiredNodes, VolumeConflict};
 
 use crate::filter::Filter;
@@ -24,11 +24,22 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
         let mut narrowed = binding.clone();
         if crate::groups::restrict(view, task, &group, &mut narrowed).is_ok()
             && narrowed.common.as_ref().is_none_or(|all| !all.is_empty())
+            && (view.pins_volumes() || is_within_reach(view, &narrowed))
         {
             binding = narrowed;
         }
     }
     Ok(binding)
+}
+
+/// Whether a task with this binding need not wait for a node that is down or closed.
+fn is_within_reach(view: &State, binding: &Binding) -> bool {
+    binding.required.as_ref().is_none_or(|required| {
+        let mut nodes = required.nodes.iter().filter_map(|id| view.nodes().get(*id));
+        nodes.any(|node| {
+            node.status.state != NodeState::Down && node.spec.availability == Availability::Active
+        })
+    })
 }
 
 /// Formats the pending reason of a task whose volumes conflict.

@@ -138,7 +138,7 @@ impl Groups {
 }
 
 /// Returns the owner of a spec's network namespace, unless every node has such a namespace.
-fn single_namespace<'a>(view: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
+pub fn single_namespace<'a>(view: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
     let name = shared_network::namespace(spec).filter(|_| !spec.mode.is_global())?;
     let mut owners = view.services().by_name(name);
     (!owners.any(|owner| owner.spec.mode.is_global())).then_some(name)

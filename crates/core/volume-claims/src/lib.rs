@@ -37,7 +37,7 @@ pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,
     pinned_generation, record_updates, start_obstacle,
 };
-pub use groups::{Group, Groups};
+pub use groups::{Group, Groups, single_namespace};
 pub use image::{has_image_volumes, may_have_claims};
 pub use keeper::ClaimKeeper;
 pub use mounts::{

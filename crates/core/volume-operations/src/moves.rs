@@ -9,7 +9,7 @@ use cluster_state::{Action, State};
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
 use volume_claims::Group;
-use volume_claims::{Data, next_generation};
+use volume_claims::{Data, next_generation, single_namespace};
 
 use crate::generations::check_current;
 use crate::history::History;
@@ -87,9 +87,22 @@ fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
     tasks.map(with_claims).collect()
 }
 
+/// Returns the tasks that need one of these claims, and those that share a network namespace with
+/// them.
 pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iterator<Item = Task> {
     let all = demands(view).into_iter();
-    all.filter_map(move |(task, needed)| (!needed.is_disjoint(claims)).then_some(task))
+    let users = all.filter_map(|(task, needed)| (!needed.is_disjoint(claims)).then_some(task));
+    let users: Vec<_> = users.collect();
+    let specs = users.iter().map(|task| &task.service_spec);
+    let shared: BTreeSet<_> = specs
+        .filter_map(|spec| single_namespace(view, spec))
+        .collect();
+    let peers = view.services().iter().filter(|service| {
+        single_namespace(view, &service.spec).is_some_and(|name| shared.contains(name))
+            && users.iter().all(|task| task.service_id != Some(service.id))
+    });
+    let peers: Vec<_> = peers.flat_map(|service| tasks_of(service)).collect();
+    users.into_iter().chain(peers)
 }
 
 /// Returns the claims on `node` that must move together with `first`: claims that the same task
