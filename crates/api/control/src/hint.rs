@@ -55,3 +55,8 @@ pub(crate) fn remove_node(state: &State, id: NodeId) -> String {
         _ => format!("`swarmctl node rm {name}`"),
     }
 }
+
+/// How to see why the tasks of a service fail after they have started.
+pub(crate) fn logs(service: &str) -> String {
+    format!("`swarmctl service logs --tail 20 {service}` shows the output of the service")
+}

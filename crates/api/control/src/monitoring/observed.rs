@@ -35,8 +35,10 @@ pub fn route(state: &State, failing: &FailingRoute) -> Option<Problem> {
     let why = Cause::from_code(cause).map_or("it answers with server errors", Cause::describe);
     let text = format!(
         "route {route} keeps failing: {} of {} requests to service {service} failed: {why}\n\
-         hint: `swarmctl service logs --tail 20 {service}` shows the output of the service",
-        failing.counts.errors, failing.counts.responses
+         hint: {}",
+        failing.counts.errors,
+        failing.counts.responses,
+        crate::hint::logs(service)
     );
     Some(problem("route-failing", true, ("route", route), &text))
 }

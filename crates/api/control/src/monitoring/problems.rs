@@ -201,7 +201,12 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     let service = tasks.service;
     let (name, mut all) = (&service.spec.annotations.name, Vec::new());
     let mut add = |kind, critical, what: String| {
-        let hint = format!("`swarmctl task explain {name}` shows the cause");
+        let explain = format!("`swarmctl task explain {name}` shows the cause");
+        let hint = match kind {
+            "crash-loop" => hint::logs(name),
+            "update-paused" => format!("{explain}, and {}", hint::logs(name)),
+            _ => explain,
+        };
         let text = format!("service {name} {what}\nhint: {hint}");
         all.push(problem(kind, critical, ("service", name), &text));
     };

@@ -1,6 +1,6 @@
 //! Restates a service's spec, given as Docker's JSON, in the keys of a compose file.
 //!
-//! A field that the tables do not name is shown under its own name, so no change is ever left out.
+//! A field that [`FIELDS`] does not name is shown under its own name, so no change is left out.
 
 use std::collections::BTreeMap;
 
@@ -107,7 +107,7 @@ const LABELS: &[(&str, &str)] = &[
 struct Place {
     path: String,
     key: String,
-    /// The key of the volume, network or file that the place is in. The tables are relative to it.
+    /// The key of the volume, network or file that the place is in. Known keys are relative to it.
     item: String,
 }
 

@@ -195,7 +195,7 @@ impl Screen {
                 for line in lines {
                     write_err(format!("{bar} {line}").trim_end());
                 }
-                write_err(&format!("{HINT}{}", failure.hint));
+                write_all(&layout::wrap(HINT, &failure.hint, self.size().1));
             }
         }
         write_err("");

@@ -54,7 +54,7 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
     };
     let (mut hint, mut buttons) = (problem.hint.clone(), Vec::new());
     // The pages of tasks and services show what that command prints.
-    if kind == "service" && hint.contains("task explain") {
+    if kind == "service" && (hint.contains("task explain") || hint.contains("service logs")) {
         let explains = |task: &&pb::TaskSummary| task.service == name && !task.error.is_empty();
         let task = snapshot.overview.tasks.iter().find(explains);
         hint = task.map(|task| task.error.clone()).unwrap_or_default();

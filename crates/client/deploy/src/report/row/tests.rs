@@ -1,3 +1,5 @@
+//! The lines of services, for sequences of progress reports.
+
 use super::super::layout::logged;
 use super::*;
 
