@@ -10,6 +10,7 @@
     cursorBlink: true,
     fontFamily: getComputedStyle(card).getPropertyValue("--mono"),
     fontSize: innerWidth < 600 ? 12 : 14,
+    minimumContrastRatio: 4.5,
     scrollback: 5000,
     theme: { background: "#0b0e14", foreground: "#d9deea" },
     // A program in the task must not offer links that open beside the console.

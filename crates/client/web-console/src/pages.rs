@@ -101,7 +101,10 @@ impl Snapshot {
     /// The graphs of CPU and memory. Those of a node end at its capacity.
     fn charts(&self, node: Option<&pb::NodeSummary>) -> Part {
         let capacity = node.map(|node| [node.nano_cpus, node.memory_bytes]);
-        let charts = crate::chart::both(&self.history, capacity.unwrap_or_default());
+        let mut charts = crate::chart::both(&self.history, capacity.unwrap_or_default());
+        if node.is_some_and(|node| node.state == "down") {
+            charts.iter_mut().for_each(|chart| chart.latest.clear());
+        }
         Part::Charts(charts)
     }
 

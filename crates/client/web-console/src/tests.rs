@@ -298,6 +298,9 @@ fn a_graph_ends_at_the_capacity_and_shows_no_stale_figure() {
     };
     assert_eq!(cpu(1).scale, ["2 cores", "1 core", "0"]);
     assert_eq!([cpu(1).latest, cpu(3).latest], ["2.01 cores", ""]);
+    let [overview, dead_node, ..] = pages(&sample("web"));
+    let has_figure = |page: Page| page.render().unwrap().contains("CPU <span>0.5 cores");
+    assert!(has_figure(overview) && !has_figure(dead_node));
 }
 
 #[test]

@@ -223,7 +223,7 @@ pub(crate) fn node(
             "heartbeat failure" | "" => "it has stopped answering the managers",
             message => message,
         };
-        let text = format!("The state of this node is {}: {why}.", node.state);
+        let text = format!("Node {} is {}: {why}.", node.name, node.state);
         parts.push(Part::Banner(node_state(node).0, text));
     }
     if let Some(plan) = plan {
