@@ -175,7 +175,7 @@ fn a_stack_that_is_not_adopted_comes_with_the_command_that_hands_it_over() -> Re
     let token = ctl(&office.cluster, line)?.ok()?;
     let later = ctl(&office.cluster, "user add bob --role deployer --stack shop")?;
     office.pipeline(&token, 2)?.refused(1)?;
-    let grant = advice("run `swarmctl stack grant {name}{flags}`").printed_in(&later.err)?;
+    let grant = advice("run `swarmctl stack grant {name} {flags}`").printed_in(&later.err)?;
     assert_eq!(later.ok()?, "bob\n");
     grant.run(&mut office.cluster, 0)?;
     office.pipeline(&token, 2)?.ok().map(drop)

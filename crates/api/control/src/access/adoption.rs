@@ -135,14 +135,14 @@ pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
     }));
     flags.extend(ports.iter().map(|port| format!(" --port {port}")));
     let mut found = Vec::new();
-    if !flags.is_empty() {
+    if let Some(flags) = flags.strip_prefix(' ') {
         let what = match unowned.is_empty() {
             true => "may not use all hosts and ports of its services",
             false => "does not own all of its services",
         };
         found.push(format!(
             "stack {name} {what}, so deployers cannot update them\n\
-             hint: to allow that, run `swarmctl stack grant {name}{flags}`"
+             hint: to allow that, run `swarmctl stack grant {name} {flags}`"
         ));
     }
     let mut granted = Stack::clone(stack);
