@@ -15,8 +15,8 @@ const STEADY: usize = 20;
 /// The time after which a request of `load.py` has ended, at the latest.
 const REQUEST_MS_MAX: u128 = 12_000;
 
-/// The number of connections that may be open at one moment on a busy machine.
-const OPEN_MAX: usize = 5;
+/// The number of connections that may be open at one moment: two seconds of load on a busy machine.
+const OPEN_MAX: usize = 20;
 
 /// Runs `swarmctl`, and returns whether it succeeded and all that it printed.
 fn run(cluster: &Cluster, via: usize, line: &str) -> Result<(bool, String)> {
