@@ -18,6 +18,7 @@ import time
 HOST, CA_FILE, ADDRESS, DIR = sys.argv[1:]
 CONTEXT = ssl.create_default_context(cafile=CA_FILE)
 REQUESTS_MAX = 6_000
+PERIOD_MS = 100
 TIMEOUT = 10
 
 
@@ -37,15 +38,20 @@ def request() -> str:
         connection.close()
 
 
-def record() -> None:
-    start = time.time_ns() // 1_000_000
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def record(start: int) -> None:
     outcome = request()
     with pathlib.Path(DIR, f"{ADDRESS}.load").open("a") as log:
-        log.write(f"{start} {time.time_ns() // 1_000_000} {outcome}\n")
+        log.write(f"{start} {now_ms()} {outcome}\n")
 
 
-for _ in range(REQUESTS_MAX):
+# Starts are logged as planned, so a gap between two of them is a request that has not ended.
+FIRST = now_ms()
+for planned in range(FIRST, FIRST + REQUESTS_MAX * PERIOD_MS, PERIOD_MS):
     if pathlib.Path(DIR, "stop").exists() or not pathlib.Path(DIR).exists():
         break
-    threading.Thread(target=record).start()
-    time.sleep(0.1)
+    time.sleep(max(0, planned - now_ms()) / 1_000)
+    threading.Thread(target=record, args=(planned,)).start()
