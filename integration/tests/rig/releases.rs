@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::Result;
 use integration::Cluster;
@@ -60,9 +59,8 @@ fn visit(cluster: &Cluster, is_over: &AtomicBool) -> Vec<String> {
             .client(&["wget", "-T", "20", "-t", "1", "-qO-", &url])
     };
     let mut pages = Vec::new();
-    while !is_over.load(Ordering::Relaxed) && pages.len() < 5_000 {
+    while !is_over.load(Ordering::Relaxed) && pages.len() < 50_000 {
         pages.push(get().unwrap_or_default().trim().to_owned());
-        std::thread::sleep(Duration::from_millis(100));
     }
     pages
 }
