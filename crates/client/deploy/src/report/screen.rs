@@ -13,7 +13,7 @@ use manager_client::out::{write_err, write_out};
 
 use super::failure::Failure;
 use super::layout::{self, style};
-use super::row::Status;
+use super::row::{Mark, Status};
 use super::summary::Address;
 
 const WARNING: &str = "warning: ";
@@ -40,8 +40,8 @@ struct State {
     was_open: bool,
     /// The live view.
     area: Option<ProgressBar>,
-    /// The last line of each service, without a terminal.
-    logged: BTreeMap<String, String>,
+    /// The lines that each service has had, without a terminal.
+    logged: BTreeMap<String, Vec<String>>,
 }
 
 impl State {
@@ -62,11 +62,18 @@ impl State {
 
     fn log(&mut self, all: &[Status]) {
         for status in all {
-            if let Some(line) = layout::logged(status)
-                && self.logged.get(&status.name) != Some(&line)
-            {
+            let Some(line) = layout::logged(status) else {
+                continue;
+            };
+            let earlier = self.logged.entry(status.name.clone()).or_default();
+            // A task that keeps failing would repeat the same two lines.
+            let is_repeated = match status.mark {
+                Mark::Busy => earlier.contains(&line),
+                _ => earlier.last() == Some(&line),
+            };
+            if !is_repeated {
                 write_err(&line);
-                self.logged.insert(status.name.clone(), line);
+                earlier.push(line);
             }
         }
     }
