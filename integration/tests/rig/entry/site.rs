@@ -15,8 +15,9 @@ const STEADY: usize = 20;
 /// The time after which a request of `load.py` has ended, at the latest.
 const REQUEST_MS_MAX: u128 = 12_000;
 
-/// The number of connections that may be open at one moment: two seconds of load on a busy machine.
-const OPEN_MAX: usize = 20;
+/// How often a move may break the open connections. A holder that has not noticed the loss of its
+/// session yet may announce the address again.
+const BREAKS_MAX: usize = 5;
 
 /// Runs `swarmctl`, and returns whether it succeeded and all that it printed.
 fn run(cluster: &Cluster, via: usize, line: &str) -> Result<(bool, String)> {
@@ -113,6 +114,20 @@ fn now_ms() -> u128 {
     now.unwrap_or_default().as_millis()
 }
 
+/// Returns the smallest number of moments such that each broken request was open at one of them.
+fn breaks(requests: &[(u128, u128, String)]) -> usize {
+    let broken = requests.iter().filter(|request| request.2 == "broken");
+    let mut spans: Vec<_> = broken.map(|request| (request.1, request.0)).collect();
+    spans.sort_unstable();
+    let (mut count, mut moment) = (0, 0);
+    for (end, start) in spans {
+        if start > moment {
+            (count, moment) = (count + 1, end);
+        }
+    }
+    count
+}
+
 /// A steady load of new connections to one address.
 pub(super) struct Visitor {
     log: std::path::PathBuf,
@@ -127,6 +142,8 @@ pub(super) struct Period {
     pub(super) unconnected: usize,
     /// Requests that failed on an open connection.
     pub(super) broken: usize,
+    /// The smallest number of moments that explains them. It does not grow on a slow machine.
+    pub(super) breaks: usize,
     /// The longest time without a response.
     pub(super) outage: Duration,
 }
@@ -194,6 +211,7 @@ impl Visitor {
         let period = Period {
             unconnected: count("unconnected"),
             broken: count("broken"),
+            breaks: breaks(&requests),
             outage: Duration::from_millis(outage.unwrap_or_default().try_into()?),
         };
         println!("{event}: {} requests, {period:?}", requests.len());
@@ -201,10 +219,10 @@ impl Visitor {
         Ok(period)
     }
 
-    /// Checks that every new connection succeeded. A move may break the few that are open.
+    /// Checks that every new connection succeeded. A move may break those that are open.
     pub(super) fn kept_connecting(&mut self, cluster: &Cluster, event: &str) -> Result<()> {
         let period = self.served(cluster, event)?;
-        let is_smooth = period.unconnected == 0 && period.broken <= OPEN_MAX;
+        let is_smooth = period.unconnected == 0 && period.breaks <= BREAKS_MAX;
         ensure!(is_smooth, "{event}: {period:?}");
         Ok(())
     }
