@@ -252,7 +252,7 @@ fn obstacle(task: &Task, waited: Duration) -> Result<String> {
             Err(CliError::Failed(format!("cannot start the command: {why}")))
         }
         _ if waited < SHOWN_AFTER => Ok(String::new()),
-        "" if state(task) == TaskState::Preparing => Ok("preparing its image and container".to_owned()),
+        "" if state(task) == TaskState::Preparing => Ok("preparing its container".to_owned()),
         _ => Ok(why.to_owned()),
     }
 }
