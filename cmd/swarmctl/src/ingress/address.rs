@@ -26,8 +26,8 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(90);
 const HOSTS_NAMED_MAX: usize = 3;
 
 /// The hint for a host that depends on one machine.
-pub(crate) const PROTECT_HOSTS: &str = "run `swarmctl ingress address add ADDRESS`, or let the cluster manage \
-                             the DNS records (`ingress dns add`)";
+pub(crate) const PROTECT_HOSTS: &str = "run `swarmctl ingress address add ADDRESS`, or let the \
+    cluster manage the DNS records (`ingress dns add`)";
 
 /// Commands for floating addresses.
 #[derive(Debug, Subcommand)]

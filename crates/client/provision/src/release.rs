@@ -1,4 +1,4 @@
-//! The archives of a release: finds the one for an architecture, verifies it and reads its programs.
+//! The archives of a release: finds the one for an architecture, verifies it and reads it.
 
 use std::collections::BTreeMap;
 use std::io::Read;

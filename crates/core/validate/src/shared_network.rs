@@ -20,8 +20,8 @@ pub(crate) fn check_role(check: &mut Check, spec: &ServiceSpec) {
                 ServiceMode::Replicated { replicas: 0..=1 } | ServiceMode::Global
             );
             if !is_single || spec.options.autoscale.is_some() {
-                let text = "a service whose network namespace is shared must have one replica or be \
-                            global, and cannot be a job";
+                let text = "a service whose network namespace is shared must have one replica or \
+                            be global, and cannot be a job";
                 fail(check, text);
             }
         }

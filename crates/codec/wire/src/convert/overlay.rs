@@ -418,6 +418,10 @@ mod tests {
             let read = network_news((&news).into()).unwrap();
             assert_eq!(read, Some(news));
         }
+    }
+
+    #[test]
+    fn an_unknown_network_update_is_skipped_and_a_damaged_one_is_refused() {
         assert_eq!(network_news(v1::NetworkNews::default()), Ok(None));
         let cut = v1::NetworkNews {
             version: 0,
