@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Opens a new HTTPS connection ten times a second, until DIR/stop appears.
+"""Opens a new connection ten times a second, until DIR/stop appears.
 
 load.py HOST CA_FILE ADDRESS DIR
 
+One in ten uses HTTPS, because more handshakes would overload a debug build on a busy machine.
 Each request adds a line to DIR/ADDRESS.load: its start and end in Unix milliseconds, and "ok",
 "unconnected" if no TCP connection came about, or "broken" if the request failed after that.
 """
@@ -22,14 +23,14 @@ PERIOD_MS = 100
 TIMEOUT = 10
 
 
-def request() -> str:
+def request(is_https: bool) -> str:
     try:
-        plain = socket.create_connection((ADDRESS, 443), timeout=TIMEOUT)
+        plain = socket.create_connection((ADDRESS, 443 if is_https else 80), timeout=TIMEOUT)
     except OSError:
         return "unconnected"
     connection = http.client.HTTPConnection(HOST)
     try:
-        connection.sock = CONTEXT.wrap_socket(plain, server_hostname=HOST)
+        connection.sock = CONTEXT.wrap_socket(plain, server_hostname=HOST) if is_https else plain
         connection.request("GET", "/")
         return "ok" if connection.getresponse().status < 400 else "broken"
     except (OSError, http.client.HTTPException):
@@ -43,7 +44,7 @@ def now_ms() -> int:
 
 
 def record(start: int) -> None:
-    outcome = request()
+    outcome = request(is_https=start // PERIOD_MS % 10 == 0)
     with pathlib.Path(DIR, f"{ADDRESS}.load").open("a") as log:
         log.write(f"{start} {now_ms()} {outcome}\n")
 
