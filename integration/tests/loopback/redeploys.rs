@@ -162,3 +162,11 @@ fn flags_that_only_docker_compose_has_name_their_alternative() -> Result<()> {
     assert_eq!(ctl(&cluster, "service ls -q")?.ok()?, "");
     Ok(())
 }
+
+#[test]
+fn a_failed_health_check_comes_with_the_way_to_turn_it_off() -> Result<()> {
+    let web = "  web: {Q, restart: 'no', labels: [sim.fail-start=its health check failed]}";
+    let failure = up(&manager()?, "shop", web, "")?.refused(1)?;
+    assert_has(failure, "`healthcheck: {disable: true}`");
+    Ok(())
+}

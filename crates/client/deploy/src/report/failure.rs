@@ -24,6 +24,9 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// How the error of a task with a failed health check begins.
 const UNHEALTHY: &str = "its health check failed";
 
+const UNHEALTHY_REMEDY: &str = "an unhealthy task gets no traffic and is replaced; correct the \
+    check, or turn it off with `healthcheck: {disable: true}`";
+
 /// A task that has failed, or that does not become healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
@@ -34,6 +37,8 @@ pub(super) struct Failure {
     pub output: Option<Vec<String>>,
     /// The command that shows all output.
     pub hint: String,
+    /// What to change, if the cause shows that.
+    pub remedy: Option<&'static str>,
 }
 
 impl Failure {
@@ -110,13 +115,6 @@ pub(super) async fn find(
         _ => format!("failed: {why}"),
     };
     let id = short(&task.id);
-    let mut hint = format!("`swarmctl logs {id}` shows all output of this task");
-    if why.starts_with(UNHEALTHY) {
-        hint.push_str(
-            "; an unhealthy task gets no traffic and is replaced, so correct the check, or turn \
-             it off with `healthcheck: {disable: true}`",
-        );
-    }
     Some(Failure {
         headline: escape::line(&format!("{name}{place} {what}")),
         has_ended: state(task) > TaskState::Running,
@@ -124,7 +122,8 @@ pub(super) async fn find(
             TaskState::Rejected => None,
             _ => Box::pin(last_lines(client, &task.id)).await,
         },
-        hint,
+        hint: format!("`swarmctl logs {id}` shows all output of this task"),
+        remedy: why.starts_with(UNHEALTHY).then_some(UNHEALTHY_REMEDY),
     })
 }
 

@@ -205,6 +205,9 @@ impl Screen {
                 write_all(&layout::wrap(HINT, &failure.hint, self.size().1));
             }
         }
+        if let Some(remedy) = failure.remedy {
+            write_all(&layout::wrap(HINT, remedy, self.size().1));
+        }
         write_err("");
     }
 }
