@@ -46,6 +46,9 @@ fn the_commands_on_empty_pages_work() -> Result<()> {
     ensure!(up.status.success(), "{up:?}");
     ensure!(cluster.list_services(0)?.len() == 1);
 
+    let help = advice("See `swarmctl ingress address add --help`").run(&mut cluster, 0)?;
+    ensure!(help.contains("ADDRESS"), "{help}");
+
     let event = first_line(&cluster, &advice("swarmctl events --follow"))?;
     ensure!(event.contains(" info "), "{event}");
     let link = first_line(
@@ -53,6 +56,25 @@ fn the_commands_on_empty_pages_work() -> Result<()> {
         &advice("the link that `swarmctl console` printed"),
     )?;
     ensure!(link.contains(".localhost:"), "{link}");
+    Ok(())
+}
+
+#[test]
+fn the_commands_of_the_rollback_forms_work() -> Result<()> {
+    let cluster = &mut Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let file = cluster.dir().join("compose.yaml");
+    for image in ["app:1", "app:2"] {
+        let web = format!("{{image: '{image}', deploy: {{update_config: {{monitor: 100ms}}}}}}");
+        std::fs::write(&file, format!("services:\n  web: {web}\n"))?;
+        let up = format!("compose -p shop -f {} up -d", file.display());
+        ctl(cluster, &up)?.ok()?;
+    }
+    let roll_back = advice("swarmctl compose -p {} rollback {number}");
+    roll_back.with(&["shop", "1"]).run(cluster, 0)?;
+    let inspect = advice("swarmctl service inspect SERVICE").with(&["shop_web"]);
+    let specs: serde_json::Value = serde_json::from_str(&inspect.run(cluster, 0)?)?;
+    assert_has(specs[0]["Spec"].to_string(), "app:1");
     Ok(())
 }
 
@@ -82,8 +104,6 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     // The exit code is ignored, because `doctor` may find real problems on the test machine.
     let examined = command(cluster, &doctor)?.output()?;
     assert_has(String::from_utf8(examined.stdout)?, "quorum");
-    // Simulated tasks run no commands.
-    advice("swarmctl exec").with(&["--help"]).run(cluster, 0)?;
 
     let manager = advice("`swarmctl node demote {name}` and then `swarmctl node rm {name}`");
     for (node, remove) in [(3, advice("`swarmctl node rm {name}`")), (2, manager)] {
@@ -96,6 +116,10 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
             .ok()?;
             Ok(output.contains("gone for good").then_some(output))
         })?;
+        if node == 3 {
+            let recover = advice("swarmctl node recover {}").with(&["n4", "--yes"]);
+            recover.run(cluster, 0)?;
+        }
         if node == 2 {
             let refused = ctl(cluster, "node rm n3")?.refused(1)?;
             let demote = advice("make it a worker first with `swarmctl node demote {name}`");
