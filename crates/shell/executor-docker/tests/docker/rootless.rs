@@ -27,7 +27,8 @@ async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
             "shared-networks",
             types::standalone::KIND,
             &images.name,
-            types::host_path::PLUGIN_NAME
+            types::host_path::PLUGIN_NAME,
+            types::one_off::PLUGIN_NAME
         ]
     );
     assert!(described.labels[PROBLEM_LABEL].contains("rootless"));
