@@ -33,6 +33,14 @@ fn add_ipv6_subnet(cluster: &Cluster, hosts: usize) -> Result<()> {
     added.map(drop)
 }
 
+/// Waits until two nodes stand by.
+fn wait_all_eligible(cluster: &Cluster, via: usize) -> Result<()> {
+    let list = ["ingress", "address", "ls", "--format", "{{.Standby}}"];
+    cluster.wait("two nodes to stand by", SLOW, |cluster| {
+        Ok(cluster.ctl(via, &list)?.out.contains(',').then_some(()))
+    })
+}
+
 /// Another of three nodes.
 fn other(node: usize) -> usize {
     (node + 1) % 3
@@ -94,12 +102,7 @@ fn the_ingress_and_a_published_port_answer_again_after_a_power_cut() -> Result<(
         "ingress address ls",
         &format!("{} is down", name(&cluster, first)),
     )?;
-    shows(
-        &cluster,
-        second,
-        "ingress address ls --format {{.Standby}}",
-        ",",
-    )?;
+    wait_all_eligible(&cluster, second)?;
     assert_eq!(holder(&cluster, second, &address)?, second);
     ensure!(!has(&cluster, first, &address)?);
     Ok(())
@@ -205,14 +208,10 @@ fn the_visitor_is_served_during_and_after_partitions() -> Result<()> {
     wait_released(&cluster, first, &address)?;
     visitor.kept_connecting(&cluster, "a cut from the managers")?;
     rig.on(first + 1, &["nft", "delete table inet test"])?;
-    shows(
-        &cluster,
-        second,
-        "ingress address ls --format {{.Standby}}",
-        ",",
-    )?;
+    wait_all_eligible(&cluster, second)?;
 
-    // Both nodes now have the address, and only the visitor reaches both.
+    // The holder and its successor will both have the address, and only the visitor reaches both.
+    let second = holder(&cluster, second, &address)?;
     for peer in [other(second), other(other(second))] {
         rig.cut(second + 1, peer + 1)?;
     }
