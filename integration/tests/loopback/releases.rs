@@ -104,7 +104,7 @@ fn a_failed_release_is_undone_and_the_project_returns_to_any_good_one() -> Resul
     assert_eq!(shop.history(0)?, "1=deployed, 2=deployed");
 
     let error = shop.up(&project("bad", 50), "")?.refused(1)?;
-    assert_has(&error, "service shop_web: update paused");
+    assert_has(&error, "service shop_web: task shop_web.1 failed");
     assert_has(&error, "\nnote: release 3 failed, and was rolled back\n");
     assert_has(&error, "\nnote: job shop_migrate has run");
     shop.assert_runs(0, "2")?;
