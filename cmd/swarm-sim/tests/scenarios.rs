@@ -73,7 +73,7 @@ fn a_restored_claim_follows_its_data_only_because_the_nodes_remember() {
 
 /// Three nodes fail three times each. Each of two addresses leaves each of them at most once.
 #[test]
-fn flapping_nodes_do_not_make_addresses_flap() {
+fn an_address_leaves_each_flapping_node_at_most_once() {
     let text = scenario!(flapping_nodes_do_not_make_addresses_flap);
     let marks = run(text, text);
     let moves = marks.get("an address moves").copied().unwrap_or(0);
@@ -361,6 +361,7 @@ scenarios! {
     a_manager_restored_from_an_old_copy_joins_as_another_member,
     a_manager_that_lost_its_log_joins_as_another_member,
     a_port_goes_from_one_service_to_another,
+    a_restored_cluster_finds_the_holder_of_its_address,
     a_single_copy_keeps_all_its_tasks_under_faults,
     a_stalled_leader_stops_no_task,
     all_managers_are_lost_and_a_backup_is_restored,
@@ -375,6 +376,7 @@ scenarios! {
     every_node_is_drained_in_the_middle_of_an_update,
     everything_is_drained_and_scaled_to_zero_and_comes_back,
     everything_is_rotated_while_machines_are_away,
+    flapping_nodes_do_not_make_addresses_flap,
     jobs_on_lost_nodes_are_not_run_twice,
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
