@@ -20,7 +20,8 @@ const ATTEMPT: &str = "read the events";
 /// How long the manager may be unreachable before the command stops following.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-const TYPES: &str = "task, service, node, volume, backup, certificate, network, secret, config";
+const TYPES: &str =
+    "task, service, node, volume, backup, certificate, address, dns, network, secret, config";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
