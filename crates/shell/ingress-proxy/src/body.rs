@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
@@ -46,6 +46,22 @@ where
         io::Error::other(error)
     };
     body.map_err(convert).boxed_unsync()
+}
+
+/// Polls the next frame that carries data or trailers.
+///
+/// HTTP/2 senders commonly end a body with an empty frame. A wrapper that passed it on would send it
+/// as an ordinary frame, and the receiver closes the whole connection after 100 of those.
+pub(crate) fn poll_nonempty_frame(
+    body: &mut Incoming,
+    cx: &mut Context<'_>,
+) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    loop {
+        match ready!(Pin::new(&mut *body).poll_frame(cx)) {
+            Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
+            other => return Poll::Ready(other),
+        }
+    }
 }
 
 /// A response body that records whether it is waiting for the client or for the task.
@@ -198,7 +214,7 @@ impl HttpBody for Streamed {
         let Some(body) = &mut this.taken else {
             return Poll::Ready(Some(Err(io::Error::other("another attempt has the body"))));
         };
-        match Pin::new(body).poll_frame(cx) {
+        match poll_nonempty_frame(body, cx) {
             Poll::Ready(frame) => {
                 this.stall = None;
                 if let (Some(Ok(frame)), Some(limit)) = (&frame, &this.limit) {

@@ -148,7 +148,7 @@ impl HttpBody for EventStream {
         let Some(end) = &mut this.end else {
             return Poll::Ready(None);
         };
-        if let Poll::Ready(frame) = Pin::new(&mut this.events).poll_frame(cx) {
+        if let Poll::Ready(frame) = body::poll_nonempty_frame(&mut this.events, cx) {
             this.progress.record();
             return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
         }

@@ -7,6 +7,7 @@ mod limits;
 mod load_balancing;
 mod middleware;
 mod normalization;
+mod shared_connections;
 mod streams;
 mod transparency;
 
