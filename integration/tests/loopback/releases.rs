@@ -96,7 +96,7 @@ impl Shop {
 }
 
 #[test]
-fn the_runs_of_a_scheduled_job_neither_fail_nor_delay_a_deploy() -> Result<()> {
+fn the_runs_of_a_scheduled_job_affect_no_deploy_start_or_prediction() -> Result<()> {
     for (run, state) in [("sim.run-ms=1, sim.exit-code=3", "Failed"), ("", "Running")] {
         let shop = Shop::new(1)?;
         let file = |web: &str, report: &str| {
@@ -114,6 +114,9 @@ fn the_runs_of_a_scheduled_job_neither_fail_nor_delay_a_deploy() -> Result<()> {
             let line = "service ps --format {{.CurrentState}} shop_report";
             Ok(shop.run(0, line)?.ok()?.contains(state).then_some(()))
         })?;
+        let prediction = shop.run(0, "cluster what-if n1")?.ok()?;
+        assert_has(&prediction, "shop_web");
+        assert!(!prediction.contains("shop_report"), "{prediction}");
         // Nothing changes, then another service does, and then the job itself.
         for (web, report) in [("1", "1"), ("2", "1"), ("2", "2")] {
             let done = shop.up(&file(web, report), "--wait-timeout 60")?;
@@ -121,6 +124,9 @@ fn the_runs_of_a_scheduled_job_neither_fail_nor_delay_a_deploy() -> Result<()> {
             done.ok()?;
         }
         assert_eq!(shop.history(0)?, "1=deployed, 2=deployed, 3=deployed");
+        shop.run(0, "compose -p shop stop")?.ok()?;
+        shop.run(0, "compose -p shop start --wait-timeout 60")?
+            .ok()?;
     }
     Ok(())
 }

@@ -136,6 +136,8 @@ impl Start {
         };
         let updated = lifecycle::update(client, (verb, service), change).await?;
         out::note(&format!("{verb}ing service {}", service.name()));
-        Ok(Some(Target::of(&updated)))
+        // A scheduled job runs when it is due, so there is nothing to wait for.
+        let is_scheduled = options_of(service).schedule.is_some();
+        Ok((!is_scheduled).then(|| Target::of(&updated)))
     }
 }

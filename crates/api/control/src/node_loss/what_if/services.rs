@@ -29,7 +29,9 @@ impl Comparison<'_> {
     pub(super) fn impacts(&self) -> Vec<pb::ServiceImpact> {
         let (before, after) = (running(self.before), running(self.after));
         let mut all = BTreeMap::new();
-        for service in self.before.services().iter() {
+        // The prediction must not depend on whether a scheduled job happens to be running.
+        let services = self.before.services().iter();
+        for service in services.filter(|service| service.spec.options.schedule.is_none()) {
             let Some(before) = before.get(&service.id) else {
                 continue;
             };
