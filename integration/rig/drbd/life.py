@@ -18,6 +18,7 @@ from lab import SIZE, VOLUME, Lab, Worker, running
 from manager import STATE
 
 LARGER = f"{int(SIZE.removesuffix('M')) + 16}M"
+REPLACEMENT_SECONDS = 600
 
 
 def data(name: str) -> str:
@@ -29,10 +30,10 @@ def await_primary(lab: Lab, clients: Clients, expected: Worker) -> None:
     require(lab.await_pair()[0] is expected, f"{expected.name} serves, but is not the primary")
 
 
-def await_no_copies(lab: Lab) -> None:
+def await_no_copies(workers: list[Worker]) -> None:
     leftovers = "losetup -a; find /var/lib/swarmd-mirrors -type f -size +1M 2>/dev/null; true"
     wait("the deletion of the copies",
-         lambda: not any(worker.drbd("cs") or worker.sh(leftovers) for worker in lab.workers), 2)
+         lambda: not any(worker.drbd("cs") or worker.sh(leftovers) for worker in workers), 2)
 
 
 def pinned(lab: Lab, _: Clients) -> None:
@@ -64,6 +65,19 @@ def promote(lab: Lab, clients: Clients) -> None:
     destination = next((worker for worker in lab.workers if worker not in pair), pair[1])
     lab.swarmctl("volume", "promote", VOLUME, destination.name)
     await_primary(lab, clients, destination)
+
+
+def replace_standby(lab: Lab, clients: Clients) -> None:
+    """A standby that stays away for ten minutes is replaced. It needs three workers."""
+    primary, standby = lab.await_pair()
+    third = next(worker for worker in lab.workers if worker not in (primary, standby))
+    standby.cut_power()
+    time.sleep(REPLACEMENT_SECONDS - 30)
+    require(lab.replication().get("StandbyNode") == standby.name, "the standby was replaced early")
+    require(clients.await_commits() == primary.address, "the primary does not serve alone")
+    require(lab.await_pair() == (primary, third), f"{third.name} is not the new standby")
+    standby.boot()
+    await_no_copies([standby])
 
 
 def grow(lab: Lab, _: Clients) -> None:
@@ -137,7 +151,7 @@ def back_up_and_restore(lab: Lab, clients: Clients) -> None:
 
 def convert_back(lab: Lab, _: Clients) -> None:
     lab.deploy(db="false", files="false")
-    await_no_copies(lab)
+    await_no_copies(lab.workers)
 
 
 def remove(lab: Lab, clients: Clients) -> None:
@@ -146,13 +160,13 @@ def remove(lab: Lab, clients: Clients) -> None:
     lab.swarmctl("compose", "-p", "shop", "down")
     # A standby that was replaced can keep an empty volume of the same name.
     lab.swarmctl("volume", "rm", *["--all-nodes"] * (len(lab.workers) > 2), VOLUME)
-    await_no_copies(lab)
+    await_no_copies(lab.workers)
     wait("the volume to leave the list", lambda: VOLUME not in lab.swarmctl("volume", "ls", "-q").split(), 2)
 
 
 STAGES = [
-    pinned, convert, move, drain, promote, restart, reboot, verify, grow, second_volume,
-    back_up_and_restore, convert_back, remove,
+    pinned, convert, move, drain, promote, replace_standby, restart, reboot, verify, grow,
+    second_volume, back_up_and_restore, convert_back, remove,
 ]
 
 
@@ -163,9 +177,10 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=2, choices=(2, 3))
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    known = {stage.__name__: stage for stage in STAGES if stage is not reboot or KIND == "full"}
+    is_possible = {reboot: KIND == "full", replace_standby: options.workers > 2}
+    known = {stage.__name__: stage for stage in STAGES if is_possible.get(stage, True)}
     if unknown := set(options.stages) - set(known):
-        parser.error(f"there is no such stage on {KIND} machines: {', '.join(unknown)}")
+        parser.error(f"there is no such stage on these machines: {', '.join(unknown)}")
     stages = [known[name] for name in options.stages or known]
 
     resume = stages[0] is not pinned

@@ -478,6 +478,11 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
         );
         lab.sh(host, &script)?;
     }
+    let script = format!(
+        "cd /run && rm -f /usr/sbin/drbdadm && cp /bin/true drbdadm && \
+         {SSHD} offer {dir} drbd-utils 99 drbdadm"
+    );
+    lab.sh(2, &script)?;
     let from = lab.other_programs()?;
     std::fs::copy("/bin/true", Path::new(&from).join("restic"))?;
     let output = lab.ok(&format!("{INIT} --from '{from}'"))?;
@@ -490,6 +495,7 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     let output = lab.sh(1, &add)?;
     assert!(!output.contains("warning"), "{output}");
     lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
+    lab.sh(2, "test -x /usr/bin/drbdadm")?;
 
     lab.sh(
         1,
