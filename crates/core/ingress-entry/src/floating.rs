@@ -78,7 +78,13 @@ fn advance(state: &State, all: &[FloatingAddress], address: &mut FloatingAddress
             admission::verify(state, address, now);
         }
         Phase::Active => fail_over(state, all, address, now),
-        Phase::Paused => resume_if_held(state, address, now),
+        Phase::Paused => {
+            resume_if_held(state, address, now);
+            // The node that has kept the address may not be eligible any more.
+            if address.phase == Phase::Active {
+                fail_over(state, all, address, now);
+            }
+        }
         Phase::Refused => {}
     }
 }

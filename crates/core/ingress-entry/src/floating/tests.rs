@@ -81,11 +81,15 @@ impl World {
         self.write(Action::Create(object.into()));
     }
 
-    /// Commits an action, and then what the leader plans.
-    fn write(&mut self, action: Action) {
+    fn commit(&mut self, action: Action) {
         let mut draft = Draft::new(&self.state, self.now);
         draft.add(Step::unguarded(action)).unwrap();
         self.state = draft.finish().2;
+    }
+
+    /// Commits an action, and then what the leader plans.
+    fn write(&mut self, action: Action) {
+        self.commit(action);
         self.wait(0);
     }
 
@@ -332,6 +336,26 @@ fn a_restored_copy_never_takes_the_address() {
         (world.holders(), world.address().phase),
         (vec![2], Phase::Active)
     );
+}
+
+#[test]
+fn an_address_that_a_drained_node_has_kept_resumes_on_an_eligible_node() {
+    let mut world = World::serving(1);
+    let now = world.now;
+    world.edit_ingress(|ingress| pause(&mut ingress.addresses[0], now));
+    world.edit_node(1, |node| node.spec.availability = Availability::Drain);
+    world.report_all(AddressState::Standby);
+    let mut proxy = Proxy::clone(world.state.proxies().get(id(1)).unwrap());
+    proxy.addresses[0].state = AddressState::Holding;
+    world.commit(Action::Update(proxy.into()));
+
+    let planned = plan(&world.state, now).unwrap();
+    let address = &planned.addresses[0];
+    assert_eq!(
+        (address.phase, address.holder),
+        (Phase::Active, Some(id(2)))
+    );
+    assert!(address.reason.contains("is drained"), "{}", address.reason);
 }
 
 #[test]
