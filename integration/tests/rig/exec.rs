@@ -84,3 +84,28 @@ fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
         Ok((count(c)? == 0).then_some(()))
     })
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn output_in_many_small_pieces_survives_a_reader_that_pauses() -> anyhow::Result<()> {
+    const LINES: usize = 30_000;
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    sleepers(&cluster, 0, "web", 1)?;
+    // The idle loop makes each line a message of its own.
+    let script = format!(
+        r#"awk 'BEGIN {{ for (i = 0; i < {LINES}; i++) {{
+               print "a short line"; fflush(); for (j = 0; j < 5000; j++); }} }}'; touch /done"#
+    );
+    let mut command = cluster.ctl_command(0, &["exec", "web", "sh", "-c", &script]);
+    let reader = command.stdout(Stdio::piped()).spawn()?;
+    cluster.wait("the last line", 5 * SOON, |c| {
+        let found = c.ctl(0, &["exec", "web", "test", "-e", "/done"])?;
+        Ok((found.code == 0).then_some(()))
+    })?;
+    let read = reader.wait_with_output()?;
+    let lines = String::from_utf8(read.stdout)?.lines().count();
+    ensure!(read.status.success() && lines == LINES, "{lines} lines");
+    Ok(())
+}

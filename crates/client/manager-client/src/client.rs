@@ -52,6 +52,15 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A placeholder URL. It is never resolved, because the connectors have their own addresses.
 const AUTHORITY: &str = "http://swarmd";
 
+/// The flow-control window of a connection. `h2` charges each unread frame 256 bytes against half of
+/// this window, and closes the connection when that is used up. A stream of the smallest messages
+/// whose reader pauses must fill its own window of 2 MiB first.
+const CONNECTION_WINDOW_BYTES: u32 = 256 * 1024 * 1024;
+
+fn endpoint() -> Endpoint {
+    Endpoint::from_static(AUTHORITY).initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+}
+
 /// A connection whose calls carry the user's token, if there is one.
 pub type Channel = InterceptedService<Link, Bearer>;
 
@@ -76,7 +85,7 @@ impl Client {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         });
-        let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
+        let endpoint = endpoint().connect_timeout(CALL_TIMEOUT);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(Self {
             channel: Channel::new(Link::Connection(channel), Bearer::default()),
@@ -105,9 +114,7 @@ impl Client {
             let dialled = remote.clone().dial();
             async move { dialled.await.map(TokioIo::new) }
         });
-        let connected = Endpoint::from_static(AUTHORITY)
-            .connect_with_connector(connector)
-            .await;
+        let connected = endpoint().connect_with_connector(connector).await;
         let channel = connected.map_err(|error| {
             let why = std::error::Error::source(&error).unwrap_or(&error);
             CliError::Failed(format!(
@@ -127,7 +134,7 @@ impl Client {
             let dialled = Box::pin(https::dial(address.clone(), pinned));
             async move { dialled.await.map(TokioIo::new) }
         });
-        let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
+        let endpoint = endpoint().connect_timeout(CALL_TIMEOUT);
         let channel = endpoint
             .connect_with_connector(connector)
             .await
