@@ -660,7 +660,11 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
     let label = types::node::OWN_AGENT_LABEL.into();
     engine.labels.insert(label, "true".into());
-    engine.plugins.push(PluginDescription::overlay_networks());
+    engine.plugins.extend([
+        PluginDescription::overlay_networks(),
+        types::ingress::plugin(),
+        types::ingress::middleware_plugin(),
+    ]);
     engine
         .plugins
         .extend(can_encrypt.then(types::data_path::plugin));
