@@ -19,6 +19,7 @@ use types::{Node, Timestamp};
 use wire::swarm::v1::ProxyReport;
 
 use crate::bugs::Bug;
+use crate::convergence::QUIET;
 use crate::manager::host::Waiter;
 use crate::script::edits::Edited;
 use crate::script::params::SEC;
@@ -31,6 +32,9 @@ use crate::world::World;
 const SITE: &str = "site replicas=0 image=stable route=example.org:80 route=*.example.org:80 \
                     route=shop.example.org:80 route=old.example.org:80 route=cdn.example.org:80 \
                     route=theirs.example.org:80";
+
+/// The most IPv4 addresses of a name, as the guide states it. Simulated nodes have no others.
+const ADDRESSES_MAX: usize = 8;
 
 /// The zone at its provider.
 #[derive(Default)]
@@ -50,6 +54,8 @@ struct Controller {
     since: u64,
     keeper: Keeper,
     job: Option<Job>,
+    /// When its last job ended.
+    idle_since: u64,
 }
 
 struct Job {
@@ -57,6 +63,8 @@ struct Job {
     /// The remaining writes of the first intent.
     writes: VecDeque<RecordChange>,
     checks_credentials: bool,
+    /// Whether it is the periodic audit, which also runs in a converged cluster.
+    is_routine: bool,
     report: Report,
 }
 
@@ -199,6 +207,7 @@ impl World {
                 since,
                 keeper: Keeper::new(self.hosts[at].node),
                 job: None,
+                idle_since: now,
             });
             if self.hosts[at].paused_until <= now {
                 self.run_dns_controller(at, &mut controller);
@@ -222,10 +231,13 @@ impl World {
             job.report.is_checked = job.checks_credentials;
             let _the_next_pass_repeats_it = dns::store_report(&mut draft, &job.report, now);
             controller.keeper.finished(&job.report, now);
+            controller.idle_since = self.now;
         }
         let _the_next_second_repeats_it = dns::store_routed_names(&mut draft, now);
         for pass in controller.keeper.plan(draft.state(), now).passes {
+            let is_audit = pass.changes.is_empty() && !pass.checks_credentials;
             controller.job = Some(Job {
+                is_routine: is_audit && self.now >= controller.idle_since + QUIET,
                 report: pass.report(),
                 checks_credentials: pass.checks_credentials,
                 intents: pass.changes.into_iter().chain(pass.audits).collect(),
@@ -285,22 +297,28 @@ impl World {
         }
     }
 
-    /// N3: in a converged cluster, each of its names has exactly the eligible nodes' addresses.
+    /// N3: in a converged cluster, each of its names has only addresses of eligible nodes, and as
+    /// many of them as the limit allows.
     pub(crate) fn dns_records_settled(&self) -> Verdict {
         let state = self.oracle.state();
         let zones = state.ingress().into_iter().flat_map(|i| &i.dns_zones);
         let eligible = state.nodes().iter().filter(|n| check(state, n).is_ok());
         let wanted: BTreeSet<IpAddr> = eligible.flat_map(|n| public_addresses(n)).collect();
         for zone in zones.filter(|zone| zone.is_managed()) {
-            let mut controllers = self.dns.controllers.values();
-            if !zone.problem.is_empty() || controllers.any(|c| c.job.is_some()) {
+            let mut jobs = self.dns.controllers.values().flat_map(|c| &c.job);
+            if !zone.problem.is_empty() || jobs.any(|job| !job.is_routine) {
                 return Err(Violation::new("N3", "the provider is still being called"));
             }
             let own = zone.names.iter().filter(|(_, n)| n.problem.is_empty());
             for (host, name) in own.filter(|_| !wanted.is_empty()) {
                 let found = self.dns.read(host).addresses;
-                if found != wanted || name.addresses != wanted {
-                    let text = format!("{host} has {found:?}, and should have {wanted:?}");
+                let count = wanted.len().min(ADDRESSES_MAX);
+                if found.len() != count || !found.is_subset(&wanted) || name.addresses != found {
+                    let text = format!(
+                        "{host} has {found:?}, is stored with {:?}, and should have {count} of \
+                         {wanted:?}",
+                        name.addresses
+                    );
                     return Err(Violation::new("N3", text));
                 }
             }
