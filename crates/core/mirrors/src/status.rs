@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::NodeId;
-use types::mirror::{CopyReport, LinkState, Mirror, MirrorPhase};
+use types::mirror::{CopyReport, DiskState, LinkState, Mirror, MirrorPhase};
 
 use crate::Refusal;
 use crate::placement::{choose, failover_obstacle, group_of, standby_has_room};
@@ -34,7 +34,10 @@ pub fn status(view: &State, mirror: &Mirror) -> Status {
         }
         (Some(problem), _) => ("unavailable", Some(problem)),
         (_, MirrorPhase::Switching) => ("switching", None),
-        (_, MirrorPhase::Paired) => ("replicated", risk(view, mirror)),
+        (_, MirrorPhase::Paired) => match lasting_detachment(view, mirror) {
+            Some(problem) => ("degraded", Some(problem)),
+            None => ("replicated", risk(view, mirror)),
+        },
         (_, MirrorPhase::Syncing | MirrorPhase::Confirming)
             if primary.is_some_and(CopyReport::is_connected) =>
         {
@@ -100,6 +103,23 @@ fn remedy(view: &State, mirror: &Mirror) -> String {
         ),
         None => "bring its nodes back, or restore it from a backup".to_owned(),
     }
+}
+
+/// Why a primary whose disk has failed keeps serving from the standby's. The mirror stays paired
+/// meanwhile, although it has one copy.
+fn lasting_detachment(view: &State, mirror: &Mirror) -> Option<Refusal> {
+    let primary = mirror.spec.primary;
+    let device = last_report(view, mirror, Some(primary))?.device?;
+    if device.disk != DiskState::Diskless {
+        return None;
+    }
+    let Refusal { cause, hint } = failover_obstacle(view, mirror)?;
+    let name = view.node_name(primary);
+    let cause = format!(
+        "it has one current copy, because the disk of node {name} has failed, and it cannot fail \
+         over: {cause}"
+    );
+    Some(Refusal::new(cause, hint))
 }
 
 /// Why a paired volume would not fail over.

@@ -233,3 +233,20 @@ fn gives_up_a_switchover_while_another_program_uses_the_volume() {
         assert_eq!((spec.phase, spec.primary), (phase, primary));
     }
 }
+
+#[test]
+fn reports_one_copy_while_a_paused_standby_cannot_relieve_a_primary_without_a_disk() {
+    let mut pair = Pair::new(0, None);
+    let [primary, standby] = [pair.primary, pair.standby].map(|at| pair.world.hosts[at].id);
+    pair.world.set_availability(standby, Availability::Pause);
+    pair.world.fleet.detach(primary);
+    pair.pass(10).unwrap();
+    assert!(pair.world.is_serving(5).unwrap());
+    let status = mirrors::status(pair.world.state(), &pair.world.mirror().unwrap());
+    assert_eq!((status.state, status.can_fail_over), ("degraded", false));
+    let cause = status.problem.unwrap().cause;
+    assert!(cause.contains("has failed"), "{cause}");
+
+    pair.world.set_availability(standby, Availability::Active);
+    assert_eq!(pair.heal(), Ok(()));
+}
