@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::{Diff, State};
 use drbd_model::Fleet;
 use invariants::{Verdict, Violation};
-use types::mirror::{MemberStage, Mirror, MirrorPhase, NodeReport};
+use types::mirror::{Device, DiskState, MemberStage, Mirror, MirrorPhase, NodeReport};
 use types::{NodeId, Task, TaskId};
 use wire::swarm::v1 as pb;
 
@@ -256,7 +256,7 @@ impl World {
             let is_settled = match nodes.clone().all(|node| self.is_alive(node)) {
                 true => {
                     (spec.phase, mirror.epoch) == (MirrorPhase::Paired, state.epoch())
-                        && nodes.all(is_in_sync)
+                        && (nodes.all(is_in_sync) || serves_from_standby(state, mirror))
                         && (spec.volumes.values()).all(|m| m.stage == MemberStage::Active)
                 }
                 false => self.now > self.params.chaos + REPLACEMENT_WAIT,
@@ -283,7 +283,9 @@ impl World {
         let standby = paired.and_then(|mirror| mirror.spec.standby);
         for node in standby.into_iter().chain(claim.map(|claim| claim.node)) {
             let is_known = mirror.is_some() || state.recoveries() == 0;
-            if self.is_alive(node) && is_known {
+            let is_detached =
+                mirror.is_some_and(|m| m.spec.primary == node && serves_from_standby(&state, m));
+            if self.is_alive(node) && is_known && !is_detached {
                 let audit = (self.mirrors.fleet).audit(node, mirror.map(|m| m.id), MIRRORED);
                 audit.map_err(|found| Violation::new(found.rule, found.text))?;
             }
@@ -292,4 +294,17 @@ impl World {
         self.mark_if(has_written, "acknowledged writes of a volume are audited");
         Ok(())
     }
+}
+
+/// Whether the primary has lost its disk, and uses that of a standby which cannot run the tasks.
+/// Only an operator can end that, so the status must show it.
+fn serves_from_standby(state: &State, mirror: &Mirror) -> bool {
+    let is_served = |d: Device| {
+        let disks = (d.disk, d.peer_disk);
+        d.is_primary && !d.is_frozen && disks == (DiskState::Diskless, DiskState::UpToDate)
+    };
+    let primary = state.mirror_copy(mirror.id, mirror.spec.primary);
+    primary.is_some_and(|copy| copy.spec == mirror.spec && copy.device.is_some_and(is_served))
+        && ::mirrors::failover_obstacle(state, mirror).is_some()
+        && ::mirrors::status(state, mirror).state == "degraded"
 }
