@@ -173,7 +173,10 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
     // Only a proposed key, or a node's first key, is known to be newer than the last rotation. Any
     // other key may be an old one: a daemon that restarts before it uses its proposed key reports
     // its previous key again. Such a key gets the previous generation, so it is rotated.
-    let is_new = stored.is_none() || report.next_key == Some(key);
+    // A node that is admitted after a restore has no stored key either. If it proposes a key, the
+    // lost cluster state had asked it to replace the present one.
+    let is_first = stored.is_none() && report.next_key.is_none();
+    let is_new = is_first || report.next_key == Some(key);
     let generation = cluster
         .traffic_key_generation
         .saturating_sub((!is_new).into());

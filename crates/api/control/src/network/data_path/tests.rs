@@ -227,6 +227,19 @@ fn a_rotation_waits_for_stopped_daemons_but_a_lost_key_does_not() {
 }
 
 #[test]
+fn a_node_that_a_restore_has_forgotten_continues_its_rotation() {
+    let mut world = World::new(3, &[true; 2]);
+    world.set(true, true).unwrap();
+    world.edit(|draft, _| rotate_keys(draft)).unwrap();
+    world.report(1, 1, None, &[]).unwrap();
+    assert!(!world.peer(1).is_key_due);
+    assert_eq!(world.report(2, 2, Some(12), &[]).unwrap(), key(2));
+    assert!(world.peer(2).is_key_due);
+    assert_eq!(world.report(2, 2, Some(12), &[]).unwrap(), key(12));
+    assert!(!world.peer(2).is_key_due);
+}
+
+#[test]
 fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_keys() {
     let mut world = World::new(3, &[true; 2]);
     let network = world.create_encrypted_network().unwrap();
