@@ -16,11 +16,14 @@ services:
     restart: always
     command: [sh, -c, "echo row | tee -a /data/rows >> /log; exec sleep 900"]
     volumes: ["/run/srv/db:/data", "/run/srv/db.log:/log", "sock:/sock"]
+    configs: [settings]
   reader:
     <<: *app
     volumes: ["/run/srv/db/export:/export:ro", "/run/srv/db/a/b:/deep:ro"]
 volumes:
   sock: {driver_opts: {type: tmpfs, device: tmpfs}}
+configs:
+  settings: {content: text}
 "#;
 
 const MONITORING: &str = r#"

@@ -246,11 +246,16 @@ fn under_docker_compose() -> Result<Option<Shop>> {
     <<: *base
     network_mode: none
     command: sh -c 'echo row | tee -a {places}; exec ${{RUN:-sleep 900}}'
-    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file:rw, /run/srv/db:/host]
+    volumes: [data:/named, /anonymous, ./dir:/dir, ./file:/file:rw, /run/srv/db:/host,
+              './db.conf:/db.conf:ro']
+    secrets: [password]
+secrets: {{password: {{file: ./password}}}}
 volumes: {{data: }}"
     );
     let shop = Shop::new(cluster, &services)?;
     shop.write("file", "")?;
+    shop.write("db.conf", "settings\n")?;
+    shop.write("password", "secret\n")?;
     let line = format!(
         "docker-compose-5 --project-directory {} up -d",
         shop.dir.display()

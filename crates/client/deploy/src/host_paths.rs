@@ -18,11 +18,11 @@ use manager_client::{list, node_engine, out};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use types::host_path::probe::{self, Content};
-use types::{Node, NodeId, NodeState, ServiceSpec, host_path};
+use types::{Node, NodeId, NodeState, host_path};
 
 pub(crate) use self::survey::Record;
 use self::survey::{Answers, Survey};
-use crate::plan::Plan;
+use crate::plan::{Plan, decode_declared};
 use crate::volumes::Volumes;
 
 /// The maximum number of nodes that are asked at a time.
@@ -37,9 +37,12 @@ const REPORT_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// Asks the nodes, prints warnings, and returns the copies to [`record`]. Nothing is changed.
 pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> {
-    let specs = plan.stack.services.iter().map(|s| s.spec.clone());
-    let specs: Vec<_> = specs.flat_map(ServiceSpec::try_from).collect();
-    if plan.options.dialect != Dialect::Compose || !survey::has_paths(&specs) {
+    if plan.options.dialect != Dialect::Compose {
+        return Ok(Vec::new());
+    }
+    let specs = plan.stack.services.iter().map(|s| decode_declared(&s.spec));
+    let specs = specs.collect::<Result<Vec<_>>>()?;
+    if !survey::has_paths(&specs) {
         return Ok(Vec::new());
     }
     let nodes = list::nodes(client, Vec::new()).await?.into_iter();

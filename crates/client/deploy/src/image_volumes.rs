@@ -15,7 +15,7 @@ use wire::api::{ContainerSpec, Service, ServiceSpec, Task, TaskState};
 use wire::swarm::v1::EngineRequest;
 
 use crate::adoption::{Adoption, Node, Origin, can_adopt, is_anonymous};
-use crate::plan::{Plan, container, is_scheduled};
+use crate::plan::{Plan, container, decode_declared, is_scheduled};
 use crate::preserve::normalized;
 use crate::volumes::Volumes;
 
@@ -207,7 +207,7 @@ async fn unnamed(
         desired_states: vec![TaskState::Running.into()],
         ..Filters::default()
     };
-    let is_global = normalized(spec).is_some_and(|spec| spec.mode.is_global());
+    let is_global = decode_declared(spec)?.mode.is_global();
     let mut found = Vec::new();
     for task in list::tasks(client, &filters, true).await? {
         let Some(mounts) = anonymous_mounts(client, &task).await else {

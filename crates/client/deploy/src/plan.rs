@@ -480,6 +480,15 @@ pub(crate) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
     }
 }
 
+/// Converts a spec of the files, without its secrets and configs, which have no IDs yet.
+pub(crate) fn decode_declared(spec: &ServiceSpec) -> Result<types::ServiceSpec> {
+    let mut spec = spec.clone();
+    let container = container_mut(spec.task.get_or_insert_default())?;
+    container.secrets.clear();
+    container.configs.clear();
+    types::ServiceSpec::try_from(spec).map_err(|why| CliError::Failed(why.to_string()))
+}
+
 /// Returns whether a spec is that of a job with a schedule.
 pub(crate) fn is_scheduled(spec: &ServiceSpec) -> bool {
     options::read(spec).0.schedule.is_some()

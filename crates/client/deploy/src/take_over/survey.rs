@@ -11,6 +11,7 @@ use types::{Labels, ServiceSpec};
 
 use crate::adoption::{Adoption, Origin, is_anonymous};
 use crate::image_volumes::volume_at;
+use crate::plan::decode_declared;
 
 /// A container of Docker Compose.
 #[derive(Debug, Clone, Default)]
@@ -86,11 +87,13 @@ pub(super) fn adoptions(
 ) -> Result<Vec<Adoption>, String> {
     let mut all = Vec::<Adoption>::new();
     for container in containers {
-        let Some(spec) = specs.get(container.service.as_str()) else {
+        let Some(wire_spec) = specs.get(container.service.as_str()) else {
             continue;
         };
+        let spec = decode_declared(wire_spec)
+            .map_err(|why| format!("service {}: {why}", container.service))?;
         for old in &container.mounts {
-            let found = adoption(container, old, spec).map_err(|()| {
+            let found = adoption(container, old, &spec, wire_spec).map_err(|()| {
                 format!(
                     "container {} keeps {} in {}, but the files now mount something else \
                      there\nhint: take the project over with the files that it was started from",
@@ -136,11 +139,9 @@ impl OldMount {
 fn adoption(
     container: &Container,
     old: &OldMount,
+    spec: &ServiceSpec,
     wire_spec: &wire::api::ServiceSpec,
 ) -> Result<Option<Adoption>, ()> {
-    let Ok(spec) = ServiceSpec::try_from(wire_spec.clone()) else {
-        return Ok(None);
-    };
     let mut mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
     let new = mounts.find(|mount| mount.target == old.target);
     let found = if is_anonymous(&old.volume) {
@@ -230,12 +231,15 @@ mod tests {
         })
     }
 
-    /// Adopts these containers for services `db` and `app`, which both have these volumes.
+    /// Adopts these containers for services `db` and `app`, which both have these volumes, a secret
+    /// and a config.
     fn adopt(volumes: &str, list: &[Value]) -> Result<Vec<String>, String> {
         let dir = tempfile::tempdir().unwrap();
-        let service = format!("{{image: a, volumes: [{volumes}]}}");
-        let file =
-            format!("name: shop\nservices: {{db: {service}, app: {service}}}\nvolumes: {{data: }}");
+        let service = format!("{{image: a, volumes: [{volumes}], secrets: [s], configs: [c]}}");
+        let file = format!(
+            "name: shop\nservices: {{db: {service}, app: {service}}}\nvolumes: {{data: }}\n\
+             secrets: {{s: {{external: true}}}}\nconfigs: {{c: {{content: text}}}}"
+        );
         std::fs::write(dir.path().join("compose.yaml"), file).unwrap();
         std::fs::write(dir.path().join("app.db"), "").unwrap();
         let host = Host::new(dir.path(), []);
