@@ -130,8 +130,8 @@ fn check_finished(now: &RebalanceResponse, bounded: bool) -> Result<()> {
     }
     let left = now.moves.len();
     Err(CliError::Failed(format!(
-        "{left} tasks were not moved: their services were short of tasks for too long, or somebody \
-         ended this (`swarmctl cluster rebalance --plan` shows them)"
+        "{left} tasks were not moved: a replacement failed, their services were short of tasks for \
+         too long, or somebody ended this (`swarmctl cluster rebalance --plan` shows them)"
     )))
 }
 

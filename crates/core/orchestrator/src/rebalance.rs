@@ -148,7 +148,10 @@ impl Rebalancer {
             moves_max: AUTO_MOVES_MAX,
         };
         for found in &planner::plan_with_failures(view, &scope, &self.failures).moves {
-            plan.steps.extend(evaluation.plan_move(found));
+            // Nothing limits automatic moves, so one that has failed is not repeated.
+            if !was_tried(view, found, Timestamp::ZERO, now) {
+                plan.steps.extend(evaluation.plan_move(found));
+            }
         }
         self.wake_at = evaluation.wake_at;
     }
@@ -167,7 +170,12 @@ struct Evaluation<'a> {
 impl Evaluation<'_> {
     /// Plans and counts the moves of a request that are allowed now, or ends the request.
     fn advance(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
-        let proposal = planner::plan_with_failures(self.view, &scope_of(&request), self.failures);
+        let mut proposal =
+            planner::plan_with_failures(self.view, &scope_of(&request), self.failures);
+        // A request tries each move once, and does not wait for one that has failed.
+        proposal
+            .moves
+            .retain(|found| !was_tried(self.view, found, request.asked_at, self.now));
         let mut step = Step::default();
         let mut created = 0;
         for found in &proposal.moves {
@@ -219,7 +227,8 @@ impl Evaluation<'_> {
             return None;
         }
         let slot = Slot::read(&service_view, SlotKey::Number(found.slot));
-        let newest = slot.newest();
+        // A failed start-first update leaves records that are newer than the running task.
+        let newest = slot.tasks().rfind(|t| service_view.is_wanted(t));
         if newest.is_none_or(|t| t.id != found.task || service_view.is_outdated(t)) {
             return None;
         }
@@ -232,6 +241,18 @@ impl Evaluation<'_> {
             self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
         }
     }
+}
+
+/// Whether a task with the current spec was created at or after `since` to replace the task of a
+/// move, and was given up. Each further attempt may count against the slot's restart policy.
+fn was_tried(view: &State, found: &Move, since: Timestamp, now: Timestamp) -> bool {
+    let Some(service) = view.services().get(found.service) else {
+        return false;
+    };
+    let service_view = ServiceView::new(view, service, now);
+    let slot = Slot::read(&service_view, SlotKey::Number(found.slot));
+    let mut newer = slot.tasks().rev().take_while(|t| t.id != found.task);
+    newer.any(|t| t.meta.created_at >= since && !t.is_runnable() && !service_view.is_outdated(t))
 }
 
 fn is_auto(service: &Service) -> bool {

@@ -85,6 +85,55 @@ fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
     assert_eq!(world.state.version(), version, "and so do moves");
 }
 
+fn is_rebalancing(world: &World) -> bool {
+    let cluster = world.state.cluster().unwrap();
+    cluster.spec.options.rebalancing.is_some()
+}
+
+/// Runs two start-first replicas of `s0` on the only node.
+fn pair_on_one_node() -> World {
+    let mut world = new_world();
+    command(&mut world, "nodes 1");
+    command(
+        &mut world,
+        "service create s0 replicas=2 parallelism=2 order=start-first on-failure=rollback",
+    );
+    world.run(Duration::from_secs(60)).unwrap();
+    world
+}
+
+#[test]
+fn a_task_that_has_outlived_a_failed_update_is_moved() {
+    let mut world = pair_on_one_node();
+    command(&mut world, "image bad missing");
+    command(&mut world, "service update s0 image=bad");
+    world.run(Duration::from_secs(120)).unwrap();
+    let update = command(&mut world, "update s0");
+    assert!(update.contains("RollbackCompleted"), "{update}");
+    command(&mut world, "node add late");
+    command(&mut world, "rebalance");
+    world.run(Duration::from_secs(120)).unwrap();
+    assert!(is_balanced(&world, &[], true));
+    assert!(!is_rebalancing(&world));
+}
+
+#[test]
+fn a_failed_move_ends_its_request_and_the_next_request_repeats_it() {
+    let mut world = pair_on_one_node();
+    command(&mut world, "node add late");
+    command(&mut world, "image v1 missing");
+    command(&mut world, "rebalance");
+    world.run(Duration::from_secs(120)).unwrap();
+    assert!(!is_rebalancing(&world));
+    command(&mut world, "image v1");
+    // The scheduler avoids the node for five minutes.
+    world.run(Duration::from_secs(600)).unwrap();
+    assert!(!is_balanced(&world, &[], true));
+    command(&mut world, "rebalance");
+    world.run(Duration::from_secs(120)).unwrap();
+    assert!(is_balanced(&world, &[], true));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None,
