@@ -203,6 +203,7 @@ impl Evaluation<'_> {
     }
 
     /// Returns how long to wait for tasks that were created since the request and are not running.
+    /// Jobs are never moved, so their runs do not count.
     fn settling(&self, request: &Rebalancing) -> Option<Timestamp> {
         let in_scope = |id| request.service.is_none_or(|only| only == id);
         let fresh = self.view.tasks().iter().filter(|t| {
@@ -210,6 +211,7 @@ impl Evaluation<'_> {
                 && t.status.state < TaskState::Running
                 && t.meta.created_at >= request.asked_at
                 && t.service_id.is_some_and(in_scope)
+                && !t.service_spec.mode.is_job()
         });
         let until = fresh.map(|t| t.meta.created_at.plus(REQUEST_IDLE_MAX));
         until.max().filter(|at| *at > self.now)

@@ -134,6 +134,18 @@ fn a_failed_move_ends_its_request_and_the_next_request_repeats_it() {
     assert!(is_balanced(&world, &[], true));
 }
 
+#[test]
+fn a_request_does_not_wait_for_the_run_of_a_job() {
+    let mut world = pair_on_one_node();
+    command(&mut world, "node add late");
+    command(&mut world, "image slow pull=300s");
+    command(&mut world, "rebalance");
+    assert!(is_rebalancing(&world));
+    command(&mut world, "service create job completions=1 image=slow");
+    world.run(Duration::from_secs(120)).unwrap();
+    assert!(!is_rebalancing(&world));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None,

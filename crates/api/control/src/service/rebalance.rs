@@ -160,6 +160,8 @@ fn skipped_service(state: &State, id: ServiceId, why: SkipReason) -> Option<pb::
 fn settling(state: &State, request: &Rebalancing) -> Vec<String> {
     let in_scope = |s: &&std::sync::Arc<Service>| request.service.is_none_or(|only| only == s.id);
     let services = state.services().iter().filter(in_scope);
+    // Jobs are never moved, so the request does not wait for their runs.
+    let services = services.filter(|s| !s.spec.mode.is_job());
     let tasks = services.flat_map(|s| state.tasks().of_service(s.id));
     let fresh = tasks.filter(|t| {
         t.is_runnable()
