@@ -117,6 +117,25 @@ fn a_volume_that_cannot_fail_over_is_predicted_with_the_cause() {
 }
 
 #[test]
+fn a_primary_without_a_disk_does_not_outlast_its_standby() {
+    // With the local volume `logs`, the standby cannot take over, and the volume is degraded.
+    for volumes in [&["data"][..], &["data", "logs"]] {
+        let mut world = world(MirrorPhase::Paired, volumes);
+        let mut report = world.state.mirror_report(id(1)).unwrap().clone();
+        let copy = report.copies.get_mut(&MirrorId::MIN).unwrap();
+        copy.device.as_mut().unwrap().disk = DiskState::Diskless;
+        world.run(mirrors::report(&world.state, id(1), report).unwrap());
+        let loss = world.loss_of(2, &managers(&[true; 3]));
+        let found = &loss.replicated_volumes[0];
+        assert!(
+            found.successor.is_empty() && found.reason.contains("only current copy"),
+            "{found:?}"
+        );
+        assert!(loss.summary.contains("data becomes unavailable"));
+    }
+}
+
+#[test]
 fn a_recovery_restores_only_the_local_volumes_and_does_so_on_the_standby() {
     let mut world = world(MirrorPhase::Paired, &["data", "logs"]);
     world.back_up("data", 1);

@@ -5,7 +5,7 @@
 
 use cluster_state::{Action, Draft, State, Step};
 use types::entropy::SeededEntropy;
-use types::mirror::{Mirror, MirrorPhase};
+use types::mirror::{DiskState, Mirror, MirrorPhase};
 use types::{NodeId, Timestamp};
 use wire::swarm::v1 as pb;
 
@@ -46,6 +46,15 @@ fn outcome(
         false => (status.problem).filter(|_| is_primary || status.state == "unavailable"),
     };
     match problem {
+        None if !is_primary && has_no_disk(state, mirror) => {
+            let name = state.node_name(spec.primary);
+            Err((
+                format!(
+                    "the disk of node {name} has failed, so the standby has the only current copy"
+                ),
+                format!("let the standby run the tasks, and repair the disk of node {name}"),
+            ))
+        }
         Some(problem) => Err((problem.cause, problem.hint)),
         // Only a primary that is already alone needs no decision of the leader.
         None if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) => Err((
@@ -54,6 +63,13 @@ fn outcome(
         )),
         None => Ok(spec.peer_of(lost).unwrap_or(spec.primary)),
     }
+}
+
+/// Whether the primary's disk has failed, so that it serves from the standby's.
+fn has_no_disk(state: &State, mirror: &Mirror) -> bool {
+    let copy = state.mirror_copy(mirror.id, mirror.spec.primary);
+    let device = copy.and_then(|copy| copy.device);
+    device.is_some_and(|device| device.disk == DiskState::Diskless)
 }
 
 /// Applies the failovers to a state in which their primary is down.
