@@ -130,7 +130,7 @@ pub fn check_start(
 }
 
 /// Returns the command that pins a claim to a node.
-fn pin(state: &State, claim: &Claim, node: NodeId) -> String {
+pub(super) fn pin(state: &State, claim: &Claim, node: NodeId) -> String {
     let (volume, node) = (&claim.volume, hint::node(state, node));
     let node = match state.claims_of(volume).nth(1) {
         Some(_) => format!("{node} --slot {}", claim.slot),

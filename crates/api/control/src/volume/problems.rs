@@ -170,17 +170,24 @@ fn missing(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
 }
 
 fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
-    let (earlier, now) = (
-        host(state, *claim.left_on.first()?),
-        host(state, claim.node),
-    );
+    let first = *claim.left_on.first()?;
+    let (earlier, now) = (host(state, first), host(state, claim.node));
     let volume = &claim.volume;
     let message = format!(
         "volume {volume:?} is now used on node {now}, but its earlier data is on node {earlier}"
     );
-    let hint = format!(
-        "run `swarmctl volume pin {volume} NODE` with the node whose data you want to keep"
-    );
+    // The removal of a node does not show that the operator knows of this loss, so the warning
+    // stays. There is no copy left to choose, though.
+    let has_choice = claim.left_on.iter().any(|id| state.nodes().contains(*id));
+    let hint = match has_choice {
+        true => format!(
+            "run `swarmctl volume pin {volume} NODE` with the node whose data you want to keep"
+        ),
+        false => format!(
+            "node {earlier} was removed; to continue without its data and end this warning, run {}",
+            generations::pin(state, claim, claim.node)
+        ),
+    };
     Some(problem("left-behind", message, hint))
 }
 
@@ -219,7 +226,23 @@ mod tests {
     use types::node::NodeDescription;
     use types::{ClaimId, Inventory, Node, NodeId, NodeSpec, Timestamp, host_path};
 
-    use super::{Claim, is_missing};
+    use super::{Claim, is_missing, left_behind};
+
+    #[test]
+    fn data_on_a_removed_node_is_reported_with_the_command_that_accepts_its_loss() {
+        let [now, earlier] = [1, 2].map(|n| NodeId::from_u128(n).unwrap());
+        let mut claim = Claim::new(ClaimId::MIN, "data", 1, now);
+        claim.left_on = vec![earlier];
+        let hint = |nodes: &[NodeId]| {
+            let nodes = nodes
+                .iter()
+                .map(|id| Node::new(*id, NodeSpec::default()).into());
+            let state = crate::testing::state_with(Timestamp::ZERO, nodes);
+            left_behind(&state, &claim).unwrap().hint
+        };
+        assert!(hint(&[now, earlier]).contains("volume pin data NODE"));
+        assert!(hint(&[now]).ends_with(&format!("`swarmctl volume pin data {now}`")));
+    }
 
     #[test]
     fn a_host_path_is_missing_only_on_a_node_that_reports_host_paths() {
