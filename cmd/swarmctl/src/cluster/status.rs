@@ -197,7 +197,8 @@ fn row(m: &Member) -> Vec<String> {
         match m.reachability() {
             Reachability::Reachable => "yes".into(),
             Reachability::Unreachable => "no".into(),
-            // Only the leader is in contact with all members.
+            // Only the leader tracks all members, but a peer with a version has answered.
+            Reachability::Unspecified if !m.version.is_empty() => "yes".into(),
             Reachability::Unspecified => "-".into(),
         },
         log,
@@ -336,6 +337,17 @@ mod tests {
             text.contains("alpha     10.0.0.1:2377   candidate   yes         -"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_follower_shows_a_peer_that_answers_as_reachable() {
+        for (version, expected) in [("0.4.0", "yes"), ("", "-")] {
+            let member = Member {
+                version: version.into(),
+                ..Member::default()
+            };
+            assert_eq!(row(&member)[3], expected);
+        }
     }
 
     #[test]
