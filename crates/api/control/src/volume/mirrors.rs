@@ -165,7 +165,9 @@ fn bounded(mut report: NodeReport) -> Result<NodeReport> {
     let errors = report.copies.values_mut().map(|copy| &mut copy.error);
     for text in errors.chain([&mut report.unsupported]) {
         let printable = |c| if types::text::is_control(c) { ' ' } else { c };
-        *text = text.chars().take(TEXT_MAX).map(printable).collect();
+        // The text is quoted within one line of a message that has its own hint.
+        let line = text.replace("\nhint: ", "; ");
+        *text = line.chars().take(TEXT_MAX).map(printable).collect();
     }
     Ok(report)
 }

@@ -232,14 +232,14 @@ fn a_cluster_that_cannot_replicate_refuses_the_service() {
         assert!(found.contains(cause), "{found}");
     }
     let unsupported = NodeReport {
-        unsupported: "no drbd\nmodule".to_owned(),
+        unsupported: "no drbd\nmodule\nhint: load it".to_owned(),
         ..<_>::default()
     };
     world.report(id(1), &unsupported).unwrap();
     world.report(id(2), &unsupported).unwrap();
     let found = refusal(&mut world, spec("db", &["data=1G"]));
     assert!(
-        found.contains("no second node") && found.contains("n1: no drbd module"),
+        found.contains("no second node") && found.contains("n1: no drbd module; load it"),
         "{found}"
     );
     world.change(id(1), |node| node.role = NodeRole::Worker);
