@@ -179,6 +179,70 @@ fn clients_lose_no_request_when_tasks_are_replaced() -> anyhow::Result<()> {
     with_services(no_request_fails)
 }
 
+/// Makes the only task of `web` ignore new connections, as a dead task does.
+fn drop_new_connections(cluster: &Cluster) -> anyhow::Result<()> {
+    let rig = cluster.rig()?;
+    let container = rig.containers(1, "web")?.remove(0);
+    let pid = rig.docker(1, &["inspect", "-f", "{{.State.Pid}}", &container])?;
+    let pid = pid.ok()?;
+    let rules = "add table inet deaf; \
+        add chain inet deaf arriving { type filter hook input priority 0; }; \
+        add rule inet deaf arriving tcp flags & (syn | ack) == syn drop";
+    rig.on(1, &["nsenter", "-n", "-t", pid.trim(), "nft", rules])?;
+    Ok(())
+}
+
+/// The old task never exits, so neither its engine nor a task that inherits its address can help.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn unanswered_connection_attempts_follow_a_task_that_is_replaced() -> anyhow::Result<()> {
+    let Some(mut cluster) = empty_cluster(2)? else {
+        return Ok(());
+    };
+    crate::ipv6::add_ipv6(&cluster, 2)?;
+    cluster.form(1, 1)?;
+    cluster.ctl_ok(0, &["network", "create", "--ipv6", "front"])?;
+    let web = "service create --quiet --no-resolve-image --name=web --network=front \
+        --constraint=node.hostname==n1 --publish=8080:80 --update-monitor=100ms \
+        --update-order=start-first --stop-signal=CONT --stop-grace-period=10m";
+    let line = web.split(' ').chain(HEALTH_CHECK);
+    let line = line.chain([IMAGE, "sh", "-c", SLOW_SERVER]);
+    cluster.ctl_ok(0, &line.collect::<Vec<_>>())?;
+    start(&cluster, "client", &["--mode=global"], IDLE)?;
+    let ipv4 = resolve(&cluster, "web", 1)?;
+    let client = |script: &str| in_task(&cluster, 0, "client", script);
+    let ipv6 = client("nslookup -type=aaaa web | sed -n 's/^Address: \\(fd.*\\)/[\\1]/p'")?;
+    let (ipv4, ipv6) = (ipv4.trim(), ipv6.trim());
+    ensure!(!ipv6.is_empty(), "the service has no IPv6 address");
+    let (near, far) = (&cluster.node(0).address, &cluster.node(1).address);
+    let each = format!("set -f; for to in {ipv4} {ipv6} {near}:8080 {far}:8080; do");
+    let wait_for = |what: &str, script: &str, count: usize| {
+        cluster.wait(what, SOON, |_| {
+            let output = client(script)?;
+            ensure!(output.lines().count() == count, "{output}");
+            Ok(Some(()))
+        })
+    };
+    let ask = format!("{each} timeout 5 wget -qO- http://$to/ || exit 1; done");
+    wait_for("every address to answer", &ask, 4)?;
+
+    client(&format!(
+        "for to in '{ipv4} 80' '{far} 8080'; do ( (until [ -e /tmp/go ]; do sleep 0.2; done; \
+         printf 'GET / HTTP/1.0\\r\\n\\r\\n') | nc $to) >>/tmp/held 2>&1 </dev/null & done"
+    ))?;
+    wait_for("open connections", "netstat -tn | grep ESTABLISHED", 2)?;
+    drop_new_connections(&cluster)?;
+    client(&format!(
+        "{each} wget -qO- http://$to/ >>/tmp/answers 2>&1 </dev/null & done"
+    ))?;
+    wait_for("unanswered attempts", "netstat -tn | grep SYN_SENT", 4)?;
+
+    cluster.ctl_ok(0, &["service", "update", "--detach", "--force", "web"])?;
+    wait_for("answers from the new task", "grep served /tmp/answers", 4)?;
+    client("touch /tmp/go")?;
+    wait_for("answers from the old task", "grep served /tmp/held", 2)
+}
+
 /// The worker's kernel keeps forwarding connections while its daemon is frozen.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use nix::libc::{AF_NETLINK, ENOENT, NETLINK_NETFILTER};
 use socket2::{Socket, Type};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 use crate::family::Family;
 
@@ -23,11 +25,13 @@ const NLA_TYPE_MASK: u16 = 0x3fff;
 
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_MARK: u16 = 8;
 const CTA_FILTER: u16 = 25;
+const CTA_STATUS_MASK: u16 = 26;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
 const CTA_FILTER_REPLY_FLAGS: u16 = 2;
 const CTA_FILTER_F_IP_SRC: u32 = 1;
@@ -43,7 +47,13 @@ const DESTINATION: (u16, u16) = (2, 3);
 /// The offset from an IPv4 address attribute to its IPv6 counterpart.
 const IPV6_OFFSET: u16 = 2;
 
+/// The status bits of an entry, from `linux/netfilter/nf_conntrack_common.h`.
+const IPS_SEEN_REPLY: u32 = 1 << 1;
+const IPS_DST_NAT: u32 = 1 << 5;
+
+const TCP: u8 = 6;
 const UDP: u8 = 17;
+const TCP_SYN_SENT: u8 = 1;
 const TCP_TIME_WAIT: u8 = 7;
 const TCP_CLOSE: u8 = 8;
 const HEADER_BYTES: usize = 16;
@@ -58,7 +68,11 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A UDP flow.
+/// How long a task that has left load balancing may take to answer a SYN that is in flight. This is
+/// longer than most round trips, and shorter than the second after which a client retransmits.
+const ANSWER_TIME: Duration = Duration::from_millis(300);
+
+/// A UDP flow or a TCP connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flow {
     /// The original destination.
@@ -72,8 +86,8 @@ pub(crate) struct Flow {
 /// and the flow of a busy sender never expires. A failure is only logged, once.
 pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
     static WARNED: std::sync::Once = std::sync::Once::new();
-    let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
-    if let Err(error) = delete(family, &only_udp(), is_stale, CTA_TUPLE_ORIG) {
+    let is_stale = |entry: &[u8]| flow(entry, UDP).is_some_and(|flow| is_stale(&flow));
+    if let Err(error) = delete(family, &only_protocol(UDP), is_stale, CTA_TUPLE_ORIG) {
         WARNED.call_once(|| {
             tracing::warn!(
                 %error,
@@ -81,6 +95,67 @@ pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
             );
         });
     }
+}
+
+/// Unanswered TCP connection attempts. Every retransmitted SYN follows the entry of the first, so a
+/// client waits for a dead task until that entry is deleted.
+#[derive(Debug)]
+pub(crate) struct Attempts {
+    socket: Socket,
+    family: Family,
+    /// The reply tuples. They name the task, so they cannot match a later attempt at another one.
+    tuples: Vec<Vec<u8>>,
+}
+
+impl Attempts {
+    /// Returns the stale attempts in the current namespace, if any. A failure is only logged, once.
+    pub(crate) fn find(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Option<Self> {
+        let is_stale = |entry: &[u8]| attempt(entry).is_some_and(|flow| is_stale(&flow));
+        let socket = open().inspect_err(warn_about_attempts).ok()?;
+        let filter = only_unanswered();
+        let tuples = list(&socket, family, &filter, is_stale, CTA_TUPLE_REPLY);
+        let tuples = tuples.inspect_err(warn_about_attempts).ok()?;
+        (!tuples.is_empty()).then_some(Self {
+            socket,
+            family,
+            tuples,
+        })
+    }
+
+    /// Deletes the attempts in the background, after [`ANSWER_TIME`]. A draining task still
+    /// answers, and the kernel cannot make a deletion depend on the TCP state.
+    pub(crate) fn forget(self) {
+        tokio::spawn(async move {
+            sleep(ANSWER_TIME).await;
+            if let Ok(Err(error)) = spawn_blocking(move || self.delete_unanswered()).await {
+                warn_about_attempts(&error);
+            }
+        });
+    }
+
+    /// Reads each entry again, and deletes it at once if it is still unanswered.
+    fn delete_unanswered(&self) -> io::Result<()> {
+        for tuple in &self.tuples {
+            let mut is_unanswered = false;
+            call_on(&self.socket, (self.family, CT_GET), tuple, |entry| {
+                is_unanswered = attempt(entry).is_some();
+            })?;
+            if is_unanswered {
+                call_on(&self.socket, (self.family, CT_DELETE), tuple, |_| {})?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn warn_about_attempts(error: &io::Error) {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            %error,
+            "cannot redirect TCP connection attempts; try `modprobe nf_conntrack_netlink`"
+        );
+    });
 }
 
 /// Deletes the closed TCP connections of a container that no longer gets new ones.
@@ -100,26 +175,65 @@ fn delete(
     is_stale: impl Fn(&[u8]) -> bool,
     by: u16,
 ) -> io::Result<()> {
-    let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
-    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    let mut stale = Vec::new();
-    call(&socket, (family, CT_GET, NLM_F_DUMP), filter, |entry| {
-        if is_stale(entry) {
-            stale.extend(find(entry, by).map(|tuple| nested(by, tuple)));
-        }
-    })?;
-    for tuple in stale {
-        match call(&socket, (family, CT_DELETE, NLM_F_ACK), &tuple, |_| {}) {
-            Err(error) if error.raw_os_error() == Some(ENOENT) => {}
-            deleted => deleted?,
-        }
+    let socket = open()?;
+    for tuple in list(&socket, family, filter, is_stale, by)? {
+        call_on(&socket, (family, CT_DELETE), &tuple, |_| {})?;
     }
     Ok(())
 }
 
-/// Builds a filter for UDP. Kernels before 5.8 ignore filters and list everything.
-fn only_udp() -> Vec<u8> {
-    let protocol = nested(CTA_TUPLE_PROTO, &attribute(CTA_PROTO_NUM, &[UDP]));
+/// Opens a socket, which stays in the current namespace whichever thread uses it.
+fn open() -> io::Result<Socket> {
+    let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    Ok(socket)
+}
+
+/// Returns the tuple `by` of each stale entry that matches `filter`.
+fn list(
+    socket: &Socket,
+    family: Family,
+    filter: &[u8],
+    is_stale: impl Fn(&[u8]) -> bool,
+    by: u16,
+) -> io::Result<Vec<Vec<u8>>> {
+    let mut stale = Vec::new();
+    call(socket, (family, CT_GET, NLM_F_DUMP), filter, |entry| {
+        if is_stale(entry) {
+            stale.extend(find(entry, by).map(|tuple| nested(by, tuple)));
+        }
+    })?;
+    Ok(stale)
+}
+
+/// Sends a request about one entry, which may have disappeared since it was listed.
+fn call_on(
+    socket: &Socket,
+    (family, kind): (Family, u16),
+    tuple: &[u8],
+    each: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    match call(socket, (family, kind, NLM_F_ACK), tuple, each) {
+        Err(error) if error.raw_os_error() == Some(ENOENT) => Ok(()),
+        result => result,
+    }
+}
+
+/// Builds a filter for TCP entries with DNAT and without a reply. Kernels before 5.15 ignore the
+/// status. It names no address, because many kernels invert the comparison of IPv6 addresses.
+fn only_unanswered() -> Vec<u8> {
+    let mask = IPS_DST_NAT | IPS_SEEN_REPLY;
+    [
+        only_protocol(TCP),
+        attribute(CTA_STATUS, &IPS_DST_NAT.to_be_bytes()),
+        attribute(CTA_STATUS_MASK, &mask.to_be_bytes()),
+    ]
+    .concat()
+}
+
+/// Builds a filter for a protocol. Kernels before 5.8 ignore filters and list everything.
+fn only_protocol(number: u8) -> Vec<u8> {
+    let protocol = nested(CTA_TUPLE_PROTO, &attribute(CTA_PROTO_NUM, &[number]));
     let flags = attribute(CTA_FILTER_ORIG_FLAGS, &CTA_FILTER_F_PROTO_NUM.to_ne_bytes());
     [
         nested(CTA_TUPLE_ORIG, &protocol),
@@ -205,8 +319,19 @@ fn is_closed_at(entry: &[u8], address: Ipv4Addr) -> bool {
         && at([CTA_TUPLE_REPLY, CTA_TUPLE_IP, SOURCE.0]) == Some(&address.octets())
 }
 
-/// Parses an entry, or returns `None` if it is not UDP.
-fn flow(entry: &[u8]) -> Option<Flow> {
+/// Parses an entry, or returns `None` unless it is a translated SYN that has had no reply. The
+/// status alone would also match an established connection that conntrack has picked up midway.
+fn attempt(entry: &[u8]) -> Option<Flow> {
+    let status = u32::from_be_bytes(*find(entry, CTA_STATUS)?.first_chunk()?);
+    let path = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE];
+    let state = path.into_iter().try_fold(entry, find);
+    let is_unanswered = status & (IPS_DST_NAT | IPS_SEEN_REPLY) == IPS_DST_NAT
+        && matches!(state, Some([TCP_SYN_SENT]));
+    flow(entry, TCP).filter(|_| is_unanswered)
+}
+
+/// Parses an entry, or returns `None` if its protocol is not `number`.
+fn flow(entry: &[u8], number: u8) -> Option<Flow> {
     let end = |tuple, (address, port): (u16, u16)| {
         let tuple = find(entry, tuple)?;
         let protocol = find(tuple, CTA_TUPLE_PROTO)?;
@@ -216,8 +341,8 @@ fn flow(entry: &[u8]) -> Option<Flow> {
             None => IpAddr::from(*find(addresses, address + IPV6_OFFSET)?.first_chunk::<16>()?),
         };
         let port = u16::from_be_bytes(*find(protocol, port)?.first_chunk()?);
-        let is_udp = find(protocol, CTA_PROTO_NUM)? == [UDP];
-        is_udp.then(|| SocketAddr::new(address, port))
+        let is_wanted = find(protocol, CTA_PROTO_NUM)? == [number];
+        is_wanted.then(|| SocketAddr::new(address, port))
     };
     let mark = find(entry, CTA_MARK).and_then(<[u8]>::first_chunk);
     Some(Flow {
@@ -246,6 +371,51 @@ mod tests {
         assert!(!is_closed_at(&entry(other, TCP_CLOSE), container));
     }
 
+    fn tcp_entry(of: &Flow, status: u32, state: u8) -> Vec<u8> {
+        let tuple = |kind, (address, port): (u16, u16), end: SocketAddr| {
+            let address = match end.ip() {
+                IpAddr::V4(ip) => attribute(address, &ip.octets()),
+                IpAddr::V6(ip) => attribute(address + IPV6_OFFSET, &ip.octets()),
+            };
+            let port = attribute(port, &end.port().to_be_bytes());
+            let protocol = [attribute(CTA_PROTO_NUM, &[TCP]), port].concat();
+            let ip = nested(CTA_TUPLE_IP, &address);
+            nested(kind, &[ip, nested(CTA_TUPLE_PROTO, &protocol)].concat())
+        };
+        let state = attribute(CTA_PROTOINFO_TCP_STATE, &[state]);
+        [
+            tuple(CTA_TUPLE_ORIG, DESTINATION, of.original),
+            tuple(CTA_TUPLE_REPLY, SOURCE, of.target),
+            attribute(CTA_STATUS, &status.to_be_bytes()),
+            attribute(CTA_MARK, &of.mark.to_be_bytes()),
+            nested(CTA_PROTOINFO, &nested(CTA_PROTOINFO_TCP, &state)),
+        ]
+        .concat()
+    }
+
+    #[test]
+    fn only_a_translated_syn_without_a_reply_is_an_attempt() {
+        for (original, target) in [
+            ("10.0.0.3:80", "10.0.0.7:8080"),
+            ("[fd00::3]:80", "[fd00::7]:8080"),
+        ] {
+            let sent = Flow {
+                original: original.parse().unwrap(),
+                target: target.parse().unwrap(),
+                mark: 7,
+            };
+            // The kernel also sets the bits for a confirmed entry and for finished NAT.
+            let entry = |status: u32, state| tcp_entry(&sent, status | 0x188, state);
+            for state in 0..10 {
+                let expected = (state == TCP_SYN_SENT).then_some(sent);
+                assert_eq!(attempt(&entry(IPS_DST_NAT, state)), expected);
+                assert_eq!(attempt(&entry(IPS_DST_NAT | IPS_SEEN_REPLY, state)), None);
+                assert_eq!(attempt(&entry(0, state)), None);
+                assert_eq!(flow(&entry(IPS_DST_NAT, state), UDP), None);
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn attributes_of_any_length_are_found_again(values in vec(vec(any::<u8>(), 0..9), 0..6)) {
@@ -259,7 +429,8 @@ mod tests {
         #[test]
         fn parsing_arbitrary_bytes_terminates(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
             prop_assert!(messages(&bytes).count() <= bytes.len() / HEADER_BYTES);
-            prop_assert_eq!(flow(&bytes), None);
+            prop_assert_eq!(flow(&bytes, UDP), None);
+            prop_assert_eq!(attempt(&bytes), None);
             prop_assert!(!is_closed_at(&bytes, Ipv4Addr::UNSPECIFIED));
         }
     }

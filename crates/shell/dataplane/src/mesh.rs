@@ -18,6 +18,7 @@ use types::{NodeId, Subnet, TaskId, dual_stack};
 
 use self::targets::{Local, PortTargets};
 use self::tunnel::{BRIDGES, RULE_PRIORITY, Tunnels};
+use crate::conntrack::Attempts;
 use crate::family::{Family, has_ipv6};
 use crate::host::{self, address_of, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
@@ -49,6 +50,8 @@ pub(crate) struct Gateway {
     rules: String,
     /// The UDP targets as of the last conntrack cleanup, if there was one.
     udp: Option<Vec<PortTargets>>,
+    /// The applied table of each family, or none if they are unknown.
+    tables: Vec<PortTargets>,
     /// The process ID and address of each local backend.
     local: BTreeMap<TaskId, (i32, Ipv4Addr)>,
 }
@@ -140,8 +143,9 @@ impl Gateway {
             .and_then(|desired| Some((desired, desired.mesh.nodes.get(&desired.node)?)));
         let Some((desired, mesh_node)) = mesh_node else {
             if !self.is_clean {
-                *self = Self::default();
+                let before = std::mem::take(self).tables;
                 remove().await?;
+                forget_attempts(&before, &[]).await?;
                 self.is_clean = true;
             }
             return Ok(());
@@ -166,6 +170,7 @@ impl Gateway {
             self.was_opened = true;
             self.tunnels.clear();
             self.rules.clear();
+            self.tables.clear();
             (self.ipv6, self.udp) = (None, None);
             self.is_clean = false;
         }
@@ -192,6 +197,8 @@ impl Gateway {
             .await?;
             self.rules = rules;
         }
+        let before = std::mem::replace(&mut self.tables, tables.clone());
+        forget_attempts(&before, &tables).await?;
         let udp: Vec<_> = tables.into_iter().map(PortTargets::of_udp).collect();
         if self.udp.as_ref() != Some(&udp) {
             self.udp = Some(udp.clone());
@@ -280,6 +287,25 @@ impl Gateway {
 fn forget_flows(table: &PortTargets) -> Result<(), CommandError> {
     let own = host::addresses()?;
     conntrack::forget(table.family, |flow| table.is_stale(flow, &own));
+    Ok(())
+}
+
+/// Deletes the unanswered TCP connection attempts of each family that may have lost a target.
+/// `before` is empty if the earlier tables are unknown.
+async fn forget_attempts(before: &[PortTargets], now: &[PortTargets]) -> Result<(), CommandError> {
+    for family in [Family::V4, Family::V6] {
+        let of_family = |all: &[PortTargets]| {
+            let table = all.iter().find(|table| table.family == family);
+            table.cloned().unwrap_or_else(|| PortTargets::none(family))
+        };
+        let (earlier, table) = (of_family(before), of_family(now));
+        if before.is_empty() || table.has_lost_tcp_target(&earlier) {
+            let find = move || Ok(Attempts::find(family, |flow| table.is_stale_attempt(flow)));
+            if let Some(attempts) = on_own_thread(find).await? {
+                attempts.forget();
+            }
+        }
+    }
     Ok(())
 }
 

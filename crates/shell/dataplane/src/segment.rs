@@ -1,8 +1,9 @@
 //! One network in this node's kernel: a namespace with a bridge, a VXLAN device, and a veth pair
 //! for each task.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use overlay::{Directory, Underlay};
@@ -11,6 +12,7 @@ use types::dual_stack::DualStack;
 use types::network::IpamConfig;
 use types::{Network, NodeId, Subnet};
 
+use crate::conntrack::Attempts;
 use crate::family::Family;
 use crate::host::{DNS_PORT, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, ensure_wireguard_namespace, on_own_thread};
@@ -65,7 +67,12 @@ pub(crate) struct Segment {
     /// The applied entries, or `None` if they must be read from the kernel.
     forwarding: Option<Forwarding>,
     rules: String,
+    /// The applied backends, or `None` if unknown.
+    backends: Option<Backends>,
 }
+
+/// The pairs of a virtual IP and a task that serves it.
+type Backends = BTreeSet<(IpAddr, IpAddr)>;
 
 /// The sockets of a network's DNS server.
 #[derive(Debug)]
@@ -119,6 +126,7 @@ impl Segment {
             gateway,
             forwarding: None,
             rules: String::new(),
+            backends: None,
         };
         if segment.namespace.exists() {
             if segment
@@ -270,6 +278,8 @@ impl Segment {
             .collect();
         let new_rules = (rules != self.rules).then(|| rules.clone());
         self.rules.clear();
+        let (before, backends) = (self.backends.take(), backends_of(&services));
+        let has_lost_backend = before.is_none_or(|before| !before.is_subset(&backends));
         let moved = (!new.bridge.is_empty()).then(|| wanted.clone());
         let program = move || {
             if let Some(moved) = moved {
@@ -280,14 +290,16 @@ impl Segment {
             if let Some(rules) = new_rules {
                 Tool::Nft.script(&rules)?;
                 return_path::translate_outside_window()?;
-                services
-                    .iter()
-                    .for_each(|(family, of)| forget_flows(*family, of));
+                for (family, of) in &services {
+                    forget_flows(*family, of);
+                }
             }
-            Ok(())
+            Ok(has_lost_backend.then(|| stale_attempts(&services)))
         };
-        self.namespace.within(program).await?;
+        let attempts = self.namespace.within(program).await?;
+        attempts.into_iter().flatten().for_each(Attempts::forget);
         (self.forwarding, self.rules) = (Some(wanted), rules);
+        self.backends = Some(backends);
         self.underlay = Some(underlay.clone());
         Ok(())
     }
@@ -335,6 +347,24 @@ fn forget_flows(family: Family, services: &Services) {
         let serving = services.get(&flow.original.ip());
         serving.is_some_and(|serving| !serving.contains(&flow.target.ip()))
     });
+}
+
+/// Finds the unanswered TCP connection attempts that lead to tasks which do not serve any more.
+/// Only virtual IPs use DNAT here, so an unknown destination is one that has lost its last task.
+fn stale_attempts(services: &[(Family, Services)]) -> Vec<Attempts> {
+    let find = |(family, of): &(Family, Services)| {
+        Attempts::find(*family, |flow| {
+            let serving = of.get(&flow.original.ip());
+            serving.is_none_or(|serving| !serving.contains(&flow.target.ip()))
+        })
+    };
+    services.iter().filter_map(find).collect()
+}
+
+fn backends_of(services: &[(Family, Services)]) -> Backends {
+    let all = services.iter().flat_map(|(_, of)| of);
+    all.flat_map(|(ip, tasks)| tasks.iter().map(move |task| (*ip, *task)))
+        .collect()
 }
 
 /// Opens the DNS sockets in the namespace of an existing segment.

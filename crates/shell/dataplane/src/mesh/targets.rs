@@ -1,6 +1,6 @@
 //! Computes the targets to which a node forwards each published port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use overlay::{Backend, Mesh};
@@ -139,18 +139,44 @@ impl PortTargets {
             flow.original.ip(),
             (Protocol::Udp, flow.original.port().into()),
         );
-        let is_bound_here = match self.bound.get(&port) {
-            Some(Bind::Address(bound)) => address == *bound,
-            _ => true,
-        };
         if flow.mark & MARK_MASK != MARK {
             // The flow began while the port had no target.
             let is_spared = matches!(address, IpAddr::V4(at) if is_local_resolver(at, port.1));
-            let is_open = is_bound_here && own.contains(&address) && !is_spared;
+            let is_open = self.is_bound_at(port, address) && own.contains(&address) && !is_spared;
             return self.clients.contains_key(&port) && is_open;
         }
+        self.is_misdirected(port, flow)
+    }
+
+    /// Whether the mesh has sent a TCP connection attempt to a target that a new one would not get.
+    pub(crate) fn is_stale_attempt(&self, flow: &Flow) -> bool {
+        let port = (Protocol::Tcp, flow.original.port().into());
+        flow.mark & MARK_MASK == MARK && self.is_misdirected(port, flow)
+    }
+
+    /// Whether a TCP port lacks a target that it has in `earlier`.
+    pub(crate) fn has_lost_tcp_target(&self, earlier: &Self) -> bool {
+        let has_lost = |old: &BTreeMap<Port, Vec<Target>>, new: &BTreeMap<Port, Vec<Target>>| {
+            let mut ports = old.iter().filter(|(port, _)| port.0 == Protocol::Tcp);
+            ports.any(|(port, targets)| {
+                let left: BTreeSet<_> = new.get(port).into_iter().flatten().collect();
+                targets.iter().any(|target| !left.contains(target))
+            })
+        };
+        has_lost(&earlier.clients, &self.clients) || has_lost(&earlier.peers, &self.peers)
+    }
+
+    fn is_bound_at(&self, port: Port, address: IpAddr) -> bool {
+        match self.bound.get(&port) {
+            Some(Bind::Address(bound)) => address == *bound,
+            _ => true,
+        }
+    }
+
+    /// Whether a flow with a mark of the mesh leads elsewhere than to a target of `port`.
+    fn is_misdirected(&self, port: Port, flow: &Flow) -> bool {
         let table = match flow.mark {
-            MARK if !is_bound_here => return true,
+            MARK if !self.is_bound_at(port, flow.original.ip()) => return true,
             MARK => &self.clients,
             _ => &self.peers,
         };

@@ -1,7 +1,7 @@
 //! Tests of the generated rules, for two nodes and one port.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use overlay::{Backend, Mesh, MeshNode, MeshUpdate, NetworkUpdate, NodeNetworks};
@@ -230,4 +230,54 @@ fn only_flows_with_outdated_targets_are_stale() {
         let own = [Ipv4Addr::new(192, 0, 2, 1).into()];
         assert_eq!(table.is_stale(&flow, &own), is_stale, "{flow:?}");
     }
+}
+
+#[test]
+fn only_attempts_of_the_mesh_with_outdated_targets_are_stale() {
+    let (port, at) = ((Protocol::Tcp, 8080), |n| Ipv4Addr::new(172, 17, 0, n));
+    for family in [Family::V4, Family::V6] {
+        let table = PortTargets {
+            clients: [(port, vec![(at(2), 80)])].into(),
+            peers: [(port, vec![(at(3), 80)])].into(),
+            ..PortTargets::none(family)
+        };
+        for (published, target, mark, is_stale) in [
+            (8080, 2, MARK, false),
+            (8080, 3, MARK, true),
+            (8081, 2, MARK, true),
+            (8080, 3, MARK + 1, false),
+            (8080, 2, MARK + 1, true),
+            (8080, 4, 0, false),
+        ] {
+            let flow = Flow {
+                original: SocketAddr::new(family.address(at(1)), published),
+                target: SocketAddr::new(family.address(at(target)), 80),
+                mark,
+            };
+            assert_eq!(table.is_stale_attempt(&flow), is_stale, "{flow:?}");
+        }
+    }
+}
+
+#[test]
+fn only_the_loss_of_a_tcp_target_calls_for_a_search_for_attempts() {
+    let table = |protocol: Protocol, clients: &[u8], peers: &[u8]| {
+        let targets = |all: &[u8]| {
+            let all = all.iter().map(|n| (Ipv4Addr::new(172, 17, 0, *n), 80));
+            BTreeMap::from([((protocol, 8080), all.collect::<Vec<_>>())])
+        };
+        PortTargets {
+            clients: targets(clients),
+            peers: targets(peers),
+            ..PortTargets::none(Family::V4)
+        }
+    };
+    let earlier = table(Protocol::Tcp, &[2, 3], &[2]);
+    assert!(!earlier.has_lost_tcp_target(&earlier));
+    assert!(!table(Protocol::Tcp, &[4, 3, 2], &[2]).has_lost_tcp_target(&earlier));
+    assert!(table(Protocol::Tcp, &[2, 4], &[2]).has_lost_tcp_target(&earlier));
+    assert!(table(Protocol::Tcp, &[2, 3], &[4]).has_lost_tcp_target(&earlier));
+    let none = PortTargets::none(Family::V4);
+    assert!(none.has_lost_tcp_target(&earlier));
+    assert!(!none.has_lost_tcp_target(&table(Protocol::Udp, &[2], &[2])));
 }
