@@ -212,8 +212,10 @@ fn a_database_under_load_moves_without_losing_an_acknowledged_commit() -> Result
         // The task also follows its volume when the claim is only a preference.
         ctl(cluster, 0, "cluster update --volumes warn")?.ok()?;
     }
-    assert_has(ctl(cluster, 0, "volume ls")?.ok()?, "shop_data.before-");
-    Ok(())
+    cluster.wait("the node to report its earlier copy", SLOW, |cluster| {
+        let listed = ctl(cluster, 0, "volume ls")?.ok()?;
+        Ok(listed.contains("shop_data.before-").then_some(()))
+    })
 }
 
 #[test]
