@@ -72,7 +72,8 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
     ] {
         assert_has(&done.err, warning);
     }
-    assert_eq!(done.err.matches("is closed").count(), 3);
+    // Each warning is printed when it arises, and again in the summary.
+    assert_eq!(done.err.matches("is closed").count(), 2 * 3);
     done.ok()?;
     wait_open_at(&cluster, 8001, &[1])?;
     wait_open_at(&cluster, 8002, &[2])?;
