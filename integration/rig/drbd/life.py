@@ -177,8 +177,8 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=2, choices=(2, 3))
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    is_possible = {reboot: KIND == "full", replace_standby: options.workers > 2}
-    known = {stage.__name__: stage for stage in STAGES if is_possible.get(stage, True)}
+    is_possible = {"reboot": KIND == "full", "replace_standby": options.workers > 2}
+    known = {stage.__name__: stage for stage in STAGES if is_possible.get(stage.__name__, True)}
     if unknown := set(options.stages) - set(known):
         parser.error(f"there is no such stage on these machines: {', '.join(unknown)}")
     stages = [known[name] for name in options.stages or known]

@@ -52,9 +52,9 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A placeholder URL. It is never resolved, because the connectors have their own addresses.
 const AUTHORITY: &str = "http://swarmd";
 
-/// The flow-control window of a connection. `h2` charges each unread frame 256 bytes against half of
-/// this window, and closes the connection when that is used up. A stream of the smallest messages
-/// whose reader pauses must fill its own window of 2 MiB first.
+/// The flow-control window of a connection. `h2` charges each unread frame up to 256 bytes
+/// against half of this window, and closes the connection when that is used up. With this size, a
+/// stream of the smallest messages whose reader pauses fills its own window of 2 MiB first.
 const CONNECTION_WINDOW_BYTES: u32 = 256 * 1024 * 1024;
 
 fn endpoint() -> Endpoint {

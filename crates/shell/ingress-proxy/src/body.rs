@@ -50,8 +50,8 @@ where
 
 /// Polls the next frame that carries data or trailers.
 ///
-/// HTTP/2 senders commonly end a body with an empty frame. A wrapper that passed it on would send it
-/// as an ordinary frame, and the receiver closes the whole connection after 100 of those.
+/// HTTP/2 senders commonly end a body with an empty frame. A wrapper that passed it on would send
+/// it as an ordinary frame, and the receiver closes the whole connection after 100 of those.
 pub(crate) fn poll_nonempty_frame(
     body: &mut Incoming,
     cx: &mut Context<'_>,
