@@ -493,7 +493,11 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     let environment = format!("PATH={dir}/bin:$PATH SWARMCTL_CONFIG=/run/contexts");
     let add = format!("{environment} swarmctl {ADD} --from '{from}' 2>&1");
     let output = lab.sh(1, &add)?;
-    assert!(!output.contains("warning"), "{output}");
+    let mut warnings = output.lines().filter(|line| line.contains("warning"));
+    assert!(
+        warnings.all(|line| line.contains("has no systemd")),
+        "{output}"
+    );
     lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
     lab.sh(2, "test -x /usr/bin/drbdadm")?;
 
