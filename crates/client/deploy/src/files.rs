@@ -1,12 +1,17 @@
 //! The secrets and configs of a stack. They are immutable, so a new value creates a new version:
 //! `NAME`, `NAME.v2`, `NAME.v3`.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use compose::FileKind;
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::secret_config::{Entry, Kind, NewEntry};
+use wire::api::Service;
+use wire::api::task_spec::Runtime;
 use wire::swarm::v1::proposed_change::Change;
 
 /// Distinguishes a version from an unrelated object with a similar name.
@@ -43,25 +48,40 @@ impl File {
         }
     }
 
-    /// Reuses the newest version if it has the same value, and otherwise chooses the next version.
-    pub(crate) async fn choose_version(&mut self, client: &Client) -> Result<()> {
+    /// Reuses a version with the same value if a deployed service uses it or it is the newest, and
+    /// otherwise chooses the next version.
+    pub(crate) async fn choose_version(
+        &mut self,
+        client: &Client,
+        deployed: &BTreeMap<String, Service>,
+    ) -> Result<()> {
         let filters = Filters::parse(&[format!("name={}", self.declared)], &["name"])?;
         let listed = self.kind.list(client, &filters).await?.into_iter();
         let versions = listed.filter_map(|entry| Some((self.version_of(&entry)?, entry)));
-        let Some((version, newest)) = versions.max_by_key(|(version, _)| *version) else {
+        let mut versions: Vec<_> = versions.collect();
+        let Some(newest) = versions.iter().map(|(version, _)| *version).max() else {
             return Ok(());
         };
-        self.new.name.clone_from(&newest.name);
+        // After a rollback, the services use an earlier version than the newest.
+        let is_used = |entry: &Entry| deployed.values().any(|service| uses(service, &entry.id));
+        versions.retain(|(version, entry)| *version == newest || is_used(entry));
+        versions.sort_by_key(|(version, entry)| Reverse((is_used(entry), *version)));
+        for (_, entry) in versions {
+            self.new.name.clone_from(&entry.name);
+            if self.kind.has_value(client, &entry, &self.new).await? {
+                self.found = Some(entry);
+                break;
+            }
+        }
         let (kind, name) = (self.kind.name(), &self.declared);
-        if self.kind.has_value(client, &newest, &self.new).await? {
-            self.found = Some(newest);
-        } else if self.has_fixed_name {
-            return Err(CliError::Failed(format!(
-                "{kind} {name} exists with another value: create another {kind} by changing its \
-                 `name`, or leave `name` out to have versions numbered; nothing was changed"
-            )));
-        } else {
-            self.new.name = format!("{name}.v{}", u64::from(version) + 1);
+        if self.found.is_none() {
+            if self.has_fixed_name {
+                return Err(CliError::Failed(format!(
+                    "{kind} {name} exists with another value: create another {kind} by changing \
+                     its `name`, or leave `name` out to have versions numbered; nothing was changed"
+                )));
+            }
+            self.new.name = format!("{name}.v{}", u64::from(newest) + 1);
         }
         if self.new.name != *name {
             self.new
@@ -92,6 +112,16 @@ impl File {
         out::print(&format!("created {} {}", self.kind.name(), self.new.name))?;
         Ok(id)
     }
+}
+
+/// Whether the current spec of a service refers to the secret or config with this ID.
+fn uses(service: &Service, id: &str) -> bool {
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let Some(Runtime::Container(container)) = task.and_then(|task| task.runtime.as_ref()) else {
+        return false;
+    };
+    container.secrets.iter().any(|one| one.secret_id == id)
+        || container.configs.iter().any(|one| one.config_id == id)
 }
 
 pub(crate) fn kind(kind: FileKind) -> Kind {

@@ -210,12 +210,6 @@ impl Plan {
             self.networks
                 .extend(found.map(|found| (name.clone(), found)));
         }
-        for file in &mut self.files {
-            file.choose_version(client).await?;
-            let key = (file.kind, file.declared.clone());
-            self.file_ids
-                .extend(file.found.as_ref().map(|found| (key, found.id.clone())));
-        }
         for service in remove::services(client, Some(&self.stack.name)).await? {
             self.services.insert(service.name().to_owned(), service);
         }
@@ -226,6 +220,12 @@ impl Plan {
                 self.services
                     .extend(found.map(|found| (name.clone(), found)));
             }
+        }
+        for file in &mut self.files {
+            file.choose_version(client, &self.services).await?;
+            let key = (file.kind, file.declared.clone());
+            self.file_ids
+                .extend(file.found.as_ref().map(|found| (key, found.id.clone())));
         }
         Ok(())
     }

@@ -220,7 +220,7 @@ impl Plan {
         for part in parts.map_err(|why| unreadable(seed, why))? {
             let mut file = File::new(&part);
             if let Some(client) = client {
-                file.choose_version(client).await?;
+                file.choose_version(client, &self.services).await?;
             }
             let found = file.found.as_ref().map(|found| found.id.clone());
             let key = (Kind::Secret, part.name.clone());
