@@ -7,7 +7,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `driver`, `session` | starts a follower for each mirror, and talks to the leader |
-//! | `follower` | the loop of one mirror, on a [`host::Host`] |
+//! | `follower` | the loop of one mirror, on a `host::Host` |
 //! | `machine` | the real host, which consists of the modules below |
 //! | `device` | all DRBD commands, the handlers and the permits |
 //! | `backing` | the files of a copy, and their loop devices |

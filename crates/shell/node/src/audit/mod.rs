@@ -52,7 +52,7 @@ pub(crate) struct Audit<S> {
     refusals: Arc<Mutex<Refusals>>,
 }
 
-/// Logs the refusals of a server that does not use [`AuditLayer`], with the same rate limit.
+/// Logs the refusals of a server that does not use `AuditLayer`, with the same rate limit.
 #[derive(Default)]
 pub struct RefusalLog(Mutex<Refusals>);
 
