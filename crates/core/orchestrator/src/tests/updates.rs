@@ -237,6 +237,29 @@ fn start_first_with_a_bad_image_never_stops_an_old_task() {
 }
 
 #[test]
+fn a_task_that_outlived_a_failed_update_returns_after_a_stop_and_a_start() {
+    let mut spec = replicated(2);
+    let mut config = update_config(2).unwrap();
+    (config.order, config.failure_action) = (UpdateOrder::StartFirst, FailureAction::Rollback);
+    (spec.update, spec.rollback) = (Some(config), Some(config));
+    spec.task.restart = restart(RestartCondition::None, 0);
+    let mut c = Cluster::new(3, spec);
+    c.set_history_and_level(5, types::level::NEWEST);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
+    c.settle();
+    c.update(to("gone"));
+    c.run(60 * SECOND);
+    assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
+    all_run(&c, "v1", 2);
+    c.update(|spec| spec.options.stopped = Some(<_>::default()));
+    c.run(10 * SECOND);
+    all_run(&c, "v1", 0);
+    c.update(|spec| spec.options.stopped = None);
+    c.run(60 * SECOND);
+    all_run(&c, "v1", 2);
+}
+
+#[test]
 fn start_first_drains_by_starting_the_replacement_first() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
     c.leader.placer.full = true;
