@@ -33,7 +33,7 @@ const COLUMNS: [(&str, &str); 8] = [
     ("Ports", "PORTS"),
 ];
 
-/// The prefix of a slot's older tasks, which are listed below its newest one.
+/// The prefix of a slot's other tasks, which are listed below its current one.
 const HISTORY_PREFIX: &str = " \\_ ";
 
 /// The context for formatting task rows.
@@ -114,6 +114,11 @@ impl ListedTask {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
 
+    /// Returns whether a task of a service that is not a job has neither ended nor been stopped.
+    fn is_current(&self) -> bool {
+        self.run.is_none() && self.desired.max(self.state) <= TaskState::Running
+    }
+
     /// Notes that the task's node is down, so that its last report is stale unless it has ended.
     pub fn note_node_down(&mut self) {
         self.is_lost = (TaskState::Assigned..=TaskState::Running).contains(&self.state);
@@ -165,7 +170,8 @@ pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
 }
 
 impl TaskFormatter {
-    /// Prints tasks by service and slot. A slot's newest task comes first, followed by its history.
+    /// Prints tasks by service and slot. A slot's tasks are listed from the newest, except that a
+    /// task that is meant to run precedes a failed attempt to replace it.
     ///
     /// # Errors
     /// If the template fails for a task.
@@ -175,6 +181,10 @@ impl TaskFormatter {
             .map(|task| (self.sort_key(task), task))
             .collect();
         sorted.sort_by_key(|(sort_key, task)| (*sort_key, Reverse(task.created)));
+        for slot in sorted.chunk_by_mut(|a, b| a.0 == b.0) {
+            let current = slot.iter().position(|(_, task)| task.is_current());
+            slot[..=current.unwrap_or(0)].rotate_right(1);
+        }
         let mut above = None;
         sorted.into_iter().try_for_each(|(sort_key, task)| {
             let is_past = above.replace(sort_key) == Some(sort_key);
@@ -394,6 +404,31 @@ mod tests {
         let errors = tasks.map(|t| view.row(&t.into(), false)["Error"].clone());
         let left_out = "\"left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over\"";
         assert_eq!(errors, [left_out, "", ""]);
+    }
+
+    #[test]
+    fn a_running_task_precedes_the_failed_attempts_to_replace_it() {
+        let view = TaskFormatter {
+            services: [served("s1", "web", false)].into(),
+            nodes: BTreeMap::new(),
+            no_trunc: false,
+            now: Timestamp::from_secs(300),
+        };
+        let tasks = [
+            task("first", 1, TaskState::Failed, 60),
+            task("kept", 1, TaskState::Running, 120),
+            task("attempt1", 1, TaskState::Failed, 180),
+            task("attempt2", 1, TaskState::Rejected, 240),
+        ];
+        let args = ListArgs {
+            format: Some("{{.ID}} {{.Past}}".into()),
+            ..ListArgs::default()
+        };
+        let mut printer = printer(&args).unwrap();
+        view.show(&tasks.map(ListedTask::from), &mut printer)
+            .unwrap();
+        let expected = "kept false\nattempt2 true\nattempt1 true\nfirst true\n";
+        assert_eq!(printer.finish().unwrap(), expected);
     }
 
     #[test]
