@@ -8,7 +8,7 @@ use wire::api::ServiceSpec;
 use wire::api::service_spec::Mode;
 use wire::api::update_config::UpdateOrder;
 
-use crate::plan::container;
+use crate::plan::{container, decode_declared};
 use crate::preserve::normalized;
 
 /// The number of replicas that are replaced together, which bounds the extra memory.
@@ -28,7 +28,7 @@ fn may_surge(spec: &ServiceSpec) -> bool {
     let reserves = task.resources.iter().any(|r| r.reservations.is_some());
     matches!(&spec.mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
         && docker_json::order::may_overlap(spec)
-        && normalized(spec).is_some_and(|spec| spec.options.affinities.is_empty())
+        && decode_declared(spec).is_ok_and(|spec| spec.options.affinities.is_empty())
         && !EXCLUSIVE_OPTIONS.into_iter().any(has_option)
         && !is_on_host
         && !reserves

@@ -110,6 +110,7 @@ pub(super) async fn find(
     let what = match state(task) {
         TaskState::Rejected => format!("could not start: {why}"),
         TaskState::Complete => "exited with code 0".to_owned(),
+        TaskState::Starting if target.job => "is still starting".to_owned(),
         TaskState::Starting => "is not healthy yet".to_owned(),
         TaskState::Running => "is still running".to_owned(),
         _ => format!("failed: {why}"),
