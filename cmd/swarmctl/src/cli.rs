@@ -293,6 +293,11 @@ impl Cli {
             Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
                 Box::pin(args.preview(connect().await)).await
             }
+            // Each manager is unlocked by itself, so another one cannot stand in.
+            Command::Cluster(command @ cluster::Command::Unlock) => {
+                let client = selection.endpoint()?.connect().await?;
+                Box::pin(cluster::run(&client, command)).await
+            }
             command => {
                 let client = connect().await?;
                 match Box::pin(command.run_with(client.clone())).await {

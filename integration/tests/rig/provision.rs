@@ -187,7 +187,12 @@ fn a_context_outlasts_the_loss_of_its_manager() -> Result<()> {
     )?;
     let output = lab.ok("node ls")?;
     assert!(output.contains("ssh://root@198.18.0.1 is unreachable; using"));
-    // An explicit `--host` never fails over.
+    // The next command does not wait for the lost manager again.
+    let output = lab.ok("node ls")?;
+    assert!(output.contains("was unreachable a moment ago; using"));
+    assert!(!output.contains("ssh: connect to host"), "{output}");
+    // An explicit `--host` never fails over, and neither does unlocking.
+    lab.refused("cluster unlock", "cannot reach")?;
     lab.refused("--host ssh://root@198.18.0.1 node ls", "cannot reach")?;
     let output = lab.ok(&format!("machine rm --force {first}"))?;
     assert!(output.contains("Context lab now connects to"));
@@ -406,6 +411,12 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
     lab.refused(&downgrade, "is older than the installed version")?;
     lab.ok(&format!("{downgrade} --allow-downgrade"))?;
 
+    let too_new = lab.other_programs()?;
+    let edit = format!("sed -i 's/GLIBC_2\\.2\\.5/GLIBC_9.9.9/' '{too_new}/swarmd'");
+    lab.sh(1, &edit)?;
+    let upgrade = format!("machine upgrade --all --from '{too_new}'");
+    lab.refused(&upgrade, "need a newer glibc")?;
+
     lab.ok(&format!(
         "machine upgrade --all --from {}",
         file("/swarmd_")?
@@ -487,6 +498,7 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     std::fs::copy("/bin/true", Path::new(&from).join("restic"))?;
     let output = lab.ok(&format!("{INIT} --from '{from}'"))?;
     assert!(output.contains("install nftables"));
+    assert!(output.contains("skipped: apt does not offer"), "{output}");
     lab.sh(1, "test -x /usr/bin/restic -a ! -e /usr/local/bin/restic")?;
 
     // On a manager, the command uses the local socket and checks the ports from there.

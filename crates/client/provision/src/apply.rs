@@ -150,7 +150,11 @@ impl Machine {
     }
 
     async fn install_drbd_utils(&self, attempt: &str) -> Result<()> {
-        if let Some(error) = self.session.run(attempt, &["drbd"]).await?.get("error") {
+        let answer = self.session.run(attempt, &["drbd"]).await?;
+        if answer.has("unavailable") {
+            self.report("skipped: apt does not offer it, and only replicated volumes need it");
+        }
+        if let Some(error) = answer.get("error") {
             out::note_with_hints(&format!(
                 "warning: {}: cannot install drbd-utils, which only replicated volumes need: \
                  {error}",

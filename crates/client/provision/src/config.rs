@@ -13,6 +13,10 @@ use crate::login::Login;
 
 const FILE: &str = "contexts.json";
 
+/// How long commands go straight to the manager that answered after a failover. Each attempt to
+/// reach a machine without power can take 30 seconds.
+const FAILOVER_SECS: u64 = 5 * 60;
+
 /// The contents of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +28,17 @@ pub(crate) struct Config {
     pub contexts: BTreeMap<String, Context>,
     /// By node ID.
     pub machines: BTreeMap<String, Access>,
+    /// By the URL of the manager that was unreachable.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failovers: BTreeMap<String, Failover>,
+}
+
+/// The manager that answered in place of a context's own.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Failover {
+    pub url: String,
+    /// Seconds since the Unix epoch.
+    pub at: u64,
 }
 
 /// The manager through which a cluster is reached.
@@ -86,6 +101,14 @@ impl Config {
         let (own, mut others): (Vec<_>, Vec<_>) = managers.partition(|m| m.login.url() == url);
         others.retain(|other| own.iter().any(|own| own.manager_of == other.manager_of));
         others
+    }
+
+    /// Returns the manager that has recently answered in place of the one at `url`.
+    pub(crate) fn recent_fallback(&self, url: &str, now: u64) -> Option<&Access> {
+        let failover = self.failovers.get(url)?;
+        let is_recent = now.checked_sub(failover.at)? < FAILOVER_SECS;
+        let mut peers = self.peer_managers(url).into_iter();
+        peers.find(|peer| is_recent && peer.login.url() == failover.url)
     }
 
     fn load_from(dir: &Path) -> Result<Self> {
@@ -162,6 +185,28 @@ mod tests {
             }
         });
         assert_eq!(Config::load_from(dir.path()).unwrap().contexts.len(), 8);
+    }
+
+    #[test]
+    fn a_failover_is_remembered_for_five_minutes() {
+        let mut config = Config::default();
+        for host in ["m1", "m2", "m3"] {
+            let access = Access {
+                login: host.parse().unwrap(),
+                sudo: false,
+                manager_of: Some("cluster".to_owned()),
+            };
+            config.record(host, access);
+        }
+        let [own, url] = ["m1", "m3"].map(|id| config.machines[id].login.url());
+        let failover = Failover {
+            url: url.clone(),
+            at: 1000,
+        };
+        config.failovers.insert(own.clone(), failover);
+        let at = |now| Some(config.recent_fallback(&own, now)?.login.url());
+        let expected = [None, Some(url.clone()), Some(url), None];
+        assert_eq!([999, 1000, 1299, 1300].map(at), expected);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Contexts: names for clusters, and the choice of the cluster that a command talks to.
 
 use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
@@ -10,7 +11,7 @@ use manager_client::out;
 use manager_client::out::listing::{ListArgs, Listing, Row};
 use manager_client::ssh::Remote;
 
-use crate::config::{Access, Config, Context};
+use crate::config::{Access, Config, Context, Failover};
 use crate::login::is_plain;
 use crate::{cluster, failed};
 
@@ -43,19 +44,37 @@ impl Selection {
     /// recorded managers of its cluster.
     pub(crate) async fn reach(&self) -> Result<(Endpoint, Client)> {
         let endpoint = self.endpoint()?;
+        let config = Config::load().unwrap_or_default();
+        let Some(Context { host, .. }) = config.contexts.get(self.name(&config)) else {
+            let client = endpoint.connect().await?;
+            return Ok((endpoint, client));
+        };
+        let recent = config.recent_fallback(host, unix_time());
+        if let Some(other) = recent
+            && let Some(reached) = Box::pin(connect_fallback(other)).await
+        {
+            let url = other.login.url();
+            out::note(&format!(
+                "warning: {host} was unreachable a moment ago; using {url}"
+            ));
+            return Ok(reached);
+        }
         let error = match endpoint.connect().await {
-            Ok(client) => return Ok((endpoint, client)),
+            Ok(client) => {
+                if config.failovers.contains_key(host) {
+                    remember_failover(host, None);
+                }
+                return Ok((endpoint, client));
+            }
             Err(error) => error,
         };
-        let config = Config::load().unwrap_or_default();
-        let name = self.name(&config);
-        let Some(Context { host, .. }) = config.contexts.get(name) else {
-            return Err(error);
-        };
-        for other in config.peer_managers(host) {
+        let mut others = config.peer_managers(host);
+        others.retain(|other| recent.is_none_or(|tried| tried.login != other.login));
+        for other in others {
             if let Some(reached) = Box::pin(connect_fallback(other)).await {
                 let url = other.login.url();
                 out::note(&format!("warning: {host} is unreachable; using {url}"));
+                remember_failover(host, Some(url));
                 return Ok(reached);
             }
         }
@@ -85,7 +104,11 @@ impl Selection {
         Ok(matches!(self.endpoint()?, Endpoint::Remote(_)))
     }
 
-    pub(crate) fn endpoint(&self) -> Result<Endpoint> {
+    /// Returns the selected manager itself, without failover.
+    ///
+    /// # Errors
+    /// If the context is unknown.
+    pub fn endpoint(&self) -> Result<Endpoint> {
         let local = || Ok(Endpoint::Local(self.socket.clone()));
         match (&self.context, &self.host) {
             (None, Some(remote)) => return Ok(Endpoint::Remote(remote.clone())),
@@ -112,6 +135,23 @@ impl Selection {
         let current = current.filter(|_| !is_overridden && !yields);
         self.context.as_deref().or(current).unwrap_or(DEFAULT)
     }
+}
+
+fn unix_time() -> u64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
+    elapsed.unwrap_or_default().as_secs()
+}
+
+/// Records which manager answered in place of `host`, or with `None` that `host` answers again.
+fn remember_failover(host: &str, url: Option<String>) {
+    let at = unix_time();
+    // The record only saves time, so a read-only directory must not fail the command.
+    let _unsaved = Config::update(|config| {
+        config.failovers.remove(host);
+        let entry = url.map(|url| (host.to_owned(), Failover { url, at }));
+        config.failovers.extend(entry);
+        Ok(())
+    });
 }
 
 /// Connects to a recorded manager, unless it has since joined another cluster or been demoted.

@@ -201,7 +201,7 @@ step_drbd() {
     is_offered() { apt-cache policy drbd-utils 2>/dev/null | grep -q '^ *Candidate: [0-9]'; }
     lock
     is_offered || apt_update 60
-    is_offered || return 0
+    is_offered || { say unavailable; return 0; }
     # The package recommends a mail server.
     if ! { apt_get 60 -d install --no-install-recommends drbd-utils && apt_get 0 install --no-install-recommends drbd-utils; }; then
         say error "${apt_error//$'\n'/ }"
@@ -230,12 +230,20 @@ step_file() {
     if [[ $path == */systemd/* ]] && has_systemd; then systemctl daemon-reload; fi
 }
 
+check_runs() {
+    local output
+    output=$("$1" --version 2>&1 9>&-) && return
+    [[ $output == *GLIBC_* ]] || die "$(tail -n 5 <<<"$output")"
+    die "the programs need a newer glibc than this machine has: $(head -n 1 <<<"$output")" \
+        "hint: name a release archive or a package with --from; they need only glibc 2.28"
+}
+
 # Replaces the programs with the copies beside them, unless those do not run here.
 step_programs() {
     local downgrade name old new
     take downgrade
     trap 'rm -f /usr/bin/.swarmd.new /usr/bin/.swarmctl.new' EXIT
-    for name in swarmd swarmctl; do quietly /usr/bin/.$name.new --version; done
+    for name in swarmd swarmctl; do check_runs /usr/bin/.$name.new; done
     new=$(version_of /usr/bin/.swarmd.new)
     if [ "$downgrade" != yes ] && old=$(version_of /usr/bin/swarmd 2>/dev/null) && is_older "$new" "$old"; then
         die "version $new is older than the installed version $old" "hint: to downgrade, add --allow-downgrade"
