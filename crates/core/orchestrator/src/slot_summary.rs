@@ -55,7 +55,7 @@ impl SlotSummary {
         let live = wanted().next().is_some();
         let completed = is_completed(service_view, slot);
         let over = || !may_restart(slot.displaced(service_view).unwrap_or(newest), slot);
-        let held = live || completed || (over() && !was_suspended(service_view, slot, newest));
+        let held = live || completed || (over() && !newest.status.is_stopped_with_service());
         let current = wanted().any(|t| service_view.condition(t) == TaskCondition::Current);
         // While an older task keeps running, ignore newer ones that were stopped or that belong to
         // an earlier update.
@@ -89,15 +89,6 @@ impl SlotSummary {
                 }),
         }
     }
-}
-
-/// Whether the slot is empty only because its service was stopped. The task that was stopped then
-/// need not be the newest: it may have outlived the attempt of an update that was rolled back.
-fn was_suspended(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> bool {
-    let outlived_it =
-        |t: &Arc<Task>| t.status.is_stopped_with_service() && reached_at(t) > reached_at(newest);
-    newest.status.is_stopped_with_service()
-        || (service_view.is_outdated(newest) && slot.tasks().any(outlived_it))
 }
 
 impl Outdated {
