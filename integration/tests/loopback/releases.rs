@@ -227,6 +227,19 @@ fn two_deploys_of_a_stack_run_one_after_the_other() -> Result<()> {
 }
 
 #[test]
+fn a_dry_run_shows_the_default_policy_of_a_service_with_a_new_secret() -> Result<()> {
+    let shop = Shop::new(1)?;
+    shop.up("services: {web: {image: a}}", "")?.ok()?;
+    let next = "services: {web: {image: a, secrets: [key], deploy: {replicas: 2}}}
+secrets: {key: {content: first}}";
+    assert_has(
+        shop.up(next, "--dry-run")?.ok()?,
+        "+ deploy.update_config.order: start-first",
+    );
+    Ok(())
+}
+
+#[test]
 fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -> Result<()> {
     let shop = Shop::new(1)?;
     let file = |labels: &str| {
