@@ -1,7 +1,6 @@
 //! Contexts: names for clusters, and the choice of the cluster that a command talks to.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
@@ -49,7 +48,7 @@ impl Selection {
             let client = endpoint.connect().await?;
             return Ok((endpoint, client));
         };
-        let recent = config.recent_fallback(host, unix_time());
+        let recent = config.recent_fallback(host, out::human::now().secs());
         if let Some(other) = recent
             && let Some(reached) = Box::pin(connect_fallback(other)).await
         {
@@ -137,14 +136,9 @@ impl Selection {
     }
 }
 
-fn unix_time() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-    elapsed.unwrap_or_default().as_secs()
-}
-
 /// Records which manager answered in place of `host`, or with `None` that `host` answers again.
 fn remember_failover(host: &str, url: Option<String>) {
-    let at = unix_time();
+    let at = out::human::now().secs();
     // The record only saves time, so a read-only directory must not fail the command.
     let _unsaved = Config::update(|config| {
         config.failovers.remove(host);

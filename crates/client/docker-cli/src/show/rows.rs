@@ -347,6 +347,15 @@ mod tests {
         (id.to_owned(), served)
     }
 
+    fn web_formatter() -> TaskFormatter {
+        TaskFormatter {
+            services: [served("s1", "web", false)].into(),
+            nodes: [("n1".to_owned(), "host-a".to_owned())].into(),
+            no_trunc: false,
+            now: Timestamp::from_secs(300),
+        }
+    }
+
     #[test]
     fn names_job_tasks_by_slot_and_global_tasks_by_node() {
         for (by_node, name) in [(false, "job.0"), (true, "job.n1")] {
@@ -408,12 +417,7 @@ mod tests {
 
     #[test]
     fn a_running_task_precedes_the_failed_attempts_to_replace_it() {
-        let view = TaskFormatter {
-            services: [served("s1", "web", false)].into(),
-            nodes: BTreeMap::new(),
-            no_trunc: false,
-            now: Timestamp::from_secs(300),
-        };
+        let view = web_formatter();
         let tasks = [
             task("first", 1, TaskState::Failed, 60),
             task("kept", 1, TaskState::Running, 120),
@@ -433,12 +437,7 @@ mod tests {
 
     #[test]
     fn slot_history_follows_its_newest_task() {
-        let view = TaskFormatter {
-            services: [served("s1", "web", false)].into(),
-            nodes: [("n1".to_owned(), "host-a".to_owned())].into(),
-            no_trunc: false,
-            now: Timestamp::from_secs(300),
-        };
+        let view = web_formatter();
         let tasks = [
             task("old", 1, TaskState::Failed, 60),
             task("two", 2, TaskState::Running, 180),
