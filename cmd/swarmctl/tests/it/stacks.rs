@@ -32,6 +32,27 @@ async fn a_dry_run_without_a_cluster_checks_the_files() {
     }
 }
 
+#[tokio::test]
+async fn an_invalid_schedule_is_reported_with_its_compose_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("a.yml");
+    for schedule in ["nightly", "{cron: '@daily', timezone: Mars/Base}"] {
+        let job = format!("{{image: a, deploy: {{mode: replicated-job, x-schedule: {schedule}}}}}");
+        std::fs::write(&file, format!("services: {{a: {job}}}")).unwrap();
+        let line = [
+            "stack",
+            "deploy",
+            "--dry-run",
+            "-c",
+            file.to_str().unwrap(),
+            "s",
+        ];
+        let outcome = run_at(&dir.path().join("none.sock"), &line).await;
+        let is_named = outcome.stderr.contains("(set by deploy.x-schedule)");
+        assert!(outcome.code == 1 && is_named, "{outcome:?}");
+    }
+}
+
 fn empty_cluster() -> Script {
     const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
     Script::default()
