@@ -30,6 +30,8 @@ const UNSUITABLE: [(u32, &str); 7] = [
     (0x6969, "NFS"),
 ];
 
+const HINT: &str = "\nhint: ";
+
 /// Says why a node cannot replicate volumes, with a `hint:` line. It loads no kernel module.
 pub async fn obstacle(
     state_dir: &Path,
@@ -51,17 +53,44 @@ async fn check(state_dir: &Path, executor: &dyn Executor) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         return Err("swarmd does not run as root\nhint: run it as root".to_owned());
     }
-    for (package, programs) in PACKAGES {
-        if let Some(missing) = programs.iter().find(|name| find_program(name).is_none()) {
-            return Err(format!(
-                "{missing} is not installed\nhint: install {package}"
-            ));
-        }
+    let packages = PACKAGES.map(|(package, programs)| check_package(package, programs));
+    let driver = check_driver().await;
+    let storage = check_file_system(&layout::storage_dir(state_dir));
+    combine(packages.into_iter().chain([driver, storage]))
+}
+
+fn check_package(package: &str, programs: &[&str]) -> Result<()> {
+    match programs.iter().find(|name| find_program(name).is_none()) {
+        Some(missing) => Err(format!(
+            "{missing} is not installed\nhint: install {package}"
+        )),
+        None => Ok(()),
     }
-    if !device::check_loaded_driver()? {
-        device::check_module(&Programs::default()).await?;
+}
+
+async fn check_driver() -> Result<()> {
+    // Without `modinfo`, whose absence is reported too, nothing is known about the module.
+    if device::check_loaded_driver()? || find_program("modinfo").is_none() {
+        return Ok(());
     }
-    check_file_system(&layout::storage_dir(state_dir))
+    device::check_module(&Programs::default()).await
+}
+
+/// Reports all failed checks in one error with one `hint:` line, so that a user does not discover
+/// them one deploy at a time.
+fn combine(checks: impl Iterator<Item = Result<()>>) -> Result<()> {
+    let errors: Vec<_> = checks.filter_map(Result::err).collect();
+    let (mut causes, mut hints) = (Vec::new(), Vec::new());
+    for error in &errors {
+        let mut parts = error.splitn(2, HINT);
+        causes.extend(parts.next());
+        hints.extend(parts.next());
+    }
+    match (causes.join(", and "), hints.join("; ")) {
+        (causes, _) if causes.is_empty() => Ok(()),
+        (causes, hints) if hints.is_empty() => Err(causes),
+        (causes, hints) => Err(format!("{causes}{HINT}{hints}")),
+    }
 }
 
 /// The directory itself, or else the one in which it would be created.
@@ -86,6 +115,20 @@ pub(crate) fn check_file_system(dir: &Path) -> Result<()> {
 mod tests {
     use super::*;
     use crate::testing::Tmpfs;
+
+    #[test]
+    fn reports_every_missing_requirement() {
+        let checks = [
+            check_package("one", &["sh", "no-such-program"]),
+            check_package("shell", &["sh"]),
+            Err("cannot read /a".to_owned()),
+            check_package("two", &["nor-this-one"]),
+        ];
+        let expected = "no-such-program is not installed, and cannot read /a, and nor-this-one is \
+                        not installed\nhint: install one; install two";
+        assert_eq!(combine(checks.into_iter()).unwrap_err(), expected);
+        assert_eq!(combine([Ok(())].into_iter()), Ok(()));
+    }
 
     #[test]
     fn refuses_a_directory_that_would_be_created_in_memory() {
