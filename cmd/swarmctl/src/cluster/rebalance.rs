@@ -24,7 +24,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub(crate) struct RebalanceArgs {
     /// Preview which tasks would move and why, without moving them
-    #[arg(long, alias = "dry-run", conflicts_with_all = ["detach", "timeout", "quiet"])]
+    #[arg(long, visible_alias = "dry-run", conflicts_with_all = ["detach", "timeout", "quiet"])]
     plan: bool,
     /// Maximum number of tasks to move
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
