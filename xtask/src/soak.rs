@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     let (sources, record) = (Sources::read()?, Record::new(root().join(RECORD_DIR)));
     areas.retain(|area| {
         let status = record.status(area.name, &sources.fingerprint(area));
-        println!("{:<14}{:<9}{}", area.name, status.name(), area.about);
+        println!("{:<18}{:<9}{}", area.name, status.name(), area.about);
         status >= run_from
     });
     if list || areas.is_empty() {
@@ -136,7 +136,7 @@ fn run_area(area: &Area, lane: usize, suites: &[Suite]) -> Outcome {
 }
 
 fn summary(outcomes: &[Outcome]) -> String {
-    let mut lines = vec![format!("{:<14}{:<8}{:>7}", "area", "result", "time")];
+    let mut lines = vec![format!("{:<18}{:<8}{:>7}", "area", "result", "time")];
     for outcome in outcomes {
         let result = match outcome.failures[..] {
             [] => "ok",
@@ -144,7 +144,7 @@ fn summary(outcomes: &[Outcome]) -> String {
         };
         let secs = outcome.took.as_secs();
         let time = format!("{}:{:02}", secs / 60, secs % 60);
-        lines.push(format!("{:<14}{result:<8}{time:>7}", outcome.area));
+        lines.push(format!("{:<18}{result:<8}{time:>7}", outcome.area));
         lines.extend(outcome.failures.iter().map(|why| format!("  {why}")));
         if outcome.took > AREA_TIME_MAX {
             lines.push("  took more than 30 minutes; split this area".to_owned());
@@ -180,9 +180,9 @@ mod tests {
         };
         let outcomes = [outcome("sim", 65, &[]), outcome("rig", 1801, &["why"])];
         let expected = [
-            "area          result     time",
-            "sim           ok         1:05",
-            "rig           FAILED    30:01",
+            "area              result     time",
+            "sim               ok         1:05",
+            "rig               FAILED    30:01",
             "  why",
             "  took more than 30 minutes; split this area",
         ];
