@@ -165,8 +165,7 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
     ))?;
     let count = "docker images -q localhost:5000/app | wc -l";
     (1..=3).try_for_each(|host| rig.engine(host)?.prints(count, "1"))?;
-    // Each kind of image store gives the image an ID of its own.
-    view.prints(count, &groups.len().to_string())?;
+    view.prints(count, "1")?;
     view.ok("docker rmi localhost:5000/app")?;
     rig.engine(3)?.prints(count, "0")?;
 

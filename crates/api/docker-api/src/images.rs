@@ -34,27 +34,43 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 /// One row for each image, with the names that it has on any node; the newest first.
 pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
     let mut by_id = BTreeMap::<String, Value>::new();
-    let mut listed_as = BTreeMap::<String, String>::new();
     for list in lists {
         let rows = list.as_array().into_iter().flatten();
         for row in rows.filter(|row| row.is_object()) {
-            let id = row["Id"].to_string();
-            let id = listed_as.entry(id.clone()).or_insert_with(|| {
-                let twin = by_id.iter().find(|(_, known)| is_same_row(known, row));
-                twin.map_or(id, |(twin, _)| twin.clone())
-            });
-            let known = by_id.entry(id.clone()).or_insert_with(|| row.clone());
-            for key in NAMES {
-                let mut names: Vec<_> = texts(&known[key]).chain(texts(&row[key])).collect();
-                names.sort_unstable();
-                names.dedup();
-                known[key] = json!(names);
-            }
+            let known = by_id.entry(row["Id"].to_string());
+            add_names(known.or_insert_with(|| row.clone()), row);
         }
     }
-    let mut rows: Vec<_> = by_id.into_values().collect();
+    // Comparing only complete rows makes the result independent of the order of the nodes.
+    let mut rows = Vec::new();
+    for row in by_id.into_values() {
+        match rows.iter_mut().find(|known| is_same_row(known, &row)) {
+            Some(known) => add_names(known, &row),
+            None => rows.push(row),
+        }
+    }
     rows.sort_by_key(|row| std::cmp::Reverse(row["Created"].as_u64()));
     rows.into()
+}
+
+fn add_names(known: &mut Value, row: &Value) {
+    for key in NAMES {
+        let mut names: Vec<_> = texts(&known[key]).chain(texts(&row[key])).collect();
+        names.sort_unstable();
+        names.dedup();
+        known[key] = json!(names);
+    }
+}
+
+/// Returns the creation time in a row or an inspect response, if the image has one. For an image
+/// without one, Docker 20.10 reports the year 1, and Docker 28 reports 0 or nothing.
+fn created(image: &Value) -> Option<&Value> {
+    let time = image.get("Created")?;
+    let is_known = match time.as_str() {
+        Some(text) => !text.is_empty() && !text.starts_with("0001-"),
+        None => time.as_i64().is_some_and(|seconds| seconds > 0),
+    };
+    is_known.then_some(time)
 }
 
 /// Whether an affinity holds for the node whose engine gave this list of images.
@@ -88,9 +104,8 @@ fn is_same(one: &Value, other: &Value) -> bool {
     one["Id"] == other["Id"]
         || (!is_empty(&layers(one))
             && layers(one) == layers(other)
-            && ["Created", "Architecture"]
-                .iter()
-                .all(|key| agree(&one[key], &other[key]))
+            && created(one) == created(other)
+            && agree(&one["Architecture"], &other["Architecture"])
             && CONFIG_KEYS
                 .iter()
                 .all(|key| agree(&one["Config"][key], &other["Config"][key])))
@@ -104,7 +119,7 @@ fn is_same_row(one: &Value, other: &Value) -> bool {
         texts(&row["RepoDigests"]).any(|digest| digest.ends_with(id))
     };
     let labels = |row: &Value| row["Labels"].as_object().cloned().unwrap_or_default();
-    one["Created"] == other["Created"]
+    created(one) == created(other)
         && texts(&one["RepoTags"]).any(|tag| texts(&other["RepoTags"]).any(|t| t == tag))
         && is_of_containerd(one) != is_of_containerd(other)
         && labels(one) == labels(other)
@@ -187,6 +202,32 @@ mod tests {
         assert_eq!(merged(lists).as_array().unwrap().len(), 1);
         containerd["Config"]["Cmd"] = json!(["true"]);
         assert!(!is_same(&classic, &containerd));
+    }
+
+    #[test]
+    fn an_image_in_both_stores_is_listed_once_in_any_order_of_the_nodes() {
+        let containerd = json!({"Id": "sha256:2", "Created": 0, "RepoTags": ["x:1"],
+            "RepoDigests": ["x@sha256:2"]});
+        let classic = json!({"Id": "sha256:1", "Created": 0, "RepoTags": ["x:1"]});
+        let old = json!({"Id": "sha256:1", "Created": -62_135_596_800_i64, "RepoTags": ["x:1"]});
+        let renamed = json!({"Id": "sha256:1", "Created": 0, "RepoTags": ["y:1"]});
+        for other in [old, renamed] {
+            let mut lists = [&containerd, &other, &classic].map(|row| json!([row]));
+            for _ in 0..lists.len() {
+                lists.rotate_left(1);
+                let all = merged(lists.clone());
+                assert_eq!(all.as_array().unwrap().len(), 1, "{lists:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn engines_agree_on_an_image_without_a_creation_time() {
+        let image =
+            |id, created| json!({"Id": id, "Created": created, "RootFS": {"Layers": ["l"]}});
+        let old = image("sha256:1", "0001-01-01T00:00:00Z");
+        assert!(is_same(&old, &image("sha256:2", "")));
+        assert!(!is_same(&old, &image("sha256:2", "2026-01-01T00:00:00Z")));
     }
 
     #[test]
