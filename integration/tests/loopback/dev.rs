@@ -51,6 +51,37 @@ fn a_closed_terminal_takes_the_throw_away_cluster_down() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "soak: waits for the loss of a quorum"]
+fn the_throw_away_cluster_converges_across_an_election() -> anyhow::Result<()> {
+    let binaries = Binaries::built()?;
+    let mut dev = Command::new(binaries.swarmd())
+        .args(["dev", "--workers=0", "--exit", "--timeout=120"])
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let dir = std::env::temp_dir().join(format!("swarmd-dev-{}", dev.id()));
+    let output = BufReader::new(dev.stdout.take().context("no output")?);
+    let mut lines = output.lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.starts_with("deploying")));
+    let pid = |name| {
+        let lock = std::fs::read_to_string(dir.join(name).join("state/lock"))?;
+        anyhow::Ok(lock.trim().parse()?)
+    };
+    let followers = [pid("manager-2")?, pid("manager-3")?];
+    let send = |what| followers.iter().for_each(|pid| signal(*pid, what));
+    send(Signal::SIGSTOP);
+    let is_leaderless = wait_for("the leader to step down", Duration::from_secs(60), || {
+        let mut list = Command::new(binaries.swarmctl());
+        list.env("SWARM_SOCKET", dir.join("manager-1/control.sock"));
+        Ok((!list.args(["node", "ls"]).output()?.status.success()).then_some(()))
+    });
+    send(Signal::SIGCONT);
+    let rest: Vec<_> = lines.collect();
+    assert!(dev.wait()?.success(), "{rest:?}");
+    assert!(!rest.iter().any(|line| line.contains("may still run")));
+    is_leaderless
+}
+
 /// Waits until a URL on this machine answers with a text.
 fn serves(url: &str, text: &str) -> anyhow::Result<()> {
     wait_for(url, Duration::from_secs(60), || {

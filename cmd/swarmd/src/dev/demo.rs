@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use rpc::api::control_client::ControlClient;
-use rpc::v1::cluster_client::ClusterClient;
-use tonic::transport::Channel;
+use manager_client::client::{Client, call};
+use manager_client::error::CliError;
+use manager_client::list;
+use tonic::Status;
 use wire::api;
 use wire::swarm::v1 as pb;
 
 use super::nodes::Nodes;
+use super::retry::across_elections;
 use crate::cli::DevArgs;
 
 /// Name of the demo service.
@@ -30,8 +32,8 @@ pub(super) enum DemoOutcome {
     TimedOut(String),
 }
 
-async fn channel(nodes: &Nodes) -> anyhow::Result<Channel> {
-    transport::connect_local(&nodes.control_socket())
+async fn connect(nodes: &Nodes) -> anyhow::Result<Client> {
+    Client::connect(&nodes.control_socket())
         .await
         .context("cannot reach the first manager")
 }
@@ -64,31 +66,48 @@ fn spec(image: &str) -> api::ServiceSpec {
 
 /// Creates the service and shows it converge.
 pub(super) async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<DemoOutcome> {
-    let channel = channel(nodes).await?;
-    let mut control = ControlClient::new(channel.clone());
-    let request = api::CreateServiceRequest {
-        spec: Some(spec(&args.image)),
-    };
-    let created = control.create_service(request).await;
-    let created = created.map_err(|e| anyhow::anyhow!("cannot create {NAME}: {}", e.message()))?;
-    let service_id = created.into_inner().service.unwrap_or_default().id;
-    let mut blocked = String::new();
-    let watch = watch(channel, service_id, &mut blocked);
-    match tokio::time::timeout(Duration::from_secs(args.timeout), watch).await {
-        Ok(watched) => watched.map(|()| DemoOutcome::Converged),
+    let client = connect(nodes).await?;
+    let mut blocked = "the cluster has no leader".to_owned();
+    let converge = across_elections(async || {
+        let id = find_or_create(&client, &args.image).await?;
+        watch(&client, id, &mut blocked).await
+    });
+    match tokio::time::timeout(Duration::from_secs(args.timeout), Box::pin(converge)).await {
+        Ok(watched) => Ok(watched.map(|()| DemoOutcome::Converged)?),
         Err(_) => Ok(DemoOutcome::TimedOut(blocked)),
     }
 }
 
-async fn watch(channel: Channel, id: String, blocked: &mut String) -> anyhow::Result<()> {
-    let mut cluster = ClusterClient::new(channel);
+/// Returns the ID of the service. An attempt that an election interrupted may have created it.
+async fn find_or_create(client: &Client, image: &str) -> Result<String, CliError> {
+    let filters = api::list_services_request::Filters {
+        names: vec![NAME.to_owned()],
+        ..Default::default()
+    };
+    if let Some(service) = list::services(client, filters).await?.pop() {
+        return Ok(service.id);
+    }
+    let request = api::CreateServiceRequest {
+        spec: Some(spec(image)),
+    };
+    let created = call(
+        &format!("create {NAME}"),
+        client.control().create_service(request),
+    )
+    .await?;
+    Ok(created.service.unwrap_or_default().id)
+}
+
+async fn watch(client: &Client, id: String, blocked: &mut String) -> Result<(), CliError> {
+    let attempt = format!("watch {NAME}");
+    let failed = |status: Status| CliError::call(&attempt, &status);
     let request = pb::WatchServiceRequest {
         service_id: id,
         ..Default::default()
     };
-    let mut stream = cluster.watch_service(request).await?.into_inner();
+    let mut stream = call(&attempt, client.cluster().watch_service(request)).await?;
     let mut shown = String::new();
-    while let Some(progress) = stream.message().await? {
+    while let Some(progress) = stream.message().await.map_err(failed)? {
         blocked.clone_from(&progress.blocked_by);
         let line = match progress.blocked_by.as_str() {
             "" => format!(
@@ -108,27 +127,25 @@ async fn watch(channel: Channel, id: String, blocked: &mut String) -> anyhow::Re
             return Ok(());
         }
     }
-    anyhow::bail!("the manager stopped answering")
+    Err(failed(Status::unavailable("the manager stopped answering")))
 }
 
 /// Removes all services, including those that the user created, and waits until their tasks are
 /// gone.
 pub(super) async fn remove(nodes: &Nodes) -> anyhow::Result<()> {
-    let mut control = ControlClient::new(channel(nodes).await?);
-    let all = control.list_services(api::ListServicesRequest::default());
-    for service in all.await?.into_inner().services {
+    let client = connect(nodes).await?;
+    Ok(across_elections(async || remove_all(&client).await).await?)
+}
+
+async fn remove_all(client: &Client) -> Result<(), CliError> {
+    let mut control = client.control();
+    for service in list::services(client, <_>::default()).await? {
         let request = api::RemoveServiceRequest {
             service_id: service.id,
         };
-        control.remove_service(request).await?;
+        call("remove a service", control.remove_service(request)).await?;
     }
-    while !control
-        .list_tasks(api::ListTasksRequest::default())
-        .await?
-        .into_inner()
-        .tasks
-        .is_empty()
-    {
+    while !list::tasks(client, &<_>::default(), true).await?.is_empty() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(())
@@ -167,7 +184,7 @@ mod tests {
             .await
             .unwrap();
         first.ready(|_| {}).await.unwrap();
-        let mut control = ControlClient::new(channel(&nodes).await.unwrap());
+        let mut control = connect(&nodes).await.unwrap().control();
         for name in [NAME, "another"] {
             let mut made = spec("busybox:latest");
             made.annotations.get_or_insert_default().name = name.to_owned();

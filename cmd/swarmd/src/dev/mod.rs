@@ -11,6 +11,7 @@ mod demo;
 mod executor;
 mod nodes;
 pub(crate) mod placeholder;
+mod retry;
 mod site;
 
 use std::process::ExitCode;

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use manager_client::client::{Client, call};
+use manager_client::error::CliError;
 use types::naming::STACK_LABEL;
 use wire::api::{self, service_spec::Mode};
 use wire::swarm::v1 as pb;
 
 use super::nodes::free_port;
+use super::retry::across_elections;
 
 /// Name of the demo stack.
 pub(super) const STACK: &str = "demo";
@@ -85,22 +87,27 @@ pub(super) async fn deploy(
         services: services(image, free_port()?),
         ..Default::default()
     };
-    let mut releases = client.releases();
-    let mut release = call("deploy the stack", releases.start(request)).await?;
-    let request = pb::WatchReleaseRequest {
-        stack: STACK.to_owned(),
-        number: release.number,
-    };
-    let mut states = call("watch the release", releases.watch(request)).await?;
-    let ended = async {
-        while let Some(next) = states.message().await? {
-            release = next;
-        }
-        anyhow::Ok(())
-    };
+    let started = call("deploy the stack", client.releases().start(request)).await?;
+    let ended = across_elections(async || watch(client, &started).await);
     let ended = tokio::time::timeout(limit, Box::pin(ended)).await;
-    ended.context("it did not start in time")??;
+    let release = ended.context("it did not start in time")??;
     let is_deployed = release.state() == pb::ReleaseState::Deployed;
     anyhow::ensure!(is_deployed, "{}", release.failure);
     Ok(format!("http://{HOST}:{http_port}"))
+}
+
+/// Returns the last state of a release.
+async fn watch(client: &Client, started: &pb::Release) -> Result<pb::Release, CliError> {
+    const ATTEMPT: &str = "watch the release";
+    let request = pb::WatchReleaseRequest {
+        stack: STACK.to_owned(),
+        number: started.number,
+    };
+    let mut states = call(ATTEMPT, client.releases().watch(request)).await?;
+    let failed = |status| CliError::call(ATTEMPT, &status);
+    let mut release = started.clone();
+    while let Some(next) = states.message().await.map_err(failed)? {
+        release = next;
+    }
+    Ok(release)
 }
