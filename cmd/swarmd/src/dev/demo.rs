@@ -90,11 +90,8 @@ async fn find_or_create(client: &Client, image: &str) -> Result<String, CliError
     let request = api::CreateServiceRequest {
         spec: Some(spec(image)),
     };
-    let created = call(
-        &format!("create {NAME}"),
-        client.control().create_service(request),
-    )
-    .await?;
+    let attempt = format!("create {NAME}");
+    let created = call(&attempt, client.control().create_service(request)).await?;
     Ok(created.service.unwrap_or_default().id)
 }
 
