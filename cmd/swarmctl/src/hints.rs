@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use manager_client::field_source::Source;
 
 use crate::client::Client;
 use crate::error::CliError;
@@ -50,19 +51,6 @@ const FLAGS: [(&[&str], &str); 11] = [
     (&["-e"], "env"),
     (&["-l"], "label"),
     (&["-i", "--interactive"], "stdin-open"),
-];
-
-/// Field paths in validation errors, and the flags that set them.
-const PATHS: [(&str, &str); 9] = [
-    ("annotations.name:", "--name"),
-    ("mode.replicated.replicas:", "--replicas"),
-    ("task.placement.constraints", "--constraint"),
-    ("task.placement.preferences", "--placement-pref"),
-    ("task.container.env", "--env"),
-    ("task.container.mounts", "--mount"),
-    ("task.networks", "--network"),
-    ("endpoint.ports", "--publish"),
-    ("options.schedule.cron", "--schedule"),
 ];
 
 /// Replaces clap's suggestion if a better one is known.
@@ -145,11 +133,7 @@ pub(crate) fn with_flags(mut error: CliError) -> CliError {
         ..
     } = &mut error
     {
-        let named = PATHS.iter().filter(|(path, _)| why.contains(path));
-        let flags: Vec<_> = named.map(|(_, flag)| *flag).collect();
-        if !flags.is_empty() {
-            why.push_str(&format!(" (set by {})", flags.join(", ")));
-        }
+        *why = Source::Flags.explain(why);
     }
     error
 }

@@ -6,6 +6,7 @@ use compose::Dialect;
 use control::service::check::{Checker, ListedObjects};
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
+use manager_client::field_source::Source;
 use manager_client::secret_config::NewEntry;
 use manager_client::{list, out};
 use types::level::{SEEDED_VOLUMES, SHARED_NETWORKS};
@@ -16,22 +17,6 @@ use wire::swarm::v1::{CheckChangesResponse, ProposedChange, StatusRequest};
 
 use crate::files;
 use crate::plan::{PLACEHOLDER_ID, Plan, container};
-
-/// Field paths in validation errors whose compose keys have other names.
-const KEYS: [(&str, &str); 12] = [
-    ("task.container.command", "entrypoint"),
-    ("task.container.args", "command"),
-    ("task.container.env", "environment"),
-    ("task.container.groups", "group_add"),
-    ("task.container.hosts", "extra_hosts"),
-    ("task.container.mounts", "volumes"),
-    ("task.container.capability_add", "cap_add"),
-    ("task.container.capability_drop", "cap_drop"),
-    ("task.log_driver", "logging"),
-    ("task.restart", "deploy.restart_policy"),
-    ("options.job_deadline", "deploy.x-job-deadline"),
-    ("options.schedule", "deploy.x-schedule"),
-];
 
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
@@ -172,36 +157,12 @@ pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     for warning in &answer.warnings {
         out::note(&format!("warning: {warning}"));
     }
-    let refusals: Vec<_> = answer.refusals.iter().map(|why| with_keys(why)).collect();
+    let explain = |why: &String| Source::ComposeKeys.explain(why);
+    let refusals: Vec<_> = answer.refusals.iter().map(explain).collect();
     match refusals.join("; ").as_str() {
         "" => Ok(()),
         why => Err(CliError::Failed(format!(
             "cannot deploy the stack, nothing was changed: {why}"
         ))),
-    }
-}
-
-/// Adds the compose keys of the fields that a validation error names.
-fn with_keys(refusal: &str) -> String {
-    let named = KEYS.iter().filter(|(path, _)| refusal.contains(path));
-    let keys: Vec<_> = named.map(|(_, key)| *key).collect();
-    if keys.is_empty() {
-        return refusal.to_owned();
-    }
-    let (cause, hint) = refusal.split_at(refusal.find("\nhint:").unwrap_or(refusal.len()));
-    format!("{cause} (set by {}){hint}", keys.join(", "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_refusal_names_the_keys_before_its_hint() {
-        let refusal = "service a: task.container.env[0]: no; options.schedule.cron: no\nhint: b";
-        let expected = "service a: task.container.env[0]: no; options.schedule.cron: no (set by \
-                        environment, deploy.x-schedule)\nhint: b";
-        assert_eq!(with_keys(refusal), expected);
-        assert_eq!(with_keys("port 80 is in use"), "port 80 is in use");
     }
 }

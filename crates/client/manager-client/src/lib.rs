@@ -16,6 +16,7 @@ pub mod check;
 pub mod client;
 pub mod endpoint;
 pub mod error;
+pub mod field_source;
 pub mod https;
 pub mod input;
 pub mod leave;
