@@ -6,9 +6,9 @@ use anyhow::Context;
 use manager_client::client::{Client, call};
 use manager_client::error::CliError;
 use manager_client::list;
-use tonic::Status;
+use manager_client::wait::{self, ProgressReport};
+use tokio::sync::mpsc;
 use wire::api;
-use wire::swarm::v1 as pb;
 
 use super::nodes::Nodes;
 use super::retry::across_elections;
@@ -68,10 +68,13 @@ fn spec(image: &str) -> api::ServiceSpec {
 pub(super) async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<DemoOutcome> {
     let client = connect(nodes).await?;
     let mut blocked = "the cluster has no leader".to_owned();
-    let converge = across_elections(async || {
-        let id = find_or_create(&client, &args.image).await?;
-        watch(&client, id, &mut blocked).await
-    });
+    let converge = async {
+        let id = across_elections(async || find_or_create(&client, &args.image).await).await?;
+        let (sender, reports) = mpsc::channel(1);
+        // The reader ends at its first report after `show_progress` has returned.
+        tokio::spawn(wait::watch_service(client.clone(), id, 0, sender));
+        show_progress(reports, &mut blocked).await
+    };
     match tokio::time::timeout(Duration::from_secs(args.timeout), Box::pin(converge)).await {
         Ok(watched) => Ok(watched.map(|()| DemoOutcome::Converged)?),
         Err(_) => Ok(DemoOutcome::TimedOut(blocked)),
@@ -95,16 +98,14 @@ async fn find_or_create(client: &Client, image: &str) -> Result<String, CliError
     Ok(created.service.unwrap_or_default().id)
 }
 
-async fn watch(client: &Client, id: String, blocked: &mut String) -> Result<(), CliError> {
-    let attempt = format!("watch {NAME}");
-    let failed = |status: Status| CliError::call(&attempt, &status);
-    let request = pb::WatchServiceRequest {
-        service_id: id,
-        ..Default::default()
-    };
-    let mut stream = call(&attempt, client.cluster().watch_service(request)).await?;
+/// Prints each change of the progress until the service has converged.
+async fn show_progress(
+    mut reports: mpsc::Receiver<ProgressReport>,
+    blocked: &mut String,
+) -> Result<(), CliError> {
     let mut shown = String::new();
-    while let Some(progress) = stream.message().await.map_err(failed)? {
+    while let Some((_, progress)) = reports.recv().await {
+        let progress = progress?;
         blocked.clone_from(&progress.blocked_by);
         let line = match progress.blocked_by.as_str() {
             "" => format!(
@@ -124,7 +125,7 @@ async fn watch(client: &Client, id: String, blocked: &mut String) -> Result<(), 
             return Ok(());
         }
     }
-    Err(failed(Status::unavailable("the manager stopped answering")))
+    Err(CliError::Failed("the manager stopped answering".to_owned()))
 }
 
 /// Removes all services, including those that the user created, and waits until their tasks are
