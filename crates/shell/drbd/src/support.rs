@@ -69,8 +69,12 @@ fn check_package(package: &str, programs: &[&str]) -> Result<()> {
 }
 
 async fn check_driver() -> Result<()> {
-    // Without `modinfo`, whose absence is reported too, nothing is known about the module.
-    if device::check_loaded_driver()? || find_program("modinfo").is_none() {
+    // The absence of `drbdadm` and `modinfo` is reported with their packages.
+    let is_loaded = match find_program("drbdadm") {
+        Some(_) => device::check_loaded_driver()?,
+        None => false,
+    };
+    if is_loaded || find_program("modinfo").is_none() {
         return Ok(());
     }
     device::check_module(&Programs::default()).await
