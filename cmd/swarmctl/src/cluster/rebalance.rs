@@ -131,7 +131,7 @@ fn check_finished(now: &RebalanceResponse, bounded: bool) -> Result<()> {
     let left = now.moves.len();
     Err(CliError::Failed(format!(
         "{left} tasks were not moved: a replacement failed, their services were short of tasks for \
-         too long, or somebody ended this (`swarmctl cluster rebalance --plan` shows them)"
+         too long, or the rebalance was stopped (`swarmctl cluster rebalance --plan` shows them)"
     )))
 }
 
@@ -157,7 +157,7 @@ fn print(response: &RebalanceResponse, args: &RebalanceArgs) -> Result<()> {
 fn text(response: &RebalanceResponse) -> String {
     let mut text = String::new();
     if response.moves.is_empty() {
-        text.push_str("nothing to move: the services that are spread are level\n");
+        text.push_str("nothing to move: the services are balanced\n");
     }
     let row = |m: &TaskMove| {
         let task = format!("{}.{}", m.service_name, m.slot);
