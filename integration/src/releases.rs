@@ -49,7 +49,7 @@ impl Release {
     };
 
     /// The latest release whose version is lower than this build's.
-    pub const LAST: Self = Self::V0_2_0;
+    pub const LAST: Self = Self::V0_3_0;
 
     /// The directory with the state that it stored, which is part of the repository.
     pub fn fixture(self) -> PathBuf {
@@ -155,6 +155,13 @@ mod tests {
         echo 'fn main() { print!("released") }' | tee src/bin/swarmd.rs >src/bin/swarmctl.rs
         cargo generate-lockfile --offline; git add .; git tag v1 $(git write-tree)
         echo broken >src/bin/swarmd.rs"#;
+
+    #[test]
+    fn the_last_release_directly_precedes_this_build() {
+        let minor = |version: &str| version.split('.').nth(1).unwrap().parse::<u32>().unwrap();
+        let gap = minor(env!("CARGO_PKG_VERSION")) - minor(Release::LAST.version);
+        assert!(gap <= 1, "add the last release, and update Release::LAST");
+    }
 
     #[test]
     fn a_release_is_built_once_from_its_commit_and_a_failure_is_not_cached() {

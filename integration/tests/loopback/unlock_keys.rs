@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster};
+use integration::{Binaries, Cluster, Release};
 
 use crate::advice::advice;
 use crate::support::SOON;
@@ -91,15 +91,19 @@ fn a_key_that_cannot_be_shown_or_whose_update_is_refused_changes_nothing() -> Re
 }
 
 #[test]
-fn clients_and_managers_of_the_last_release_still_change_keys() -> Result<()> {
-    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+fn clients_and_managers_of_0_2_0_still_change_keys() -> Result<()> {
+    still_change_keys(Release::V0_2_0)
+}
+
+#[test]
+fn clients_and_managers_of_0_3_0_still_change_keys() -> Result<()> {
+    still_change_keys(Release::V0_3_0)
+}
+
+fn still_change_keys(release: Release) -> Result<()> {
+    let (Some(old), new) = (release.programs()?, Binaries::built()?) else {
         return Ok(());
     };
-    let version = Command::new(old.swarmd()).arg("--version").output()?;
-    if String::from_utf8(version.stdout)?.contains(" 0.1.") {
-        test_skip::skip("0.1.0 has no autolock");
-        return Ok(());
-    }
     for (manager, client) in [(&old, &new), (&new, &old)] {
         let mut cluster = Cluster::loopback_with(manager.clone(), "sim")?;
         cluster.form(1, 0)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Rig, program_or_skip, rig_or_skip, wait_for};
+use integration::{Binaries, Release, Rig, program_or_skip, rig_or_skip, wait_for};
 use tempfile::TempDir;
 
 use crate::support::SOON;
@@ -384,7 +384,7 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() -> Result<()> {
-    let (Some(released), Some(lab)) = (Binaries::released()?, Lab::up(1)?) else {
+    let (Some(released), Some(lab)) = (Release::V0_2_0.programs()?, Lab::up(1)?) else {
         return Ok(());
     };
     let (old, new) = (released.dir().display(), Binaries::built()?);
