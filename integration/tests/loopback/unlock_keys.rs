@@ -1,7 +1,7 @@
 //! An unlock key takes effect only after the user has received it.
 
 use std::fs::{self, File};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
