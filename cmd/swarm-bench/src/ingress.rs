@@ -183,7 +183,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         .then(|| route_change::measure(&cluster, &all[1], args.route_hundreds))
         .transpose()?;
     for (one, row) in all.iter().zip(&mut rows) {
-        if args.connections > 0 && one.pids.len() == 1 {
+        if args.connections > 0 {
             row.crowded = one.crowded(args.connections)?;
         }
     }
