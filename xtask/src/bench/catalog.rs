@@ -352,6 +352,14 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
                     ("Managers after the removal (MiB)", "/managers_after_mib", 0),
                 ],
             },
+            Table {
+                rows: &["/services"],
+                columns: &[
+                    ("Services", "/size", 0),
+                    ("Managers before (MiB)", "/managers_before_mib", 0),
+                    ("Managers after the removal (MiB)", "/managers_after_mib", 0),
+                ],
+            },
         ],
     },
     Benchmark {

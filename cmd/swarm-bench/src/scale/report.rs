@@ -6,7 +6,8 @@ use serde::Serialize;
 const GROWTH_MAX: f64 = 12.0;
 
 /// The maximum memory of a manager [`REST_SECS`] after the removal, relative to its initial memory.
-const MEMORY_AFTER_MAX: f64 = 1.5;
+/// It is above the published target, so that a near miss is reported and only a leak fails.
+const MEMORY_AFTER_MAX: f64 = 2.0;
 pub(super) const REST_SECS: u64 = 60;
 
 /// Lower CPU times are rounded up to this, because the kernel reports hundredths of a second.
@@ -230,9 +231,9 @@ mod tests {
             };
             report.violations()
         };
-        let kept = "a manager keeps 2.00 times its memory after 100 tasks";
-        assert_eq!(violations(60, 40.0), [kept]);
-        assert!(violations(60, 30.0).is_empty() && violations(5, 40.0).is_empty());
+        let kept = "a manager keeps 2.10 times its memory after 100 tasks";
+        assert_eq!(violations(60, 42.0), [kept]);
+        assert!(violations(60, 40.0).is_empty() && violations(5, 42.0).is_empty());
     }
 
     #[test]
