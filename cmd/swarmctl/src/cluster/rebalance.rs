@@ -157,7 +157,7 @@ fn print(response: &RebalanceResponse, args: &RebalanceArgs) -> Result<()> {
 fn text(response: &RebalanceResponse) -> String {
     let mut text = String::new();
     if response.moves.is_empty() {
-        text.push_str("nothing to move: the services are balanced\n");
+        text.push_str("nothing to move: all eligible services are balanced\n");
     }
     let row = |m: &TaskMove| {
         let task = format!("{}.{}", m.service_name, m.slot);
