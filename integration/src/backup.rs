@@ -77,12 +77,7 @@ impl S3Server {
 
 fn s3_request(rig: &Rig, args: &[&str]) -> anyhow::Result<String> {
     let curl = "curl -fsS --noproxy * -m 10 --aws-sigv4 aws:amz:us-east-1:s3 -u test:s3cret";
-    rig.client(
-        &curl
-            .split(' ')
-            .chain(args.iter().copied())
-            .collect::<Vec<_>>(),
-    )
+    rig.client(&curl.split(' ').chain(args.iter().copied()).collect::<Vec<_>>())
 }
 
 impl Drop for S3Server {

@@ -92,10 +92,7 @@ impl Binaries {
 /// Builds with the profile of the running test, taken from its path `target/PROFILE/deps/TEST`.
 fn build() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe().context("find the test's own file")?;
-    let profile_dir = test
-        .ancestors()
-        .nth(2)
-        .context("find the profile's directory")?;
+    let profile_dir = test.ancestors().nth(2).context("find the profile's directory")?;
     let target_dir = profile_dir.parent().context("find the target directory")?;
     ensure!(
         target_dir.join("CACHEDIR.TAG").is_file(),
@@ -129,17 +126,8 @@ pub(crate) fn cargo_build(source: &Path, target_dir: &Path) -> Command {
             command.env_remove(&name);
         }
     }
-    command.args([
-        "build",
-        "--quiet",
-        "--locked",
-        "--bin=swarmd",
-        "--bin=swarmctl",
-    ]);
-    command
-        .arg("--target-dir")
-        .arg(target_dir)
-        .current_dir(source);
+    command.args(["build", "--quiet", "--locked", "--bin=swarmd", "--bin=swarmctl"]);
+    command.arg("--target-dir").arg(target_dir).current_dir(source);
     command
 }
 

@@ -42,10 +42,7 @@ impl Console {
     pub fn start(command: &mut Command) -> Result<Self> {
         let mut process = ProcessGroup::start(command.stdout(Stdio::piped()))?;
         let output = BufReader::new(process.0.stdout.take().context("no output")?);
-        Ok(Self {
-            link: output.lines().next().context("no link")??,
-            _process: process,
-        })
+        Ok(Self { link: output.lines().next().context("no link")??, _process: process })
     }
 
     /// Returns the URL of a page.
@@ -99,10 +96,7 @@ impl Browser {
         let url = format!("http://127.0.0.1:{port}/session");
         let created = wait_for("a browser", LIMIT, || Ok(post(&url, &capabilities).ok()))?;
         let id = created["sessionId"].as_str().context("no session")?;
-        Ok(Self {
-            session: format!("{url}/{id}"),
-            _driver: driver,
-        })
+        Ok(Self { session: format!("{url}/{id}"), _driver: driver })
     }
 
     /// Loads a page.
@@ -143,17 +137,13 @@ impl Browser {
 
     /// Waits until a number of elements match a selector.
     pub fn counts(&self, selector: &str, count: usize) -> Result<()> {
-        self.until(&format!(
-            "document.querySelectorAll('{selector}').length == {count}"
-        ))
+        self.until(&format!("document.querySelectorAll('{selector}').length == {count}"))
     }
 
     /// Clicks the first element that matches a selector and has a text.
     pub fn click(&self, selector: &str, text: &str) -> Result<()> {
         let all = format!("[...document.querySelectorAll('{selector}')]");
-        self.until(&format!(
-            "!{all}.find(e => e.textContent == {text:?}).click()"
-        ))
+        self.until(&format!("!{all}.find(e => e.textContent == {text:?}).click()"))
     }
 
     /// Presses keys in an element. A line feed is the Enter key.

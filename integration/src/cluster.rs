@@ -135,12 +135,7 @@ impl Cluster {
     /// If the programs do not build or no network is free.
     pub fn loopback(executor: &str) -> anyhow::Result<Self> {
         let testbed = Testbed::Loopback(Network::take()?);
-        Self::new(
-            Binaries::built()?,
-            executor,
-            testbed,
-            loopback::loopback_dir(),
-        )
+        Self::new(Binaries::built()?, executor, testbed, loopback::loopback_dir())
     }
 
     /// Creates an empty cluster on loopback with prebuilt binaries and a real disk, for a
@@ -181,24 +176,14 @@ impl Cluster {
         testbed: Testbed,
         parent: PathBuf,
     ) -> anyhow::Result<Self> {
-        let dir = tempfile::Builder::new()
-            .prefix("swarm-")
-            .tempdir_in(parent)?;
+        let dir = tempfile::Builder::new().prefix("swarm-").tempdir_in(parent)?;
         let executor = executor.to_owned();
-        Ok(Self {
-            nodes: Vec::new(),
-            executor,
-            binaries,
-            testbed,
-            dir: Some(dir),
-        })
+        Ok(Self { nodes: Vec::new(), executor, binaries, testbed, dir: Some(dir) })
     }
 
     /// Returns the directory that holds all files of the cluster.
     pub fn dir(&self) -> &Path {
-        self.dir
-            .as_ref()
-            .map_or(Path::new("/nonexistent"), TempDir::path)
+        self.dir.as_ref().map_or(Path::new("/nonexistent"), TempDir::path)
     }
 
     /// Returns the rig.
@@ -293,22 +278,12 @@ impl Cluster {
         for node in &joined {
             self.start(*node, &["join", "--token", &token, &seed])?;
         }
-        joined
-            .iter()
-            .try_for_each(|node| self.ready(*node).map(drop))?;
+        joined.iter().try_for_each(|node| self.ready(*node).map(drop))?;
         let all = managers + workers;
-        self.wait(
-            "all nodes to be ready",
-            Duration::from_secs(20),
-            |cluster| {
-                let ready = cluster
-                    .list_nodes(first)?
-                    .iter()
-                    .filter(|n| n.status == "Ready")
-                    .count();
-                Ok((ready == all).then_some(()))
-            },
-        )?;
+        self.wait("all nodes to be ready", Duration::from_secs(20), |cluster| {
+            let ready = cluster.list_nodes(first)?.iter().filter(|n| n.status == "Ready").count();
+            Ok((ready == all).then_some(()))
+        })?;
         self.wait_voters(first, managers)
     }
 
@@ -371,10 +346,7 @@ impl Cluster {
         let node = &mut self.nodes[node];
         ensure!(node.child.is_none(), "{} runs already", node.name);
         let log = File::options().create(true).append(true).open(&node.log)?;
-        command
-            .stdin(input)
-            .stdout(File::create(&node.stdout)?)
-            .stderr(log);
+        command.stdin(input).stdout(File::create(&node.stdout)?).stderr(log);
         node.child = Some(command.spawn().context("start swarmd")?);
         Ok(())
     }
@@ -393,11 +365,7 @@ impl Cluster {
     /// # Errors
     /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn swarmd(&self, node: usize, verb: &[&str]) -> anyhow::Result<Output> {
-        let done = self
-            .command(node, verb)
-            .stdin(Stdio::null())
-            .output()
-            .context("run swarmd")?;
+        let done = self.command(node, verb).stdin(Stdio::null()).output().context("run swarmd")?;
         Ok(Output {
             code: done.status.code().unwrap_or(-1),
             out: String::from_utf8_lossy(&done.stdout).into_owned(),
@@ -410,9 +378,7 @@ impl Cluster {
             Testbed::Loopback(_) => match self.nodes[node].open_files {
                 Some((soft, hard)) => {
                     let mut command = Command::new("prlimit");
-                    command
-                        .arg(format!("--nofile={soft}:{hard}"))
-                        .arg(self.binaries.swarmd());
+                    command.arg(format!("--nofile={soft}:{hard}")).arg(self.binaries.swarmd());
                     command
                 }
                 None => Command::new(self.binaries.swarmd()),
@@ -454,21 +420,13 @@ impl Cluster {
     pub fn ready(&mut self, node: usize) -> anyhow::Result<String> {
         let start = Instant::now();
         let shown = &mut self.nodes[node];
-        let ready = wait_for(
-            &format!("{} to be ready", shown.name),
-            READY_TIME_MAX,
-            || {
-                if let Some(line) = shown
-                    .stdout_text()
-                    .lines()
-                    .find(|l| l.starts_with("node ready"))
-                {
-                    return Ok(Some(Ok(line.to_owned())));
-                }
-                let child = shown.child.as_mut().context("it was not started")?;
-                Ok(child.try_wait()?.map(Err))
-            },
-        );
+        let ready = wait_for(&format!("{} to be ready", shown.name), READY_TIME_MAX, || {
+            if let Some(line) = shown.stdout_text().lines().find(|l| l.starts_with("node ready")) {
+                return Ok(Some(Ok(line.to_owned())));
+            }
+            let child = shown.child.as_mut().context("it was not started")?;
+            Ok(child.try_wait()?.map(Err))
+        });
         match ready {
             Ok(Ok(line)) => Ok(line),
             Ok(Err(status)) => {
@@ -487,10 +445,7 @@ impl Cluster {
     /// If the node is not running.
     pub fn pid(&self, node: usize) -> anyhow::Result<i32> {
         let shown = &self.nodes[node];
-        let child = shown
-            .child
-            .as_ref()
-            .with_context(|| format!("{} does not run", shown.name))?;
+        let child = shown.child.as_ref().with_context(|| format!("{} does not run", shown.name))?;
         let direct = i32::try_from(child.id())?;
         match &self.testbed {
             Testbed::Loopback(_) => Ok(direct),
@@ -527,10 +482,7 @@ impl Cluster {
     /// If the node was not started, or on timeout.
     pub fn ended(&mut self, node: usize, limit: Duration) -> anyhow::Result<ExitStatus> {
         let shown = &mut self.nodes[node];
-        let child = shown
-            .child
-            .as_mut()
-            .with_context(|| format!("{} does not run", shown.name))?;
+        let child = shown.child.as_mut().with_context(|| format!("{} does not run", shown.name))?;
         let what = format!("{} to end", shown.name);
         let ended = wait_for(&what, limit, || Ok(child.try_wait()?));
         match ended {
@@ -585,11 +537,7 @@ impl Cluster {
     /// # Errors
     /// If the node is not running.
     pub fn freeze(&self, node: usize, frozen: bool) -> anyhow::Result<()> {
-        let sent = if frozen {
-            Signal::SIGSTOP
-        } else {
-            Signal::SIGCONT
-        };
+        let sent = if frozen { Signal::SIGSTOP } else { Signal::SIGCONT };
         signal(self.pid(node)?, sent);
         // On a rig, the wrapper process stops together with swarmd and needs its own `SIGCONT`.
         if let (false, Some(child)) = (frozen, &self.nodes[node].child) {
@@ -630,10 +578,7 @@ impl Cluster {
 
     fn ctl_of(&self, via: usize) -> Ctl {
         let socket = self.nodes[via].socket.clone();
-        Ctl {
-            program: self.binaries.swarmctl(),
-            socket,
-        }
+        Ctl { program: self.binaries.swarmctl(), socket }
     }
 
     /// Returns the join token for a role.
@@ -641,10 +586,7 @@ impl Cluster {
     /// # Errors
     /// If the query fails.
     pub fn token(&self, via: usize, role: Role) -> anyhow::Result<String> {
-        Ok(self
-            .ctl_ok(via, &["join-token", "-q", role.as_str()])?
-            .trim()
-            .to_owned())
+        Ok(self.ctl_ok(via, &["join-token", "-q", role.as_str()])?.trim().to_owned())
     }
 
     /// Lists all nodes.
@@ -677,10 +619,7 @@ impl Cluster {
     /// If the query fails or the node is not listed.
     pub fn row(&self, via: usize, node: usize) -> anyhow::Result<NodeRow> {
         let name = &self.nodes[node].name;
-        let found = self
-            .list_nodes(via)?
-            .into_iter()
-            .find(|row| row.hostname == *name);
+        let found = self.list_nodes(via)?.into_iter().find(|row| row.hostname == *name);
         found.with_context(|| format!("{name} is not listed"))
     }
 
@@ -690,11 +629,7 @@ impl Cluster {
     /// If the query fails or no leader is listed.
     pub fn leader(&self, via: usize) -> anyhow::Result<usize> {
         let leads = |row: &NodeRow| row.manager_status == "Leader";
-        let found = self
-            .list_nodes(via)?
-            .into_iter()
-            .find(leads)
-            .context("nobody leads")?;
+        let found = self.list_nodes(via)?.into_iter().find(leads).context("nobody leads")?;
         self.index_of(&found.hostname)
     }
 
@@ -750,10 +685,7 @@ impl Cluster {
 
 fn describe(tasks: &[TaskRow]) -> String {
     let line = |t: &TaskRow| {
-        format!(
-            "{} on {:?}: {} ({} wanted) {}\n",
-            t.name, t.node, t.state, t.desired, t.error
-        )
+        format!("{} on {:?}: {} ({} wanted) {}\n", t.name, t.node, t.state, t.desired, t.error)
     };
     format!("the tasks:\n{}", tasks.iter().map(line).collect::<String>())
 }

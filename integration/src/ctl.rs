@@ -70,28 +70,19 @@ pub(crate) struct Ctl {
 impl Ctl {
     pub(crate) fn run(&self, args: &[&str]) -> anyhow::Result<Output> {
         let socket = self.socket.display().to_string();
-        let line: Vec<_> = ["--socket", &socket]
-            .into_iter()
-            .chain(args.iter().copied())
-            .collect();
+        let line: Vec<_> = ["--socket", &socket].into_iter().chain(args.iter().copied()).collect();
         run(&self.program, &line)
     }
 
     /// Runs a list command and parses one JSON object per line.
     fn rows<T>(&self, args: &[&str], row: fn(&Value) -> Option<T>) -> anyhow::Result<Vec<T>> {
         let line: Vec<_> = args.iter().copied().chain(["--format", "json"]).collect();
-        let text = self
-            .run(&line)?
-            .ok()
-            .with_context(|| format!("swarmctl {args:?}"))?;
+        let text = self.run(&line)?.ok().with_context(|| format!("swarmctl {args:?}"))?;
         let read = |line: &str| {
             let value: Value = serde_json::from_str(line).with_context(|| line.to_owned())?;
             row(&value).with_context(|| format!("fields are missing in {line}"))
         };
-        text.lines()
-            .filter(|line| !line.is_empty())
-            .map(read)
-            .collect()
+        text.lines().filter(|line| !line.is_empty()).map(read).collect()
     }
 
     pub(crate) fn nodes(&self) -> anyhow::Result<Vec<NodeRow>> {
@@ -179,10 +170,7 @@ impl NodeRow {
 
 impl ServiceRow {
     fn of(value: &Value) -> Option<Self> {
-        Some(Self {
-            name: text(value, "Name")?,
-            replicas: text(value, "Replicas")?,
-        })
+        Some(Self { name: text(value, "Name")?, replicas: text(value, "Replicas")? })
     }
 }
 

@@ -63,10 +63,7 @@ impl Docker {
     /// # Errors
     /// If the shell cannot be started. A nonzero exit code is not an error.
     pub fn sh(&self, script: &str) -> anyhow::Result<Output> {
-        ctl::run(
-            Path::new("env"),
-            &self.shell(script).each_ref().map(String::as_str),
-        )
+        ctl::run(Path::new("env"), &self.shell(script).each_ref().map(String::as_str))
     }
 
     /// Runs a script and returns its trimmed standard output.
@@ -74,12 +71,7 @@ impl Docker {
     /// # Errors
     /// If it fails.
     pub fn ok(&self, script: &str) -> anyhow::Result<String> {
-        Ok(self
-            .sh(script)?
-            .ok()
-            .with_context(|| script.to_owned())?
-            .trim()
-            .to_owned())
+        Ok(self.sh(script)?.ok().with_context(|| script.to_owned())?.trim().to_owned())
     }
 
     /// Checks that a script prints `expected`, ignoring differences in whitespace.
@@ -88,10 +80,7 @@ impl Docker {
     /// If the script fails or its output differs.
     pub fn prints(&self, script: &str, expected: &str) -> anyhow::Result<()> {
         let output = self.ok(script)?;
-        ensure!(
-            output.split_whitespace().eq(expected.split_whitespace()),
-            "{script}: {output:?}"
-        );
+        ensure!(output.split_whitespace().eq(expected.split_whitespace()), "{script}: {output:?}");
         Ok(())
     }
 
@@ -100,9 +89,7 @@ impl Docker {
     /// # Errors
     /// On timeout.
     pub fn eventually(&self, script: &str, expected: &str) -> anyhow::Result<()> {
-        wait_for(expected, WAIT_MAX, || {
-            self.prints(script, expected).map(Some)
-        })
+        wait_for(expected, WAIT_MAX, || self.prints(script, expected).map(Some))
     }
 
     /// Checks that a script fails with `reason` in its standard error.
@@ -111,10 +98,7 @@ impl Docker {
     /// If the script succeeds or fails for a different reason.
     pub fn refuses(&self, script: &str, reason: &str) -> anyhow::Result<()> {
         let done = self.sh(script)?;
-        ensure!(
-            done.code != 0 && done.err.contains(reason),
-            "{script}: {done:?}"
-        );
+        ensure!(done.code != 0 && done.err.contains(reason), "{script}: {done:?}");
         Ok(())
     }
 
@@ -150,10 +134,7 @@ impl Docker {
         stream.read_to_string(&mut answer)?;
         let (head, body) = answer.split_once("\r\n\r\n").context("no head")?;
         let status = head.split(' ').nth(1).context("no status")?.parse()?;
-        Ok((
-            status,
-            serde_json::from_str(body).unwrap_or_else(|_| body.into()),
-        ))
+        Ok((status, serde_json::from_str(body).unwrap_or_else(|_| body.into())))
     }
 }
 
@@ -181,15 +162,10 @@ impl Drop for Background {
 /// Differences that the manual documents are ignored.
 pub fn missing_keys(dockerd: &Value, ours: &Value) -> Vec<String> {
     let manual = include_str!("../../docs/guides/docker-api.md");
-    let table = manual
-        .split("### Keys that are absent")
-        .nth(1)
-        .unwrap_or_default();
+    let table = manual.split("### Keys that are absent").nth(1).unwrap_or_default();
     let rows = table.lines().take_while(|line| !line.starts_with('#'));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
-    let listed: Vec<_> = cells
-        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
-        .collect();
+    let listed: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     let missing = &shape("", dockerd) - &shape("", ours);
     missing
         .into_iter()

@@ -63,14 +63,9 @@ impl Network {
             let prefix = format!("127.{}.{}", 64 + at / 256, at % 256);
             let reservation =
                 TcpListener::bind((format!("{prefix}.254"), RESERVATION_PORT)).ok()?;
-            Some(Self {
-                prefix,
-                _reservation: reservation,
-            })
+            Some(Self { prefix, _reservation: reservation })
         };
-        (0..NETWORKS)
-            .find_map(take)
-            .context("find a free network of 127.0.0.0/8")
+        (0..NETWORKS).find_map(take).context("find a free network of 127.0.0.0/8")
     }
 
     /// Returns the address of a node. Nodes are numbered from 1 here.
@@ -101,10 +96,7 @@ impl TaskProcess {
 /// a task that forks appears once.
 pub(crate) fn tasks_marked(mark: &str) -> Vec<TaskProcess> {
     let all = process::all();
-    let is_shim = |pid: i32| {
-        all.iter()
-            .any(|p| p.pid == pid && p.command_line().contains(SHIM))
-    };
+    let is_shim = |pid: i32| all.iter().any(|p| p.pid == pid && p.command_line().contains(SHIM));
     let marked = |p: &&Process| process::variable(p.pid, "MARK").as_deref() == Some(mark);
     let tasks = all.iter().filter(marked).filter(|p| is_shim(p.parent));
     let mut found: Vec<_> = tasks
@@ -136,9 +128,7 @@ pub(crate) fn kill_tasks_below(dir: &Path) {
             // A task leads its own process group. It may have exited already.
             let _ = killpg(Pid::from_raw(task.pid), Signal::SIGKILL);
         }
-        shims
-            .iter()
-            .for_each(|shim| signal(shim.pid, Signal::SIGKILL));
+        shims.iter().for_each(|shim| signal(shim.pid, Signal::SIGKILL));
     }
 }
 

@@ -28,25 +28,13 @@ pub struct Release {
 
 impl Release {
     /// The first release.
-    pub const V0_1_0: Self = Self {
-        version: "0.1.0",
-        level: 1,
-        commit: "eeaca11",
-    };
+    pub const V0_1_0: Self = Self { version: "0.1.0", level: 1, commit: "eeaca11" };
 
     /// The release that introduced feature level 2.
-    pub const V0_2_0: Self = Self {
-        version: "0.2.0",
-        level: 2,
-        commit: "9b0967a",
-    };
+    pub const V0_2_0: Self = Self { version: "0.2.0", level: 2, commit: "9b0967a" };
 
     /// The release that introduced feature level 3.
-    pub const V0_3_0: Self = Self {
-        version: "0.3.0",
-        level: 3,
-        commit: "39ddacac",
-    };
+    pub const V0_3_0: Self = Self { version: "0.3.0", level: 3, commit: "39ddacac" };
 
     /// The latest release whose version is lower than this build's.
     pub const LAST: Self = Self::V0_3_0;
@@ -67,16 +55,11 @@ impl Release {
         let (archives, dir) = (archives.join(self.commit), cache_dir()?.join(self.commit));
         if archives.is_dir() {
             create_once(&dir, |into| unpack(&archives, into))?;
-        } else if var_os("CI")
-            .or_else(|| var_os("SWARM_BUILD_RELEASES"))
-            .is_some()
-        {
+        } else if var_os("CI").or_else(|| var_os("SWARM_BUILD_RELEASES")).is_some() {
             create_once(&dir, |into| build(&workspace(), self.commit, into))?;
         } else if !dir.is_dir() {
             let version = self.version;
-            test_skip::skip(&format!(
-                "needs release {version}; SWARM_BUILD_RELEASES=1 builds it"
-            ));
+            test_skip::skip(&format!("needs release {version}; SWARM_BUILD_RELEASES=1 builds it"));
             return Ok(None);
         }
         Binaries::in_dir(dir).map(Some)
@@ -86,9 +69,7 @@ impl Release {
 fn cache_dir() -> anyhow::Result<PathBuf> {
     let in_home = || Some(std::env::home_dir()?.join(".cache"));
     let cache = var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(in_home);
-    Ok(cache
-        .context("find the cache directory")?
-        .join("swarmd-tools/releases"))
+    Ok(cache.context("find the cache directory")?.join("swarmd-tools/releases"))
 }
 
 /// Creates `dir` unless it exists. It appears complete or not at all.
@@ -121,24 +102,16 @@ fn unpack(archives: &Path, into: &Path) -> anyhow::Result<()> {
 /// Makes a debug build of a commit.
 fn build(repository: &Path, commit: &str, into: &Path) -> anyhow::Result<()> {
     let source = tempfile::tempdir_in(into)?;
-    let (archive, target) = (
-        source.path().join("source.tar"),
-        source.path().join("target"),
-    );
+    let (archive, target) = (source.path().join("source.tar"), source.path().join("target"));
     let mut git = Command::new("git");
     git.args(["archive", commit, "--output"]).arg(&archive);
     run(git.current_dir(repository))
         .with_context(|| format!("read commit {commit}; try `git fetch --unshallow`"))?;
-    run(Command::new("tar")
-        .arg("-xf")
-        .arg(&archive)
-        .current_dir(&source))?;
+    run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
     let mut cargo = cargo_build(source.path(), &target);
     // Today's lints do not apply to a release.
     cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
-    run(cargo
-        .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
+    run(cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
     for name in PROGRAMS {
         fs::rename(target.join("debug").join(name), into.join(name))?;
     }
@@ -167,9 +140,7 @@ mod tests {
     fn a_release_is_built_once_from_its_commit_and_a_failure_is_not_cached() {
         let repository = tempfile::tempdir().unwrap();
         let mut shell = Command::new("sh");
-        shell
-            .args(["-ec", REPOSITORY])
-            .env("GIT_CONFIG_GLOBAL", "/dev/null");
+        shell.args(["-ec", REPOSITORY]).env("GIT_CONFIG_GLOBAL", "/dev/null");
         run(shell.current_dir(&repository)).unwrap();
         let dir = repository.path().join("cache/v1");
         let provide = |commit| create_once(&dir, |into| build(repository.path(), commit, into));

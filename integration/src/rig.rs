@@ -14,17 +14,8 @@ use nix::fcntl::{Flock, FlockArg};
 use crate::ctl::{self, Output};
 
 /// Programs that the script runs.
-const PROGRAMS: [&str; 9] = [
-    "docker",
-    "dockerd",
-    "nft",
-    "ip",
-    "nsenter",
-    "unshare",
-    "busybox",
-    "tini",
-    "conntrack",
-];
+const PROGRAMS: [&str; 9] =
+    ["docker", "dockerd", "nft", "ip", "nsenter", "unshare", "busybox", "tini", "conntrack"];
 
 /// The parent directory and name prefix of the hosts' disks.
 const DISKS: &str = "/var/lib";
@@ -82,9 +73,7 @@ impl Rig {
             );
         }
         let freezer = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        let has_freezer = freezer
-            .lines()
-            .any(|l| l.contains("cgroup") && l.contains("freezer"));
+        let has_freezer = freezer.lines().any(|l| l.contains("cgroup") && l.contains("freezer"));
         (!has_freezer).then(|| "needs cgroup version 1 with the freezer controller".into())
     }
 
@@ -124,11 +113,7 @@ impl Rig {
             Flock::lock(lane_lock, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
         let name = format!("{prefix}{}x{count}", std::process::id());
         remove_stale_rigs(&prefix)?;
-        let rig = Self {
-            name,
-            engines,
-            _lane_lock: lane_lock,
-        };
+        let rig = Self { name, engines, _lane_lock: lane_lock };
         let mut script = rig.script();
         if !chosen.is_empty() {
             let names: Vec<_> = chosen.iter().map(|engine| engine.name()).collect();
@@ -173,8 +158,7 @@ impl Rig {
     /// # Errors
     /// If the script fails.
     pub fn cut(&self, one: usize, other: usize) -> anyhow::Result<()> {
-        self.hosts(&["cut", &one.to_string(), &other.to_string()])
-            .map(drop)
+        self.hosts(&["cut", &one.to_string(), &other.to_string()]).map(drop)
     }
 
     /// Drops all packets from one host to another, in that direction only.
@@ -182,8 +166,7 @@ impl Rig {
     /// # Errors
     /// If the script fails.
     pub fn cut_one_way(&self, from: usize, to: usize) -> anyhow::Result<()> {
-        self.hosts(&["cut1", &from.to_string(), &to.to_string()])
-            .map(drop)
+        self.hosts(&["cut1", &from.to_string(), &to.to_string()]).map(drop)
     }
 
     /// Drops a random `percent` of the packets from one host to another.
@@ -227,10 +210,7 @@ impl Rig {
     /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<Output> {
         let address = format!("unix://{}", self.engine(host)?.0.display());
-        let line: Vec<_> = ["-H", &address]
-            .into_iter()
-            .chain(args.iter().copied())
-            .collect();
+        let line: Vec<_> = ["-H", &address].into_iter().chain(args.iter().copied()).collect();
         ctl::run(Path::new("docker"), &line)
     }
 
@@ -282,10 +262,7 @@ impl Rig {
         let done = script.env("RIG_DOCKERD_FLAGS", flags).output();
         let done = done.context("run rig/hosts.sh")?;
         let stderr = String::from_utf8_lossy(&done.stderr);
-        ensure!(
-            done.status.success(),
-            "rig/hosts.sh startd {host}: {stderr}"
-        );
+        ensure!(done.status.success(), "rig/hosts.sh startd {host}: {stderr}");
         Ok(())
     }
 
@@ -364,10 +341,7 @@ fn run(mut script: Command, args: &[&str]) -> anyhow::Result<String> {
 /// Returns the name prefix of this lane's rigs.
 fn name_prefix() -> anyhow::Result<String> {
     let lane = std::env::var(LANE).unwrap_or_else(|_| "0".to_owned());
-    ensure!(
-        matches!(lane.as_bytes(), [b'0'..=b'9']),
-        "{LANE} must be one digit"
-    );
+    ensure!(matches!(lane.as_bytes(), [b'0'..=b'9']), "{LANE} must be one digit");
     Ok(format!("i{lane}t"))
 }
 
@@ -379,10 +353,7 @@ fn remove_stale_rigs(prefix: &str) -> anyhow::Result<()> {
         let name = file.to_str().and_then(|f| f.strip_prefix(DISK_PREFIX));
         if let Some(name) = name.filter(|n| n.starts_with(prefix)) {
             eprintln!("removing the hosts of rig {name}, left over");
-            let done = script(name)
-                .arg("down")
-                .status()
-                .context("run rig/hosts.sh")?;
+            let done = script(name).arg("down").status().context("run rig/hosts.sh")?;
             ensure!(done.success(), "the hosts of rig {name} cannot be removed");
         }
     }

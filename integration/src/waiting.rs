@@ -49,9 +49,6 @@ mod tests {
         assert_eq!(third.unwrap(), 3);
 
         let never = wait_for::<()>("rain", Duration::ZERO, || Err(anyhow!("blue sky")));
-        assert_eq!(
-            never.unwrap_err().to_string(),
-            "not within 0 s: rain: blue sky"
-        );
+        assert_eq!(never.unwrap_err().to_string(), "not within 0 s: rain: blue sky");
     }
 }

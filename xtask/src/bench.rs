@@ -235,11 +235,8 @@ mod tests {
 
     #[test]
     fn a_quick_run_has_small_sizes_and_one_round() {
-        let benchmark = Benchmark {
-            name: "",
-            commands: &["run --tasks 1000|10 ROUNDS"],
-            tables: &[],
-        };
+        let benchmark =
+            Benchmark { name: "", commands: &["run --tasks 1000|10 ROUNDS"], tables: &[] };
         for (flags, command) in [
             ("--only deploy", "run --tasks 1000 3"),
             ("--rounds 5", "run --tasks 1000 5"),

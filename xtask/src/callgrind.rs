@@ -50,11 +50,7 @@ const PROGRAMS: [Program; 2] = [
         package: "orchestrator",
         example: "slot_paths",
         numbers: "slots × events",
-        shapes: &[
-            (100_000, 0, "start"),
-            (100_000, 100, "death"),
-            (100_000, 100, "update"),
-        ],
+        shapes: &[(100_000, 0, "start"), (100_000, 100, "death"), (100_000, 100, "update")],
         paths: &["start", "death", "update"],
     },
 ];
@@ -66,11 +62,7 @@ pub(crate) fn run() -> ExitCode {
             print!("{table}");
             let regressions = compare(&table);
             regressions.iter().for_each(|line| eprintln!("{line}"));
-            if regressions.is_empty() {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::FAILURE
-            }
+            if regressions.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(why) => {
             eprintln!("{why}");
@@ -87,9 +79,7 @@ fn count_all() -> Result<String, String> {
         let binary = build(program)?;
         _ = write!(tables, "\n| {}, shape |", program.numbers);
         let paths = program.paths;
-        paths
-            .iter()
-            .for_each(|path| _ = write!(tables, " {path} |"));
+        paths.iter().for_each(|path| _ = write!(tables, " {path} |"));
         _ = writeln!(tables, "\n|---|{}", "---|".repeat(paths.len()));
         for (first, second, shape) in program.shapes {
             _ = write!(tables, "| {first} × {second}, {shape} |");
@@ -104,17 +94,13 @@ fn count_all() -> Result<String, String> {
 }
 
 fn build(program: &Program) -> Result<PathBuf, String> {
-    let Program {
-        package, example, ..
-    } = program;
+    let Program { package, example, .. } = program;
     let built = crate::workspace::cargo()
         .args(["build", "--quiet", "--profile=dist", "-p", package])
         .args(["--example", example])
         .status();
     if !built.is_ok_and(|status| status.success()) {
-        return Err(format!(
-            "building the example {example} of {package} failed"
-        ));
+        return Err(format!("building the example {example} of {package} failed"));
     }
     let own = std::env::current_exe().map_err(|e| format!("find the target directory: {e}"))?;
     let target = own.ancestors().nth(2).map(PathBuf::from);
@@ -161,9 +147,7 @@ fn compare(table: &str) -> Vec<String> {
     let mut regressions = Vec::new();
     for (shape, now) in rows(table) {
         let Some((_, then)) = rows(&baseline).find(|(known, _)| *known == shape) else {
-            regressions.push(format!(
-                "{shape}: not on record in {BASELINE}, add the row above"
-            ));
+            regressions.push(format!("{shape}: not on record in {BASELINE}, add the row above"));
             continue;
         };
         for ((column, now), then) in (1..).zip(now).zip(then) {

@@ -23,10 +23,8 @@ const LEADER: [&str; 7] = [
 
 /// A scalar field and a map of the service spec, as spelled in code, JSON and flags. Nothing else
 /// has these names.
-const FIELDS: [&[&str]; 2] = [
-    &["oom_score_adj", "OomScoreAdj", "oom-score-adj"],
-    &["sysctls", "Sysctls"],
-];
+const FIELDS: [&[&str]; 2] =
+    [&["oom_score_adj", "OomScoreAdj", "oom-score-adj"], &["sysctls", "Sysctls"]];
 
 /// Names that Rust's conventions give to many types.
 const CONVENTIONAL: [&str; 6] = ["Args", "Cli", "Command", "Config", "Error", "Result"];
@@ -145,9 +143,7 @@ fn steps(log: &str) -> Vec<(&str, u64)> {
     });
     let marks: Vec<_> = marks.collect();
     let spans = marks.windows(2).filter(|pair| pair[0].0 != "done");
-    spans
-        .filter_map(|pair| Some((pair[0].0, pair[1].1.checked_sub(pair[0].1)?)))
-        .collect()
+    spans.filter_map(|pair| Some((pair[0].0, pair[1].1.checked_sub(pair[0].1)?))).collect()
 }
 
 #[cfg(test)]

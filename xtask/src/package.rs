@@ -56,21 +56,14 @@ fn build(tools: &Path, profile: &str, target: &Path) -> anyhow::Result<PathBuf> 
     let mut build = cargo();
     build.env("PATH", std::env::join_paths(path)?);
     build.args(["zigbuild", "--locked", "-p", "swarmd", "-p", "swarmctl"]);
-    build.args([
-        "--profile",
-        profile,
-        "--target",
-        &format!("{triple}.{GLIBC}"),
-    ]);
+    build.args(["--profile", profile, "--target", &format!("{triple}.{GLIBC}")]);
     finish(build.arg("--target-dir").arg(target))?;
     Ok(target.join(triple).join(profile))
 }
 
 fn finish(command: &mut Command) -> anyhow::Result<()> {
     let program = command.get_program().display().to_string();
-    let status = command
-        .status()
-        .with_context(|| format!("cannot run {program}"))?;
+    let status = command.status().with_context(|| format!("cannot run {program}"))?;
     ensure!(status.success(), "{program} failed");
     Ok(())
 }

@@ -30,12 +30,7 @@ pub(crate) fn check() -> Vec<String> {
 fn findings(workspace: &Workspace) -> Vec<String> {
     let ring = |name: &str| {
         let dir = &workspace.0.get(name)?.dir;
-        Some(
-            RINGS
-                .iter()
-                .take_while(|ring| !dir.starts_with(ring))
-                .count(),
-        )
+        Some(RINGS.iter().take_while(|ring| !dir.starts_with(ring)).count())
     };
     let mut findings = Vec::new();
     for (name, package) in &workspace.0 {
@@ -49,16 +44,12 @@ fn findings(workspace: &Workspace) -> Vec<String> {
     }
     for name in workspace.closure(vec!["swarmctl"]) {
         if ring(name) == Some(3) && name != PORTABLE_SHELL {
-            findings.push(format!(
-                "swarmctl: must not reach {name}, which may need Linux"
-            ));
+            findings.push(format!("swarmctl: must not reach {name}, which may need Linux"));
         }
     }
     for (from, to) in BANNED_PATHS {
         if workspace.closure(vec![from]).contains(to) {
-            findings.push(format!(
-                "{from}: must not reach {to}; see `cargo tree -i {to}`"
-            ));
+            findings.push(format!("{from}: must not reach {to}; see `cargo tree -i {to}`"));
         }
     }
     findings
@@ -79,12 +70,7 @@ mod tests {
             ("overlay", "scheduler", "rpc: must not reach scheduler"),
         ] {
             let mut workspace = Workspace::load().unwrap();
-            workspace
-                .0
-                .get_mut(from)
-                .unwrap()
-                .dependencies
-                .push(to.to_owned());
+            workspace.0.get_mut(from).unwrap().dependencies.push(to.to_owned());
             let findings = findings(&workspace).join("\n");
             assert!(findings.contains(expected), "{findings}");
         }

@@ -46,12 +46,7 @@ struct Outcome {
 
 /// Runs the areas that the arguments select. A failure does not stop the other areas.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let Options {
-        list,
-        run_from,
-        lanes,
-        mut areas,
-    } = parse(args)?;
+    let Options { list, run_from, lanes, mut areas } = parse(args)?;
     let (sources, record) = (Sources::read()?, Record::new(root().join(RECORD_DIR)));
     areas.retain(|area| {
         let status = record.status(area.name, &sources.fingerprint(area));
@@ -70,17 +65,12 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         } else if fingerprint != built.fingerprint(area)
             || std::env::var_os("RIG_ENGINES").is_some()
         {
-            println!(
-                "{}: not recorded: RIG_ENGINES is set, or files changed",
-                area.name
-            );
+            println!("{}: not recorded: RIG_ENGINES is set, or files changed", area.name);
             Ok(())
         } else {
             record.save(area.name, Some(&fingerprint))
         };
-        outcome
-            .failures
-            .extend(saved.err().map(|error| format!("save the record: {error}")));
+        outcome.failures.extend(saved.err().map(|error| format!("save the record: {error}")));
         outcome
     });
     print!("\n{}", summary(&outcomes));
@@ -103,36 +93,20 @@ fn parse(args: &[String]) -> anyhow::Result<Options> {
         }
     }
     ensure!((1..=9).contains(&lanes), USAGE);
-    let areas = AREAS
-        .iter()
-        .filter(|area| only.is_empty() || only.contains(&area.name))
-        .collect();
-    Ok(Options {
-        list,
-        run_from,
-        lanes,
-        areas,
-    })
+    let areas = AREAS.iter().filter(|area| only.is_empty() || only.contains(&area.name)).collect();
+    Ok(Options { list, run_from, lanes, areas })
 }
 
 fn run_area(area: &Area, lane: usize, suites: &[Suite]) -> Outcome {
     let (logs, start) = (target_dir().join("soak"), Instant::now());
     let path = logs.join(area.name).with_extension("log");
-    println!(
-        "{}: started in lane {lane}; see {}",
-        area.name,
-        path.display()
-    );
+    println!("{}: started in lane {lane}; see {}", area.name, path.display());
     let failures = match fs::create_dir_all(logs).and_then(|()| File::create(&path)) {
         Ok(log) => steps::run(area, lane, suites, &log),
         Err(error) => vec![format!("create {}: {error}", path.display())],
     };
     println!("{}: ended with {} failed steps", area.name, failures.len());
-    Outcome {
-        area: area.name,
-        took: start.elapsed(),
-        failures,
-    }
+    Outcome { area: area.name, took: start.elapsed(), failures }
 }
 
 fn summary(outcomes: &[Outcome]) -> String {

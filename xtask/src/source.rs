@@ -25,11 +25,7 @@ impl<'a> Source<'a> {
 
     /// Returns the lines before the test module, or none for a test file.
     fn body(&self) -> impl Iterator<Item = &'a str> {
-        let stop = if self.is_test {
-            0
-        } else {
-            self.first_test_line()
-        };
+        let stop = if self.is_test { 0 } else { self.first_test_line() };
         self.text.lines().take(stop)
     }
 
@@ -76,9 +72,6 @@ mod tests {
     #[test]
     fn a_file_of_tests_counts_nothing() {
         assert_eq!(Source::new(FILE, "crates/a/tests/all.rs").code().count(), 0);
-        assert_eq!(
-            Source::new(FILE, "crates/a/src/x/tests.rs").code().count(),
-            0
-        );
+        assert_eq!(Source::new(FILE, "crates/a/src/x/tests.rs").code().count(), 0);
     }
 }

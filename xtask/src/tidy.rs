@@ -21,10 +21,7 @@ const BANNED: [(&str, &str); 5] = [
     ("FIXME", "mend it"),
     ("XXX", "mend it"),
     ("#[allow(", "use #[expect(lint, reason = \"…\")]"),
-    (
-        "std::thread::sleep(",
-        "wait for a condition with a deadline",
-    ),
+    ("std::thread::sleep(", "wait for a condition with a deadline"),
 ];
 
 /// Files that may break one rule. The list only shrinks.
@@ -36,11 +33,7 @@ pub(crate) fn run() -> ExitCode {
     let mut findings = rings::check();
     findings.extend(crate::manual::check(&root));
     for path in rust_files(&root) {
-        let name = path
-            .strip_prefix(&root)
-            .unwrap_or(&path)
-            .display()
-            .to_string();
+        let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let Ok(text) = std::fs::read_to_string(&path) else {
             findings.push(format!("{name}: cannot be read"));
             continue;
@@ -70,16 +63,12 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
     }
     let lines = source.lines_without_tests();
     if lines > FILE_LINES_MAX {
-        findings.push(format!(
-            "{name}: {lines} lines without tests, at most {FILE_LINES_MAX}"
-        ));
+        findings.push(format!("{name}: {lines} lines without tests, at most {FILE_LINES_MAX}"));
     }
     let excused = EXCEPTIONS.iter().any(|(path, _)| *path == name);
     for (number, line) in source.lines() {
         if line.chars().count() > LINE_COLUMNS_MAX && !line.contains("http") {
-            findings.push(format!(
-                "{name}:{number}: longer than {LINE_COLUMNS_MAX} columns"
-            ));
+            findings.push(format!("{name}:{number}: longer than {LINE_COLUMNS_MAX} columns"));
         }
         if line.ends_with(' ') || line.ends_with('\t') {
             findings.push(format!("{name}:{number}: blank at the end of the line"));
@@ -87,10 +76,7 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
         if let Some(finding) = soak::check_ignore(line) {
             findings.push(format!("{name}:{number}: {finding}"));
         }
-        for (word, advice) in BANNED
-            .iter()
-            .filter(|(word, _)| !excused && line.contains(word))
-        {
+        for (word, advice) in BANNED.iter().filter(|(word, _)| !excused && line.contains(word)) {
             findings.push(format!("{name}:{number}: {word}: {advice}"));
         }
     }

@@ -9,10 +9,7 @@ const PACKAGES: [&str; 6] = ["-p", "swarmd", "-p", "swarmctl", "-p", "torture"];
 /// Builds and runs the test driver.
 pub(crate) fn run(args: &[String]) -> ExitCode {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-    let built = Command::new(cargo)
-        .args(["build", "--quiet"])
-        .args(PACKAGES)
-        .status();
+    let built = Command::new(cargo).args(["build", "--quiet"]).args(PACKAGES).status();
     if !built.is_ok_and(|status| status.success()) {
         eprintln!("building swarmd, swarmctl and torture failed");
         return ExitCode::FAILURE;

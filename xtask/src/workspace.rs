@@ -46,9 +46,7 @@ fn read_package(json: &Value) -> Option<(String, Package)> {
     let all = json["dependencies"].as_array()?;
     let names = |is_dev| {
         let selected = all.iter().filter(|one| (one["kind"] == "dev") == is_dev);
-        selected
-            .filter_map(|one| Some(one["name"].as_str()?.to_owned()))
-            .collect()
+        selected.filter_map(|one| Some(one["name"].as_str()?.to_owned())).collect()
     };
     let package = Package {
         dir: dir.strip_prefix(root()).ok()?.to_owned(),
@@ -67,9 +65,7 @@ pub(crate) fn root() -> PathBuf {
 /// Returns cargo's target directory, which holds this program.
 pub(crate) fn target_dir() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
-    own.ancestors()
-        .nth(2)
-        .map_or_else(|| root().join("target"), PathBuf::from)
+    own.ancestors().nth(2).map_or_else(|| root().join("target"), PathBuf::from)
 }
 
 /// Returns cargo, without the variables that `cargo run` set for this program. Some build scripts
@@ -89,9 +85,7 @@ pub(crate) fn cargo() -> Command {
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn stdout_of(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().display().to_string();
-    let output = command
-        .output()
-        .with_context(|| format!("cannot run {program}"))?;
+    let output = command.output().with_context(|| format!("cannot run {program}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} failed\n{errors}");
     Ok(String::from_utf8(output.stdout)?)

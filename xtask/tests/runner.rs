@@ -5,12 +5,7 @@ use std::process::{Command, Output};
 
 fn runner(dir: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/run-test"));
-    command
-        .arg(dir)
-        .args(args)
-        .current_dir(dir)
-        .output()
-        .expect("start the runner")
+    command.arg(dir).args(args).current_dir(dir).output().expect("start the runner")
 }
 
 /// Runs each script as a test program, and returns whether the whole run has passed.
@@ -20,21 +15,14 @@ fn passes(scripts: &[&str]) -> bool {
     for (index, script) in scripts.iter().enumerate() {
         let program = format!("./deps/test-{index}");
         std::os::unix::fs::symlink("/bin/sh", dir.path().join(&program)).expect("link the shell");
-        assert!(
-            runner(dir.path(), &[&program, "-c", script])
-                .status
-                .success()
-        );
+        assert!(runner(dir.path(), &[&program, "-c", script]).status.success());
     }
     runner(dir.path(), &["--wait"]).status.success()
 }
 
 #[test]
 fn programs_run_side_by_side() {
-    assert!(passes(&[
-        "timeout 60 sh -c 'until [ -e b ]; do sleep 0.1; done'",
-        "touch b"
-    ]));
+    assert!(passes(&["timeout 60 sh -c 'until [ -e b ]; do sleep 0.1; done'", "touch b"]));
 }
 
 #[test]

@@ -155,10 +155,7 @@ async fn wait_at_once(
     let polls = try_join_all((0..commands).zip(sockets.iter().cycle()).map(command)).await?;
     let (took, used) = (start.elapsed(), cluster::cpu_secs(testbed)? - before);
     let polls = f64::from(polls.iter().sum::<u32>());
-    Ok(Waiting {
-        looks_per_sec: polls / took.as_secs_f64(),
-        cores: used / took.as_secs_f64(),
-    })
+    Ok(Waiting { looks_per_sec: polls / took.as_secs_f64(), cores: used / took.as_secs_f64() })
 }
 
 async fn create_many(socket: &Path, services: usize, replicas: usize) -> anyhow::Result<()> {

@@ -99,16 +99,11 @@ pub(crate) fn sleep_service(name: &str, image: &str, replicas: u64) -> api::Serv
         runtime: Some(api::task_spec::Runtime::Container(container)),
         ..Default::default()
     };
-    let annotations = api::Annotations {
-        name: name.to_owned(),
-        ..Default::default()
-    };
+    let annotations = api::Annotations { name: name.to_owned(), ..Default::default() };
     api::ServiceSpec {
         annotations: Some(annotations),
         task: Some(task),
-        mode: Some(api::service_spec::Mode::Replicated(
-            api::ReplicatedService { replicas },
-        )),
+        mode: Some(api::service_spec::Mode::Replicated(api::ReplicatedService { replicas })),
         ..Default::default()
     }
 }
@@ -128,22 +123,14 @@ pub(crate) async fn running(
     client: &mut ControlClient<Channel>,
     service: &str,
 ) -> anyhow::Result<u64> {
-    let request = api::ListServiceStatusesRequest {
-        services: vec![service.to_owned()],
-    };
+    let request = api::ListServiceStatusesRequest { services: vec![service.to_owned()] };
     let answer = client.list_service_statuses(request).await?.into_inner();
-    Ok(answer
-        .statuses
-        .first()
-        .map_or(0, |status| status.running_tasks))
+    Ok(answer.statuses.first().map_or(0, |status| status.running_tasks))
 }
 
 /// A config of 256 bytes.
 pub(crate) fn small_config(name: &str) -> api::ConfigSpec {
-    let annotations = api::Annotations {
-        name: name.to_owned(),
-        ..Default::default()
-    };
+    let annotations = api::Annotations { name: name.to_owned(), ..Default::default() };
     api::ConfigSpec {
         annotations: Some(annotations),
         data: vec![7; 256].into(),

@@ -147,9 +147,7 @@ async fn load(
     for _ in 0..turns {
         let version = cluster::status(testbed.node(0)).await?.commit_index;
         let spec = Some(cluster::small_config(&format!("c{version}")));
-        control
-            .create_config(api::CreateConfigRequest { spec })
-            .await?;
+        control.create_config(api::CreateConfigRequest { spec }).await?;
         let start = Instant::now();
         bytes = browser.get(path).await?;
         times.push(start.elapsed());
@@ -167,13 +165,7 @@ fn print_table(report: &Report) {
     println!("{} nodes, {} tasks", report.nodes, report.tasks);
     println!("as      page          KiB  median ms  slowest ms  processor ms");
     for page in &report.pages {
-        let Page {
-            who,
-            path,
-            times,
-            cpu_ms,
-            ..
-        } = page;
+        let Page { who, path, times, cpu_ms, .. } = page;
         let (size, median, most) = (page.bytes >> 10, times.p50_ms, times.max_ms);
         println!("{who:<7} {path:<10} {size:>6} {median:>10.1} {most:>11.1} {cpu_ms:>13.1}");
     }

@@ -104,8 +104,7 @@ async fn step(
     let all = cluster::until(&what, limit, async || {
         Ok((cluster::running(client, &service).await? == tasks).then_some(()))
     });
-    all.await
-        .map_err(|late| anyhow::anyhow!("{late}\n{}", testbed.node(leader).log_tail(20)))?;
+    all.await.map_err(|late| anyhow::anyhow!("{late}\n{}", testbed.node(leader).log_tail(20)))?;
     let running = start.elapsed();
     Ok(Step {
         tasks,
@@ -134,8 +133,5 @@ fn print_table(r: &Report) {
             s.cpu_secs, s.leader_rss_mib, s.log_entries
         );
     }
-    println!(
-        "leader       {:>10.0} bytes per task",
-        r.leader_bytes_per_task
-    );
+    println!("leader       {:>10.0} bytes per task", r.leader_bytes_per_task);
 }

@@ -65,20 +65,14 @@ struct Report {
 /// # Errors
 /// If there is no engine or no image, or containers do not start.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let engine = Docker::connect_with_local_defaults()?
-        .negotiate_version()
-        .await?;
+    let engine = Docker::connect_with_local_defaults()?.negotiate_version().await?;
     let image = engine.inspect_image(&args.image).await;
     image.with_context(|| format!("find image {}; name one with --image", args.image))?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
         let floor = floor(&engine, args).await?.as_secs_f64();
         let service = service(&engine, args).await?.as_secs_f64();
-        rounds.push(Round {
-            floor_secs: floor,
-            service_secs: service,
-            ratio: service / floor,
-        });
+        rounds.push(Round { floor_secs: floor, service_secs: service, ratio: service / floor });
     }
     let mut ratios: Vec<_> = rounds.iter().map(|round| round.ratio).collect();
     ratios.sort_by(f64::total_cmp);
@@ -120,13 +114,9 @@ async fn start_one(
         host_config: Some(HostConfig::default()),
         ..Default::default()
     };
-    let created = engine
-        .create_container(None::<CreateContainerOptions>, body)
-        .await?;
+    let created = engine.create_container(None::<CreateContainerOptions>, body).await?;
     ids.lock().await.push(created.id.clone());
-    engine
-        .start_container(&created.id, None::<StartContainerOptions>)
-        .await?;
+    engine.start_container(&created.id, None::<StartContainerOptions>).await?;
     Ok(())
 }
 
@@ -151,11 +141,8 @@ async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     let mut client = cluster::control(testbed.node(0)).await?;
     let count = u64::from(args.containers);
     let start = Instant::now();
-    let id = cluster::create(
-        &mut client,
-        cluster::sleep_service(SERVICE, &args.image, count),
-    )
-    .await?;
+    let id =
+        cluster::create(&mut client, cluster::sleep_service(SERVICE, &args.image, count)).await?;
     let all = until("all containers to run", TIME_MAX, async || {
         Ok((cluster::running(&mut client, &id).await? == count).then_some(start.elapsed()))
     })
@@ -166,26 +153,16 @@ async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     drop(testbed);
     remove(engine, of_service(engine).await?).await?;
     let took = all.with_context(|| logs)?;
-    ensure!(
-        found.len() == usize::from(args.containers),
-        "{} containers run",
-        found.len()
-    );
+    ensure!(found.len() == usize::from(args.containers), "{} containers run", found.len());
     Ok(took)
 }
 
 async fn of_service(engine: &Docker) -> anyhow::Result<Vec<String>> {
     let label = format!("com.docker.swarm.service.name={SERVICE}");
     let filters = [("label", vec![label])].into();
-    let options = ListContainersOptionsBuilder::default()
-        .all(true)
-        .filters(&filters)
-        .build();
+    let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
     let listed = engine.list_containers(Some(options)).await?;
-    Ok(listed
-        .into_iter()
-        .filter_map(|container| container.id)
-        .collect())
+    Ok(listed.into_iter().filter_map(|container| container.id).collect())
 }
 
 fn print_table(r: &Report) {

@@ -38,41 +38,22 @@ impl Drop for Members {
 /// # Errors
 /// If etcd is not installed or does not start.
 pub(crate) async fn check_perf() -> anyhow::Result<Report> {
-    let dir = tempfile::Builder::new()
-        .prefix("swarm-etcd-")
-        .tempdir_in("/tmp")?;
+    let dir = tempfile::Builder::new().prefix("swarm-etcd-").tempdir_in("/tmp")?;
     let ports = free_ports(2 * MEMBERS)?;
     let (clients, peers) = ports.split_at(MEMBERS);
-    let urls: Vec<_> = peers
-        .iter()
-        .map(|port| format!("http://127.0.0.1:{port}"))
-        .collect();
-    let named = urls
-        .iter()
-        .enumerate()
-        .map(|(n, url)| format!("m{n}={url}"));
+    let urls: Vec<_> = peers.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
+    let named = urls.iter().enumerate().map(|(n, url)| format!("m{n}={url}"));
     let all = named.collect::<Vec<_>>().join(",");
     let mut members = Members(Vec::new());
     for n in 0..MEMBERS {
-        members
-            .0
-            .push(start(n, dir.path(), clients[n], &urls[n], &all)?);
+        members.0.push(start(n, dir.path(), clients[n], &urls[n], &all)?);
     }
-    let endpoints: Vec<_> = clients
-        .iter()
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
+    let endpoints: Vec<_> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let limit = Duration::from_secs(20);
     let leader = until("a leader of etcd", limit, async || leader_of(&endpoints)).await?;
     let said = etcdctl(&["--endpoints", &leader, "check", "perf", "--load=xl"])?;
-    let lines: Vec<_> = said
-        .lines()
-        .filter(|l| l.contains("PASS") || l.contains("FAIL"))
-        .collect();
-    let rate = lines
-        .iter()
-        .find_map(|line| rate(line))
-        .with_context(|| said.clone())?;
+    let lines: Vec<_> = said.lines().filter(|l| l.contains("PASS") || l.contains("FAIL")).collect();
+    let rate = lines.iter().find_map(|line| rate(line)).with_context(|| said.clone())?;
     Ok(Report {
         version: version()?,
         writes_per_sec: rate,
@@ -86,18 +67,8 @@ fn start(n: usize, dir: &Path, client: u16, peer: &str, all: &str) -> anyhow::Re
     Command::new("etcd")
         .args(["--name", &format!("m{n}"), "--data-dir"])
         .arg(dir.join(format!("m{n}")))
-        .args([
-            "--listen-client-urls",
-            &client,
-            "--advertise-client-urls",
-            &client,
-        ])
-        .args([
-            "--listen-peer-urls",
-            peer,
-            "--initial-advertise-peer-urls",
-            peer,
-        ])
+        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+        .args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer])
         .args(["--initial-cluster", all, "--initial-cluster-state", "new"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -110,10 +81,7 @@ fn start(n: usize, dir: &Path, client: u16, peer: &str, all: &str) -> anyhow::Re
 fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     let bound = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
     let listeners = bound.collect::<Result<Vec<_>, _>>()?;
-    listeners
-        .iter()
-        .map(|l| Ok(l.local_addr()?.port()))
-        .collect()
+    listeners.iter().map(|l| Ok(l.local_addr()?.port())).collect()
 }
 
 /// Returns the leader's endpoint.
@@ -131,17 +99,13 @@ fn leader_of(endpoints: &[String]) -> anyhow::Result<Option<String>> {
 
 /// The figure in "PASS: Throughput is 5040 writes/s" or "FAIL: Throughput too low: 5040 writes/s".
 fn rate(line: &str) -> Option<f64> {
-    let words = line
-        .split_whitespace()
-        .filter(|_| line.contains("Throughput"));
+    let words = line.split_whitespace().filter(|_| line.contains("Throughput"));
     words.filter_map(|word| word.parse().ok()).next()
 }
 
 fn version() -> anyhow::Result<String> {
     let text = etcdctl(&["version"])?;
-    let version = text
-        .lines()
-        .find_map(|line| line.strip_prefix("etcdctl version: "));
+    let version = text.lines().find_map(|line| line.strip_prefix("etcdctl version: "));
     Ok(version.context("read the version of etcdctl")?.to_owned())
 }
 
@@ -169,10 +133,7 @@ mod tests {
     #[test]
     fn the_rate_is_read_from_a_pass_and_from_a_failure() {
         assert_eq!(rate("PASS: Throughput is 14872 writes/s"), Some(14_872.0));
-        assert_eq!(
-            rate("FAIL: Throughput too low: 5040 writes/s"),
-            Some(5_040.0)
-        );
+        assert_eq!(rate("FAIL: Throughput too low: 5040 writes/s"), Some(5_040.0));
         assert_eq!(rate("PASS: Slowest request took 0.3 s"), None);
     }
 }

@@ -96,16 +96,8 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut report = report(rounds, writes.finish(testbed.node(0)).await?);
     report.power_cut = args.power_cut;
     stats::print(&report, format, print_table)?;
-    ensure!(
-        report.lost == 0,
-        "{} acknowledged writes were lost",
-        report.lost
-    );
-    ensure!(
-        report.disturbed_tasks == 0,
-        "{} tasks were disturbed",
-        report.disturbed_tasks
-    );
+    ensure!(report.lost == 0, "{} acknowledged writes were lost", report.lost);
+    ensure!(report.disturbed_tasks == 0, "{} tasks were disturbed", report.disturbed_tasks);
     Ok(())
 }
 
@@ -132,15 +124,11 @@ async fn round(
         Ok(writes.first_answer_after(is_dead))
     })
     .await?;
-    let moved = until(
-        "the dead node's tasks to run elsewhere",
-        ROUND_TIME_MAX,
-        async || {
-            let now = tasks(testbed.node(witness), service).await?;
-            let elsewhere = now.values().filter(|node| **node != dead_id).count() as u64;
-            Ok((elsewhere == TASKS).then_some((killed.elapsed(), now)))
-        },
-    )
+    let moved = until("the dead node's tasks to run elsewhere", ROUND_TIME_MAX, async || {
+        let now = tasks(testbed.node(witness), service).await?;
+        let elsewhere = now.values().filter(|node| **node != dead_id).count() as u64;
+        Ok((elsewhere == TASKS).then_some((killed.elapsed(), now)))
+    })
     .await?;
     let (moved_after, now) = moved;
     let lives_on = |(id, node): &(&String, &String)| **node == dead_id || now.contains_key(*id);
@@ -171,21 +159,13 @@ async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, Str
         desired_states: vec![api::TaskState::Running.into()],
         ..Default::default()
     };
-    let request = api::ListTasksRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListTasksRequest { filters: Some(filters) };
     let mut client = cluster::control(via).await?;
     let listed = client.list_tasks(request).await?.into_inner().tasks;
     let runs = |task: &api::Task| {
-        task.status
-            .as_ref()
-            .is_some_and(|status| status.state() == api::TaskState::Running)
+        task.status.as_ref().is_some_and(|status| status.state() == api::TaskState::Running)
     };
-    Ok(listed
-        .into_iter()
-        .filter(runs)
-        .map(|task| (task.id, task.node_id))
-        .collect())
+    Ok(listed.into_iter().filter(runs).map(|task| (task.id, task.node_id)).collect())
 }
 
 fn report(rounds: Vec<Round>, kept: WriteCounts) -> Report {
@@ -225,9 +205,6 @@ fn print_table(r: &Report) {
         "tasks run elsewhere      {:>7.2} s median, {:.2} s longest",
         r.moved_secs_median, r.moved_secs_max
     );
-    println!(
-        "acknowledged writes      {:>7}, {} of them lost",
-        r.acknowledged, r.lost
-    );
+    println!("acknowledged writes      {:>7}, {} of them lost", r.acknowledged, r.lost);
     println!("other tasks disturbed    {:>7}", r.disturbed_tasks);
 }

@@ -55,10 +55,7 @@ async fn enroll(number: u16, token: &str, addr: &str) -> anyhow::Result<agent::C
         executor: Arc::new(executor),
         database: None,
         connect: Arc::new(FleetConnector(Dialer::member(Credentials::new(own)?))),
-        managers: vec![Peer {
-            node: None,
-            addr: addr.to_owned(),
-        }],
+        managers: vec![Peer { node: None, addr: addr.to_owned() }],
         // The TLS information is half of a node's size in a list response.
         amend: Arc::new(move |description| description.tls_info = Some(tls_info.clone())),
         examiner: None,

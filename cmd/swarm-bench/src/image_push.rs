@@ -58,10 +58,7 @@ fn measure(cluster: &Cluster, mib: u32) -> anyhow::Result<Row> {
         let build = format!("DOCKER_BUILDKIT=0 docker build -q --network=none -t {image} -");
         sh(cluster, 1, &format!("{file} | {build}; sync"))
     };
-    build(
-        "busybox",
-        &format!("dd if=/dev/urandom of=/large bs=1M count={mib}"),
-    )?;
+    build("busybox", &format!("dd if=/dev/urandom of=/large bs=1M count={mib}"))?;
     let other = cluster.rig()?.engine(2)?.0;
     let load = format!("docker -H unix://{} load", other.display());
     let began = Instant::now();

@@ -82,10 +82,7 @@ impl Memory {
             let mib = kib.map(|kib| stats::mib(kib * 1_024));
             mib.with_context(|| format!("find {field} of process {pid}"))
         };
-        Ok(Self {
-            private_mib: mib("RssAnon:")? + mib("RssShmem:")?,
-            resident_mib: mib("VmRSS:")?,
-        })
+        Ok(Self { private_mib: mib("RssAnon:")? + mib("RssShmem:")?, resident_mib: mib("VmRSS:")? })
     }
 }
 
@@ -137,15 +134,8 @@ fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
         anyhow::Ok((endpoint, pid.trim().parse::<i32>()?))
     };
     let ((near, local), (far, entry)) = (proxy(0)?, proxy(1)?);
-    let contender = |name, endpoint, pids| Contender {
-        name,
-        endpoint,
-        pids,
-    };
-    Ok([
-        contender("swarmd", near, vec![local]),
-        contender("swarmd, hop", far, vec![entry, local]),
-    ])
+    let contender = |name, endpoint, pids| Contender { name, endpoint, pids };
+    Ok([contender("swarmd", near, vec![local]), contender("swarmd, hop", far, vec![entry, local])])
 }
 
 /// Runs the benchmark and prints the results.
@@ -187,11 +177,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
             row.crowded = one.crowded(args.connections)?;
         }
     }
-    let report = Report {
-        connections: args.connections,
-        proxies: rows,
-        route_change,
-    };
+    let report = Report { connections: args.connections, proxies: rows, route_change };
     stats::print(&report, format, print_table)
 }
 
@@ -205,10 +191,7 @@ fn print_table(report: &Report) {
     };
     for row in &report.proxies {
         let (idle, crowded) = (shown(row.idle), shown(row.crowded));
-        println!(
-            "{:12}{:12.1}{idle:>18}{crowded:>20}",
-            row.name, row.median_micros
-        );
+        println!("{:12}{:12.1}{idle:>18}{crowded:>20}", row.name, row.median_micros);
     }
     if let Some(change) = &report.route_change {
         println!("{change}");

@@ -64,18 +64,12 @@ fn turn(mut work: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<f64> {
 
 fn append(log: &mut EngineLog, entry: &mut Entry) -> anyhow::Result<()> {
     entry.index = log.last_index() + 1;
-    Ok(log.append(LogBatch {
-        entries: std::slice::from_ref(entry),
-        ..LogBatch::default()
-    })?)
+    Ok(log.append(LogBatch { entries: std::slice::from_ref(entry), ..LogBatch::default() })?)
 }
 
 /// Runs the benchmark in a temporary directory.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let (dir, key) = (
-        tempfile::tempdir().context("make a directory")?,
-        Key::generate(),
-    );
+    let (dir, key) = (tempfile::tempdir().context("make a directory")?, Key::generate());
     let mut logs = [
         open(&dir.path().join("clear"), Vec::new())?,
         open(&dir.path().join("sealed"), vec![key.clone()])?,
@@ -110,10 +104,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     };
     stats::print(&report, format, |r| {
         println!("append in clear  {:8.1} µs of processor time", r.clear_us);
-        println!(
-            "append sealed    {:8.1} µs, {:+.1} %",
-            r.sealed_us, r.added_percent
-        );
+        println!("append sealed    {:8.1} µs, {:+.1} %", r.sealed_us, r.added_percent);
         println!("the cipher alone {:8.1} µs", r.cipher_us);
         if !r.optimised {
             println!("this build is not optimised");

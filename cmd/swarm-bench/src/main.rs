@@ -102,9 +102,7 @@ enum Benchmark {
 
 fn main() -> anyhow::Result<()> {
     let cli = Cli::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     match cli.benchmark {
         Benchmark::Scheduler(args) => scheduler::run(&args, cli.format),
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),

@@ -61,10 +61,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     stats::print(&report, format, |r| {
         println!("plain network     {:6.2} Gbit/s", r.plain_gbit);
         println!("encrypted network {:6.2} Gbit/s", r.encrypted_gbit);
-        println!(
-            "bare WireGuard    {:6.2} Gbit/s, ratio {:.2}",
-            r.bare_gbit, r.ratio
-        );
+        println!("bare WireGuard    {:6.2} Gbit/s, ratio {:.2}", r.bare_gbit, r.ratio);
     })
 }
 
@@ -72,10 +69,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<NetworkPath> {
     ctl(cluster, &format!("network create {flags}{name}"))?;
     let create = "service create -q --no-resolve-image --mode=global";
-    ctl(
-        cluster,
-        &format!("{create} --name={name} --network={name} busybox:latest sleep 9999"),
-    )?;
+    ctl(cluster, &format!("{create} --name={name} --network={name} busybox:latest sleep 9999"))?;
     let enter = |host| {
         let pid = format!("docker inspect -f '{{{{.State.Pid}}}}' $(docker ps -qf name={name})");
         anyhow::Ok(format!("nsenter -n -t {}", sh(cluster, host, &pid)?.trim()))
@@ -83,10 +77,7 @@ fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Network
     let (client, server) = (enter(1)?, enter(2)?);
     let serve = format!("{server} iperf3 -sD; {server} ip -4 -o addr show dev eth0");
     let shown = sh(cluster, 2, &serve)?;
-    let address = shown
-        .split_whitespace()
-        .nth(3)
-        .and_then(|a| a.split('/').next());
+    let address = shown.split_whitespace().nth(3).and_then(|a| a.split('/').next());
     let server = address.context("the task has no address")?.to_owned();
     Ok(NetworkPath { client, server })
 }
@@ -104,19 +95,12 @@ fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<NetworkPath> {
         sh(cluster, own, &format!("wg set bare {peer}; {up}"))?;
     }
     sh(cluster, 2, "iperf3 -sD")?;
-    Ok(NetworkPath {
-        client: String::new(),
-        server: "198.19.0.2".to_owned(),
-    })
+    Ok(NetworkPath { client: String::new(), server: "198.19.0.2".to_owned() })
 }
 
 fn gbit(cluster: &Cluster, NetworkPath { client, server }: &NetworkPath) -> anyhow::Result<f64> {
     cluster.wait("iperf3", Duration::from_secs(60), |cluster| {
-        let output = sh(
-            cluster,
-            1,
-            &format!("{client} iperf3 --json -t 2 -c {server}"),
-        )?;
+        let output = sh(cluster, 1, &format!("{client} iperf3 --json -t 2 -c {server}"))?;
         let output: serde_json::Value = serde_json::from_str(&output)?;
         let bits = output["end"]["sum_received"]["bits_per_second"].as_f64();
         Ok(bits.map(|bits| bits / 1e9))

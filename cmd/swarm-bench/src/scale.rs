@@ -88,10 +88,7 @@ async fn run_interleaved(
 }
 
 fn sizes(given: &[u64]) -> anyhow::Result<Vec<u64>> {
-    ensure!(
-        given.is_sorted_by(|a, b| a < b),
-        "the sizes {given:?} do not rise"
-    );
+    ensure!(given.is_sorted_by(|a, b| a < b), "the sizes {given:?} do not rise");
     Ok(given.iter().copied().filter(|size| *size > 0).collect())
 }
 
@@ -102,13 +99,9 @@ async fn one_service(args: &Args, size: u64) -> anyhow::Result<Meter> {
          pretended sleep 100000"
     );
     meter.command("service create", &create).await?;
-    for line in [
-        "service ls",
-        "service ps big",
-        "service ps -q big",
-        "task ls",
-        "task inspect big.1",
-    ] {
+    for line in
+        ["service ls", "service ps big", "service ps -q big", "task ls", "task inspect big.1"]
+    {
         meter.command(line, line).await?;
     }
     let at_once = size.div_ceil(UPDATE_STEPS);
@@ -137,9 +130,7 @@ async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     meter.command("service ls", "service ls").await?;
     let some: Vec<_> = names.iter().cycle().take(NAMES).cloned().collect();
     let inspect = format!("service inspect {}", some.join(" "));
-    meter
-        .command("service inspect, 100 names", &inspect)
-        .await?;
+    meter.command("service inspect, 100 names", &inspect).await?;
     let ps = format!("service ps {last}");
     meter.command("service ps of one", &ps).await?;
     meter.command("task ls", "task ls").await?;

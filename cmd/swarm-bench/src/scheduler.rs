@@ -156,9 +156,7 @@ fn place_all(mut state: State) -> anyhow::Result<(State, Parts)> {
     let cpu_before = cpu_time()?;
     let mut scheduler = timed(&mut parts.index, || Scheduler::new(&state, now));
     loop {
-        let plan = timed(&mut parts.plan, || {
-            scheduler.plan(&state, now, &mut entropy)
-        });
+        let plan = timed(&mut parts.plan, || scheduler.plan(&state, now, &mut entropy));
         parts.plans += 1;
         let again = plan.wake_at == Some(now);
         let commit = timed(&mut parts.apply, || {
@@ -203,10 +201,7 @@ fn timed<T>(sum: &mut Duration, work: impl FnOnce() -> T) -> T {
 fn report(args: &Args, state: &State, parts: &Parts) -> anyhow::Result<Report> {
     let total = (parts.index + parts.plan + parts.apply + parts.observe).as_secs_f64();
     let on = |node: &Arc<Node>| state.tasks().on_node(node.id).count();
-    let usable = state
-        .nodes()
-        .iter()
-        .filter(|n| !args.plugin_filter || has_plugin(n));
+    let usable = state.nodes().iter().filter(|n| !args.plugin_filter || has_plugin(n));
     let counts: Vec<usize> = usable.map(on).collect();
     Ok(Report {
         nodes: args.nodes,
@@ -235,11 +230,7 @@ fn print_table(r: &Report) {
         Services::Each => "a service each",
         Services::None => "no service",
     };
-    let filter = if r.plugin_filter {
-        ", plugin on every third node"
-    } else {
-        ""
-    };
+    let filter = if r.plugin_filter { ", plugin on every third node" } else { "" };
     let strategy = r.strategy.map_or(String::new(), |s| format!(", {s:?}"));
     let wish = match r.wish {
         PlacementRule::Nothing => String::new(),
@@ -255,15 +246,9 @@ fn print_table(r: &Report) {
     println!("plan         {:>10.4} s  in {} plans", r.plan_secs, r.plans);
     println!("apply        {:>10.4} s", r.apply_secs);
     println!("observe      {:>10.4} s", r.observe_secs);
-    println!(
-        "total        {:>10.4} s  of which CPU {:.4} s",
-        r.total_secs, r.cpu_secs
-    );
+    println!("total        {:>10.4} s  of which CPU {:.4} s", r.total_secs, r.cpu_secs);
     println!("rate         {:>10.0} tasks/s", r.tasks_per_sec);
-    println!(
-        "per node     {:>10}  to {} tasks",
-        r.tasks_per_node_min, r.tasks_per_node_max
-    );
+    println!("per node     {:>10}  to {} tasks", r.tasks_per_node_min, r.tasks_per_node_max);
     println!("peak memory  {:>10.0} MiB", r.peak_rss_mib);
 }
 
@@ -281,12 +266,8 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
         }
         image.add(SnapshotItem::Object(node.into()))?;
     }
-    let network = args
-        .plugin_filter
-        .then(|| Arc::new(network(NetworkId::random(&mut entropy))));
-    let mut ids: Vec<_> = (0..args.tasks)
-        .map(|_| TaskId::random(&mut entropy))
-        .collect();
+    let network = args.plugin_filter.then(|| Arc::new(network(NetworkId::random(&mut entropy))));
+    let mut ids: Vec<_> = (0..args.tasks).map(|_| TaskId::random(&mut entropy)).collect();
     if args.services == Services::One {
         // Assign neighbouring IDs, as the orchestrator does.
         let plans = ids.chunks_mut(orchestrator::ACTIONS_PER_PLAN_MAX);
@@ -315,22 +296,13 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
 
 /// A ready node.
 pub(crate) fn node(id: NodeId, n: u64, has_plugin: bool) -> Node {
-    let mut plugins = vec![PluginDescription {
-        kind: "Network".into(),
-        name: "overlay".into(),
-    }];
+    let mut plugins = vec![PluginDescription { kind: "Network".into(), name: "overlay".into() }];
     if has_plugin {
-        plugins.push(PluginDescription {
-            kind: "Network".into(),
-            name: PLUGIN.into(),
-        });
+        plugins.push(PluginDescription { kind: "Network".into(), name: PLUGIN.into() });
     }
     let description = NodeDescription {
         hostname: format!("node-{n}"),
-        platform: Platform {
-            architecture: "x86_64".into(),
-            os: "linux".into(),
-        },
+        platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
         resources: Resources {
             nano_cpus: 8_000_000_000,
             memory_bytes: 16 << 30,
@@ -345,10 +317,7 @@ pub(crate) fn node(id: NodeId, n: u64, has_plugin: bool) -> Node {
     };
     Node {
         description: Some(Arc::new(description)),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(id, NodeSpec::default())
     }
 }
@@ -363,10 +332,7 @@ fn network(id: NetworkId) -> Network {
         id,
         meta: Meta::default(),
         spec: NetworkSpec::default(),
-        driver_state: Some(Driver {
-            name: PLUGIN.into(),
-            ..Driver::default()
-        }),
+        driver_state: Some(Driver { name: PLUGIN.into(), ..Driver::default() }),
         ipam: None,
         pending_delete: false,
     }
@@ -390,11 +356,8 @@ fn configure_placement(service: &mut Service, args: &Args) {
             Ranking::Binpack => Strategy::Binpack,
             Ranking::Random => Strategy::Random,
         });
-        spec.task.resources.reservations = Some(Resources {
-            nano_cpus: 10_000_000,
-            memory_bytes: 16 << 20,
-            generic: Vec::new(),
-        });
+        spec.task.resources.reservations =
+            Some(Resources { nano_cpus: 10_000_000, memory_bytes: 16 << 20, generic: Vec::new() });
     }
     let mut placement = Placement::default();
     match args.wish {
@@ -404,9 +367,8 @@ fn configure_placement(service: &mut Service, args: &Args) {
         }
         PlacementRule::Affinity => spec.options.affinities = vec!["service!=~service-0".into()],
         PlacementRule::Preference => {
-            placement.preferences = vec![PlacementPreference::Spread {
-                descriptor: "node.labels.rack".into(),
-            }];
+            placement.preferences =
+                vec![PlacementPreference::Spread { descriptor: "node.labels.rack".into() }];
         }
     }
     spec.task.placement = Some(placement);
@@ -436,10 +398,7 @@ pub(crate) fn task(
         spec_version: service.map(|s| s.spec_version),
         service_id: service.map(|s| s.id),
         slot: n + 1,
-        status: TaskStatus {
-            state: TaskState::Pending,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Pending, ..TaskStatus::default() },
         networks: networks.into_iter().collect(),
         ..Task::new(id, service.map_or_else(own_spec, |s| s.spec.clone()))
     }

@@ -142,11 +142,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
     for stage in &mut stages {
         let began = Instant::now();
         let steps = run_first_pass(stage.as_mut(), &state, &mut entropy);
-        ensure!(
-            steps == 0,
-            "{} wants to change a settled cluster",
-            stage.kind().name()
-        );
+        ensure!(steps == 0, "{} wants to change a settled cluster", stage.kind().name());
         if began.elapsed() > slowest_time {
             (slowest, slowest_time) = (stage.kind().name(), began.elapsed());
         }
@@ -165,19 +161,13 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
         peak_rss_mib: peak_rss_mib()?,
     };
     stats::print(&report, format, |r| {
-        println!(
-            "{} tasks of {} services on {} nodes",
-            r.tasks, r.services, r.nodes
-        );
+        println!("{} tasks of {} services on {} nodes", r.tasks, r.services, r.nodes);
         println!("stages made   {:>10.3} s", r.make_secs);
         println!(
             "first pass    {:>10.3} s  slowest: {}, {:.3} s",
             r.first_pass_secs, r.slowest_stage, r.slowest_stage_secs
         );
-        println!(
-            "ready         {:>10.3} s  of which CPU {:.3} s",
-            r.ready_secs, r.cpu_secs
-        );
+        println!("ready         {:>10.3} s  of which CPU {:.3} s", r.ready_secs, r.cpu_secs);
         println!("peak memory   {:>10.0} MiB", r.peak_rss_mib);
     })
 }
@@ -211,10 +201,7 @@ fn fail(state: &State, id: TaskId) -> anyhow::Result<Step> {
     status.state = TaskState::Failed;
     status.timestamp = NOW;
     status.applied_at = NOW;
-    Ok(Step::unguarded(Action::Report {
-        task: id,
-        status: Box::new(status),
-    }))
+    Ok(Step::unguarded(Action::Report { task: id, status: Box::new(status) }))
 }
 
 fn apply(state: &mut State, steps: Vec<Step>) -> anyhow::Result<cluster_state::Commit> {
@@ -253,10 +240,8 @@ fn cluster(services: u64, slots: u64, nodes: u64) -> anyhow::Result<State> {
 fn replicated(id: ServiceId, n: u64, replicas: u64) -> Service {
     let mut service = service(id, n);
     let spec = ServiceSpec::clone(&service.spec);
-    service.spec = std::sync::Arc::new(ServiceSpec {
-        mode: ServiceMode::Replicated { replicas },
-        ..spec
-    });
+    service.spec =
+        std::sync::Arc::new(ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec });
     service
 }
 

@@ -113,10 +113,7 @@ async fn rewrite(
     let spec = Some(cluster::small_config(&name));
     let created = client.create_config(api::CreateConfigRequest { spec });
     let mut config = created.await?.into_inner().config;
-    while let Some(api::Config {
-        id, meta, mut spec, ..
-    }) = config
-    {
+    while let Some(api::Config { id, meta, mut spec, .. }) = config {
         let count = written.fetch_add(1, Ordering::Relaxed).to_string();
         if let Some(annotations) = spec.as_mut().and_then(|spec| spec.annotations.as_mut()) {
             annotations.labels.insert("count".to_owned(), count);
@@ -132,17 +129,8 @@ async fn rewrite(
 }
 
 fn print_table(r: &Report) {
-    println!(
-        "{} tasks, {:.1} MiB, {MANAGERS} managers, {CLIENTS} clients",
-        r.tasks, r.file_mib
-    );
-    println!(
-        "a backup          {:8.2} s alone, {:.2} s beside writes",
-        r.idle_secs, r.busy_secs
-    );
+    println!("{} tasks, {:.1} MiB, {MANAGERS} managers, {CLIENTS} clients", r.tasks, r.file_mib);
+    println!("a backup          {:8.2} s alone, {:.2} s beside writes", r.idle_secs, r.busy_secs);
     println!("writes without it {:8.0} /s", r.writes_per_sec_without);
-    println!(
-        "writes beside it  {:8.0} /s, {:+.1} %",
-        r.writes_per_sec_with, -r.cost_percent
-    );
+    println!("writes beside it  {:8.0} /s, {:+.1} %", r.writes_per_sec_with, -r.cost_percent);
 }

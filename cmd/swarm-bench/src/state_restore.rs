@@ -64,10 +64,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     stats::print(&report, format, |r| {
         println!("one manager, {} tasks", r.tasks);
         println!("start                 {:6.2} s", r.start_secs);
-        println!(
-            "restore               {:6.2} s, {:.2} of that",
-            r.restore_secs, r.ratio
-        );
+        println!("restore               {:6.2} s, {:.2} of that", r.restore_secs, r.ratio);
         println!("start after a restore {:6.2} s", r.start_from_snapshot_secs);
     })
 }

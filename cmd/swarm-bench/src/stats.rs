@@ -24,11 +24,7 @@ impl Percentiles {
             let found = times.get(index).or(times.last()).copied();
             found.unwrap_or_default().as_secs_f64() * 1e3
         };
-        Self {
-            p50_ms: at(0.50),
-            p99_ms: at(0.99),
-            max_ms: at(1.0),
-        }
+        Self { p50_ms: at(0.50), p99_ms: at(0.99), max_ms: at(1.0) }
     }
 }
 
@@ -64,14 +60,7 @@ mod tests {
     #[test]
     fn computes_percentiles() {
         let times = Percentiles::of((1..=100).rev().map(Duration::from_millis).collect());
-        assert_eq!(
-            times,
-            Percentiles {
-                p50_ms: 51.0,
-                p99_ms: 100.0,
-                max_ms: 100.0
-            }
-        );
+        assert_eq!(times, Percentiles { p50_ms: 51.0, p99_ms: 100.0, max_ms: 100.0 });
         assert_eq!(Percentiles::of(Vec::new()), Percentiles::default());
     }
 }

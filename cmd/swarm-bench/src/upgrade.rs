@@ -78,18 +78,10 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let risen = format!("level {}\n", types::level::NEWEST);
     ensure!(status.contains(&risen), "the level did not rise:\n{status}");
     let kept = writes.finish(testbed.node(0)).await?;
-    let report = Report {
-        tasks: args.tasks,
-        steps,
-        acknowledged: kept.acknowledged,
-        lost: kept.lost,
-    };
+    let report =
+        Report { tasks: args.tasks, steps, acknowledged: kept.acknowledged, lost: kept.lost };
     stats::print(&report, format, print_table)?;
-    ensure!(
-        kept.lost == 0,
-        "{} acknowledged writes were lost",
-        kept.lost
-    );
+    ensure!(kept.lost == 0, "{} acknowledged writes were lost", kept.lost);
     Ok(())
 }
 
@@ -106,15 +98,9 @@ async fn step(
 }
 
 fn print_table(r: &Report) {
-    println!(
-        "{MANAGERS} managers, {} tasks; longest pause of writes",
-        r.tasks
-    );
+    println!("{MANAGERS} managers, {} tasks; longest pause of writes", r.tasks);
     for step in &r.steps {
         println!("{:24} {:5.2} s", step.what, step.pause_secs);
     }
-    println!(
-        "{} writes were acknowledged, {} of them lost",
-        r.acknowledged, r.lost
-    );
+    println!("{} writes were acknowledged, {} of them lost", r.acknowledged, r.lost);
 }

@@ -68,11 +68,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
     cluster::until_paced(what, START_TIME_MAX, POLL_PERIOD, &mut is_sampled).await?;
     let loaded_percent = percent(&testbed, worker, args.secs).await?;
     ensure!(is_sampled().await?.is_some(), "the figures have stopped");
-    Ok(Report {
-        containers: args.containers,
-        empty_percent,
-        loaded_percent,
-    })
+    Ok(Report { containers: args.containers, empty_percent, loaded_percent })
 }
 
 async fn percent(testbed: &Cluster, node: usize, secs: u64) -> anyhow::Result<f64> {

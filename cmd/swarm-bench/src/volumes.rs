@@ -30,15 +30,10 @@ pub(crate) fn cluster(workers: usize) -> anyhow::Result<Cluster> {
     let others = others.map(|node| &*node.name).collect::<Vec<_>>().join(" ");
     ctl(&cluster, &format!("node drain {others}"))?;
     let create = "service create -q --no-resolve-image --name=app --mount=source=data,target=/data";
-    let create = create
-        .split(' ')
-        .chain(["busybox:latest", "sh", "-c", TASK]);
+    let create = create.split(' ').chain(["busybox:latest", "sh", "-c", TASK]);
     cluster.ctl_ok(0, &create.collect::<Vec<_>>())?;
     for node in others.split(' ') {
-        ctl(
-            &cluster,
-            &format!("node update --availability active {node}"),
-        )?;
+        ctl(&cluster, &format!("node update --availability active {node}"))?;
     }
     Ok(cluster)
 }

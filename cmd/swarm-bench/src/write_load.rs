@@ -119,11 +119,7 @@ async fn write_one(mut client: ControlClient<Channel>, name: String, journal: Jo
     if let Ok(Ok(_)) = tokio::time::timeout(WRITE_TIME_MAX, request).await {
         // Timed under the lock, so that the journal is in the order of the answers.
         let mut journal = lock(&journal);
-        journal.push(Acknowledged {
-            name,
-            sent,
-            answered: Instant::now(),
-        });
+        journal.push(Acknowledged { name, sent, answered: Instant::now() });
     }
 }
 
@@ -141,12 +137,7 @@ mod tests {
         let start = Instant::now();
         let at = |secs| start + Duration::from_secs(secs);
         let gap = |answers: &[u64]| {
-            longest_gap(
-                at(10),
-                answers.iter().map(|secs| at(*secs)).collect(),
-                at(20),
-            )
-            .as_secs()
+            longest_gap(at(10), answers.iter().map(|secs| at(*secs)).collect(), at(20)).as_secs()
         };
         assert_eq!(gap(&[1, 16, 18]), 6);
         assert_eq!(gap(&[11, 18]), 7);

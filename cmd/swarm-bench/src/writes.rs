@@ -105,10 +105,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
     let mut testbed = cluster::with_executor("sim")?;
     testbed.form_with(args.managers.into(), 0, &["--availability", "drain"])?;
     let leader = cluster::leader(&testbed, 0).await?;
-    let connections = args
-        .connections
-        .unwrap_or(args.clients)
-        .clamp(1, args.clients);
+    let connections = args.connections.unwrap_or(args.clients).clamp(1, args.clients);
     let channels = connect(&testbed, leader, connections).await?;
     let shared = Arc::new(Shared {
         size: args.size as usize,
@@ -214,15 +211,9 @@ fn config(number: u64, size: usize) -> api::CreateConfigRequest {
         data.extend(mix().to_le_bytes());
     }
     data.truncate(size);
-    let annotations = api::Annotations {
-        name,
-        ..Default::default()
-    };
-    let spec = api::ConfigSpec {
-        annotations: Some(annotations),
-        data: data.into(),
-        ..Default::default()
-    };
+    let annotations = api::Annotations { name, ..Default::default() };
+    let spec =
+        api::ConfigSpec { annotations: Some(annotations), data: data.into(), ..Default::default() };
     api::CreateConfigRequest { spec: Some(spec) }
 }
 

@@ -18,10 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The batch size from which every coverage mark must be reached.
 const LARGE_BATCH: u64 = 200;
 
-const SHRINK_LIMITS: ShrinkLimits = ShrinkLimits {
-    runs: 2_000,
-    time: Duration::from_secs(180),
-};
+const SHRINK_LIMITS: ShrinkLimits = ShrinkLimits { runs: 2_000, time: Duration::from_secs(180) };
 
 /// The default number of seeds and ticks of faults for `--bugs`. They match the soak test's batch.
 const BATCH: (u64, u64) = (500, 10_000);
@@ -51,10 +48,7 @@ struct Args {
 
 impl Args {
     fn options(&self) -> Options {
-        Options {
-            bug: self.bug,
-            ticks: self.ticks,
-        }
+        Options { bug: self.bug, ticks: self.ticks }
     }
 
     fn threads(&self) -> usize {
@@ -78,11 +72,7 @@ fn parse() -> Result<Args, String> {
     let mut args = Args::default();
     let mut given = std::env::args().skip(1);
     while let Some(name) = given.next() {
-        let mut value = || {
-            given
-                .next()
-                .ok_or_else(|| format!("{name}: a value is needed"))
-        };
+        let mut value = || given.next().ok_or_else(|| format!("{name}: a value is needed"));
         let number = |value: String| {
             let number = value.replace('_', "").parse::<u64>();
             number.map_err(|_| format!("{value}: a number is needed"))
@@ -169,11 +159,7 @@ fn heading(failure: &Failure) -> String {
 fn print_failure(args: &Args, failure: &Failure) {
     let ticks = failure.ticks.map(|t| format!(" --ticks {t}"));
     let bug = args.bug.map(|b| format!(" --bug {b:?}"));
-    let (seed, ticks, bug) = (
-        failure.seed,
-        ticks.unwrap_or_default(),
-        bug.unwrap_or_default(),
-    );
+    let (seed, ticks, bug) = (failure.seed, ticks.unwrap_or_default(), bug.unwrap_or_default());
     println!("{failure}");
     println!("  make small: cargo xtask sim --seed {seed}{ticks}{bug} --shrink > FILE.sim");
 }
@@ -198,13 +184,7 @@ fn batch(args: &Args) -> bool {
 }
 
 fn summary(batch: &Batch, took: Duration) {
-    let Batch {
-        seeds,
-        simulated_secs,
-        events,
-        failures,
-        ..
-    } = batch;
+    let Batch { seeds, simulated_secs, events, failures, .. } = batch;
     let (hours, failed) = (*simulated_secs as f64 / 3_600.0, failures.len());
     let speed = *simulated_secs as f64 / took.as_secs_f64();
     println!(
@@ -217,10 +197,7 @@ fn summary(batch: &Batch, took: Duration) {
 fn bugs(args: &Args) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
     let (seeds, ticks) = (args.seeds.unwrap_or(BATCH.0), args.ticks.unwrap_or(BATCH.1));
-    let options = Options {
-        ticks: Some(ticks),
-        ..Options::default()
-    };
+    let options = Options { ticks: Some(ticks), ..Options::default() };
     let only: Vec<Bug> = args.bug.into_iter().collect();
     let wanted = if only.is_empty() { BUGS } else { &only };
     let range = args.seed..args.seed + seeds;
@@ -243,14 +220,7 @@ fn bugs(args: &Args) -> Result<bool, String> {
 }
 
 fn first_line(failure: &Failure) -> String {
-    failure
-        .to_string()
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .chars()
-        .take(160)
-        .collect()
+    failure.to_string().lines().next().unwrap_or_default().chars().take(160).collect()
 }
 
 /// Replaces the table between the marker comments.
@@ -286,17 +256,11 @@ fn check_determinism(args: &Args) -> Result<bool, String> {
         let show = || {
             let mut command = Command::new(&own);
             command.args(["--show", "--seed", &seed.to_string()]);
-            command
-                .output()
-                .map(|o| o.stdout)
-                .map_err(|e| e.to_string())
+            command.output().map(|o| o.stdout).map_err(|e| e.to_string())
         };
         let (one, two) = (show()?, show()?);
         if one != two {
-            println!(
-                "seed {seed} has two histories:\n{}",
-                first_difference(&one, &two)
-            );
+            println!("seed {seed} has two histories:\n{}", first_difference(&one, &two));
             return Ok(false);
         }
         let rows = one.iter().filter(|b| **b == b'\n').count();

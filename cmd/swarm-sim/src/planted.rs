@@ -56,12 +56,7 @@ impl Trial {
 /// runs in progress. The lowest failing seed is reported, so the result does not depend on the
 /// number of threads.
 pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: usize) -> Vec<Catch> {
-    let trial = |bug: &Bug| Trial {
-        bug: *bug,
-        next: seeds.start,
-        running: 0,
-        caught: None,
-    };
+    let trial = |bug: &Bug| Trial { bug: *bug, next: seeds.start, running: 0, caught: None };
     let trials = Mutex::new(bugs.iter().map(trial).collect::<Vec<_>>());
     let take = || {
         let mut trials = trials.lock().ok()?;
@@ -87,10 +82,8 @@ pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: us
     });
     let trials = trials.into_inner().unwrap_or_default();
     let count = |(seed, failure)| (seed - seeds.start + 1, failure);
-    let caught = trials.into_iter().map(|trial| Catch {
-        bug: trial.bug,
-        caught: trial.caught.map(count),
-    });
+    let caught =
+        trials.into_iter().map(|trial| Catch { bug: trial.bug, caught: trial.caught.map(count) });
     caught.collect()
 }
 
@@ -126,9 +119,5 @@ pub fn table(caught: &[Catch], seeds: u64) -> String {
 fn short_rule(failure: &Failure) -> String {
     let rule = failure.rule();
     let is_name = rule.len() <= 3 && rule.starts_with(|c: char| c.is_ascii_uppercase());
-    if is_name {
-        rule.to_owned()
-    } else {
-        "assertion".into()
-    }
+    if is_name { rule.to_owned() } else { "assertion".into() }
 }

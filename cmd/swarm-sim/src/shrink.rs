@@ -38,10 +38,7 @@ struct Shrinker {
 /// Shrinks a failing scenario. Returns `None` if it passes.
 pub fn shrink(scenario: &Scenario, bug: Option<Bug>, limits: ShrinkLimits) -> Option<Shrunk> {
     let until = Instant::now() + limits.time;
-    let options = Options {
-        bug,
-        ..Options::default()
-    };
+    let options = Options { bug, ..Options::default() };
     let failure = run_scenario(scenario, &options, None).err()?;
     let mut shrinker = Shrinker {
         options,
@@ -57,17 +54,8 @@ pub fn shrink(scenario: &Scenario, bug: Option<Bug>, limits: ShrinkLimits) -> Op
     shrinker.leave_out_kinds();
     shrinker.leave_out();
     shrinker.make_smaller();
-    let Shrinker {
-        best,
-        failure,
-        runs,
-        ..
-    } = shrinker;
-    Some(Shrunk {
-        scenario: best,
-        failure,
-        runs,
-    })
+    let Shrinker { best, failure, runs, .. } = shrinker;
+    Some(Shrunk { scenario: best, failure, runs })
 }
 
 impl Shrinker {

@@ -21,20 +21,12 @@ fn run(name: &str, text: &str) -> Marks {
 /// After an unexpected rejection, the scenario would not test what it describes.
 fn holds(name: &str, text: &str) {
     let refused = run(name, text).contains_key("operator refused");
-    assert_eq!(
-        refused,
-        REFUSED.contains(&name),
-        "{name}: operators refused"
-    );
+    assert_eq!(refused, REFUSED.contains(&name), "{name}: operators refused");
 }
 
 macro_rules! scenario {
     ($name:ident) => {
-        include_str!(concat!(
-            "../../../crates/sim/sim/scenarios/",
-            stringify!($name),
-            ".sim"
-        ))
+        include_str!(concat!("../../../crates/sim/sim/scenarios/", stringify!($name), ".sim"))
     };
 }
 
@@ -55,18 +47,9 @@ fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
 fn a_restored_claim_follows_its_data_only_because_the_nodes_remember() {
     let text = scenario!(a_cluster_state_from_before_a_move_is_restored);
     let marks = run(text, text);
-    assert!(
-        marks.contains_key("a claim follows a newer copy"),
-        "{marks:?}"
-    );
-    assert!(
-        !marks.contains_key("an operator accepts a copy"),
-        "{marks:?}"
-    );
-    let options = Options {
-        bug: Some(Bug::ForgetGenerations),
-        ..Options::default()
-    };
+    assert!(marks.contains_key("a claim follows a newer copy"), "{marks:?}");
+    assert!(!marks.contains_key("an operator accepts a copy"), "{marks:?}");
+    let options = Options { bug: Some(Bug::ForgetGenerations), ..Options::default() };
     let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
     assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("V4"));
 }
@@ -86,15 +69,10 @@ fn an_address_leaves_each_flapping_node_at_most_once() {
 #[ignore = "soak: one run waits in vain for the cluster to converge"]
 fn each_planted_bug_of_floating_addresses_is_caught() {
     let text = scenario!(flapping_nodes_do_not_make_addresses_flap);
-    for (bug, rule) in [
-        (Bug::FailBack, "A1"),
-        (Bug::KeepDeadHolder, "A2"),
-        (Bug::ForgetAddress, "A3"),
-    ] {
-        let options = Options {
-            bug: Some(bug),
-            ..Options::default()
-        };
+    for (bug, rule) in
+        [(Bug::FailBack, "A1"), (Bug::KeepDeadHolder, "A2"), (Bug::ForgetAddress, "A3")]
+    {
+        let options = Options { bug: Some(bug), ..Options::default() };
         let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
         assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
     }
@@ -103,15 +81,8 @@ fn each_planted_bug_of_floating_addresses_is_caught() {
 #[test]
 fn each_trap_of_drbd_loses_a_write_without_its_defense() {
     let text = scenario!(a_replicated_volume_meets_the_traps_of_drbd);
-    for bug in [
-        Bug::UnfreezeFirst,
-        Bug::PromoteOutdated,
-        Bug::PromoteConsistent,
-    ] {
-        let options = Options {
-            bug: Some(bug),
-            ..Options::default()
-        };
+    for bug in [Bug::UnfreezeFirst, Bug::PromoteOutdated, Bug::PromoteConsistent] {
+        let options = Options { bug: Some(bug), ..Options::default() };
         let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
         let rule = failure.as_ref().map(|failure| failure.rule());
         assert!(matches!(rule, Some("M1" | "M2")), "{bug:?}: {failure:?}");
@@ -132,10 +103,7 @@ fn the_scenarios_of_replicated_volumes_reach_what_they_describe() {
         ),
         (
             scenario!(a_volume_is_converted_both_ways_under_faults),
-            [
-                ("a pair exchanges its roles", 1),
-                ("a replicated volume becomes local", 1),
-            ],
+            [("a pair exchanges its roles", 1), ("a replicated volume becomes local", 1)],
         ),
     ] {
         let marks = run(text, text);
@@ -150,18 +118,12 @@ fn the_scenarios_of_replicated_volumes_reach_what_they_describe() {
 fn dns_records_are_never_empty_and_foreign_ones_stay() {
     let text = scenario!(dns_records_follow_the_working_nodes);
     let marks = run(text, text);
-    for mark in [
-        "the DNS provider fails",
-        "a DNS write of a former leader lands",
-    ] {
+    for mark in ["the DNS provider fails", "a DNS write of a former leader lands"] {
         assert!(marks.contains_key(mark), "{mark}: {marks:?}");
     }
     assert!(marks.get("DNS records are written") > Some(&9), "{marks:?}");
     for (bug, rule) in [(Bug::DeleteRecordsFirst, "N1"), (Bug::AdoptEveryName, "N2")] {
-        let options = Options {
-            bug: Some(bug),
-            ..Options::default()
-        };
+        let options = Options { bug: Some(bug), ..Options::default() };
         let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
         assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
     }
@@ -187,10 +149,7 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
     ];
     let counts = outcomes.map(|mark| marks.get(mark).copied().unwrap_or(0));
     assert_eq!(counts, [4, 3, 1, 2], "{marks:?}");
-    let options = Options {
-        bug: Some(Bug::HalfRollback),
-        ..Options::default()
-    };
+    let options = Options { bug: Some(Bug::HalfRollback), ..Options::default() };
     let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
     assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("D1"));
 }
@@ -241,16 +200,8 @@ fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
 fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
     let text = scenario!(an_autoscaled_canary_outlasts_its_leaders);
     let marks = run(text, text);
-    let counts = [
-        "task assigned",
-        "autoscaler removes replicas",
-        "operator refused",
-    ];
-    assert_eq!(
-        counts.map(|mark| marks.get(mark)),
-        [Some(&12), Some(&1), None],
-        "{marks:?}"
-    );
+    let counts = ["task assigned", "autoscaler removes replicas", "operator refused"];
+    assert_eq!(counts.map(|mark| marks.get(mark)), [Some(&12), Some(&1), None], "{marks:?}");
 }
 
 /// A leader's crash may lose an ACME order, but only one that the CA has issued nothing for.
@@ -307,27 +258,18 @@ fn scenarios_reach_their_marks() {
         ),
         (
             scenario!(everything_is_rotated_while_machines_are_away),
-            &[
-                "tokens and all certificates rotated",
-                "a join token refused",
-            ],
+            &["tokens and all certificates rotated", "a join token refused"],
         ),
         (
             scenario!(everything_is_drained_and_scaled_to_zero_and_comes_back),
             &["every node drained", "every service scaled to zero"],
         ),
-        (
-            scenario!(an_update_continues_across_leader_changes),
-            &["leader change during an update"],
-        ),
+        (scenario!(an_update_continues_across_leader_changes), &["leader change during an update"]),
         (
             scenario!(every_node_is_drained_in_the_middle_of_an_update),
             &["every node drained", "update completes"],
         ),
-        (
-            scenario!(nodes_change_before_a_rollback),
-            &["rollback completes", "task rejected"],
-        ),
+        (scenario!(nodes_change_before_a_rollback), &["rollback completes", "task rejected"]),
         (
             scenario!(a_global_service_changes_its_order_while_its_update_fails),
             &["container never healthy", "update completes"],
@@ -349,10 +291,7 @@ fn maintenance_scenarios_reach_their_marks() {
         ),
         (
             scenario!(the_unlock_key_changes_while_a_manager_is_off),
-            &[
-                "a manager is unlocked with the key from before",
-                "crash during a change of keys",
-            ],
+            &["a manager is unlocked with the key from before", "crash during a change of keys"],
         ),
         (
             scenario!(all_managers_are_lost_and_a_backup_is_restored),

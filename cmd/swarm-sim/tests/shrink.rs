@@ -5,10 +5,7 @@ use std::time::Duration;
 use sim::{Bug, Options, Scenario, run_scenario};
 use swarm_sim::{ShrinkLimits, shrink};
 
-const LIMITS: ShrinkLimits = ShrinkLimits {
-    runs: 400,
-    time: Duration::from_secs(120),
-};
+const LIMITS: ShrinkLimits = ShrinkLimits { runs: 400, time: Duration::from_secs(120) };
 
 /// Most of these steps are irrelevant to the planted bug.
 const WHOLE: &str = "seed 5
@@ -34,10 +31,7 @@ fn a_run_with_a_planted_bug_shrinks_to_a_few_steps_that_break_the_same_rule() {
     assert!((1..=3).contains(&steps), "{}", found.scenario);
 
     let read: Scenario = found.scenario.to_string().parse().expect("it reads back");
-    let options = Options {
-        bug: Some(bug),
-        ..Options::default()
-    };
+    let options = Options { bug: Some(bug), ..Options::default() };
     let failure = run_scenario(&read, &options, None).expect_err("it fails by itself");
     assert_eq!(failure.at, found.failure.at);
     assert_eq!(failure.what, found.failure.what);

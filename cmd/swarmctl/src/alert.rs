@@ -73,12 +73,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let name = match command {
         Command::Ls(args) => return problems(client, &args).await,
         Command::Webhook(Webhook::Ls(args)) => return webhooks(client, &args).await,
-        Command::Webhook(Webhook::Add {
-            delay,
-            payload,
-            name,
-            url,
-        }) => {
+        Command::Webhook(Webhook::Add { delay, payload, name, url }) => {
             let is_text_only = payload == "text";
             if is_text_only {
                 check_payload_level(client).await?;
@@ -97,19 +92,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             name
         }
         Command::Webhook(Webhook::Test { name }) => {
-            call(
-                &format!("deliver webhook {name}"),
-                alerts.test_webhook(named(&name)),
-            )
-            .await?;
+            call(&format!("deliver webhook {name}"), alerts.test_webhook(named(&name))).await?;
             name
         }
         Command::Webhook(Webhook::Rm { name }) => {
-            call(
-                &format!("remove webhook {name}"),
-                alerts.remove_webhook(named(&name)),
-            )
-            .await?;
+            call(&format!("remove webhook {name}"), alerts.remove_webhook(named(&name))).await?;
             name
         }
     };
@@ -131,18 +118,12 @@ async fn check_payload_level(client: &Client) -> Result<()> {
 
 async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["kind"])?;
-    let found = call(
-        "list problems",
-        client.alerts().list_problems(pb::ListProblemsRequest {}),
-    )
-    .await?;
+    let found =
+        call("list problems", client.alerts().list_problems(pb::ListProblemsRequest {})).await?;
     let shown = |p: pb::Problem| {
         row([
             ("ID", control::monitoring::problems::key(&p)),
-            (
-                "Severity",
-                if p.critical { "critical" } else { "warning" }.to_owned(),
-            ),
+            ("Severity", if p.critical { "critical" } else { "warning" }.to_owned()),
             ("Kind", p.kind),
             ("Object", p.object_name),
             ("Message", p.message),
@@ -155,20 +136,13 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
     let hints = all.iter().filter(|p| seen.insert(&p.hint));
     let hints: Vec<_> = hints.map(|p| format!("hint: {}", p.hint)).collect();
     let listing = Listing {
-        columns: &[
-            ("Severity", "SEVERITY"),
-            ("Kind", "KIND"),
-            ("Message", "MESSAGE"),
-        ],
+        columns: &[("Severity", "SEVERITY"), ("Kind", "KIND"), ("Message", "MESSAGE")],
         extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT")],
         table: None,
         rows: all.into_iter().map(shown).collect(),
     };
     if found.omitted > 0 {
-        out::note(&format!(
-            "warning: {} more problems are not listed",
-            found.omitted
-        ));
+        out::note(&format!("warning: {} more problems are not listed", found.omitted));
     }
     out::list(&listing, args)?;
     if args.format.is_none() && !args.quiet {
@@ -179,41 +153,24 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
 
 async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
-    let found = call(
-        "list webhooks",
-        client.alerts().list_webhooks(pb::ListWebhooksRequest {}),
-    )
-    .await?;
+    let found =
+        call("list webhooks", client.alerts().list_webhooks(pb::ListWebhooksRequest {})).await?;
     let shown = |w: pb::WebhookSummary| {
         row([
             ("ID", w.name.clone()),
             ("Name", w.name),
             ("Origin", w.origin),
-            (
-                "Delay",
-                out::human::go_duration(Duration::from_secs(w.delay_secs)),
-            ),
+            ("Delay", out::human::go_duration(Duration::from_secs(w.delay_secs))),
             ("Error", w.error),
-            (
-                "Payload",
-                if w.is_text_only { "text" } else { "full" }.to_owned(),
-            ),
+            ("Payload", if w.is_text_only { "text" } else { "full" }.to_owned()),
         ])
     };
     let all = found.webhooks.into_iter();
     let listing = Listing {
-        columns: &[
-            ("Name", "NAME"),
-            ("Origin", "ORIGIN"),
-            ("Delay", "DELAY"),
-            ("Error", "ERROR"),
-        ],
+        columns: &[("Name", "NAME"), ("Origin", "ORIGIN"), ("Delay", "DELAY"), ("Error", "ERROR")],
         extra: &[("ID", "ID"), ("Payload", "PAYLOAD")],
         table: None,
-        rows: all
-            .filter(|w| is_wanted(&filters, "name", &w.name))
-            .map(shown)
-            .collect(),
+        rows: all.filter(|w| is_wanted(&filters, "name", &w.name)).map(shown).collect(),
     };
     out::list(&listing, args)
 }

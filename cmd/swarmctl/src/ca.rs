@@ -69,29 +69,20 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
 /// Starts or aborts a rotation. Returns the root that is being replaced, if any.
 async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
     let cluster = current_cluster(client).await?;
-    let (roots, mut spec) = (
-        cluster.root_ca.unwrap_or_default(),
-        cluster.spec.unwrap_or_default(),
-    );
+    let (roots, mut spec) = (cluster.root_ca.unwrap_or_default(), cluster.spec.unwrap_or_default());
     let old = spec.ca_config.take().unwrap_or_default();
     if abort {
         let too_late =
             || CliError::Failed("there is no rotation that can still be taken back".into());
         new.signing_ca_cert = outgoing(roots).ok_or_else(too_late)?;
     }
-    new.force_rotate = old
-        .force_rotate
-        .wrapping_add(new.signing_ca_cert.is_empty().into());
+    new.force_rotate = old.force_rotate.wrapping_add(new.signing_ca_cert.is_empty().into());
     new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
     // Keep the old root's external CAs for a rollback. The flags replace those of the new root.
     let is_replaced = |authority: &api::ExternalCa| {
         !abort && pki::external::is_same(&authority.ca_cert, &new.signing_ca_cert)
     };
-    let kept: Vec<_> = old
-        .external_cas
-        .into_iter()
-        .filter(|a| !is_replaced(a))
-        .collect();
+    let kept: Vec<_> = old.external_cas.into_iter().filter(|a| !is_replaced(a)).collect();
     new.external_cas.extend(kept);
     spec.ca_config = Some(new);
     let request = api::UpdateClusterRequest {
@@ -101,10 +92,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
         rotation: None,
     };
     let updated = call("rotate the root", client.control().update_cluster(request)).await?;
-    Ok(updated
-        .cluster
-        .and_then(|cluster| cluster.root_ca)
-        .and_then(outgoing))
+    Ok(updated.cluster.and_then(|cluster| cluster.root_ca).and_then(outgoing))
 }
 
 /// Returns the old root while the rotation can still be aborted.

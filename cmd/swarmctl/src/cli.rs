@@ -33,13 +33,7 @@ Exit codes:
 #[command(args_override_self = true)]
 pub(crate) struct Cli {
     /// Control socket of the local manager
-    #[arg(
-        short = 's',
-        long,
-        global = true,
-        env = "SWARM_SOCKET",
-        hide_env_values = true
-    )]
+    #[arg(short = 's', long, global = true, env = "SWARM_SOCKET", hide_env_values = true)]
     #[arg(value_name = "PATH", default_value = SOCKET_DEFAULT, display_order = 998)]
     pub socket: PathBuf,
     /// Remote manager to connect to: ssh://[USER@]HOST[:PORT][/SOCKET], or https://HOST[:PORT] with
@@ -190,9 +184,7 @@ fn with_valued_switches(command: clap::Command) -> clap::Command {
             arg
         }
     };
-    command
-        .mut_args(valued)
-        .mut_subcommands(with_valued_switches)
+    command.mut_args(valued).mut_subcommands(with_valued_switches)
 }
 
 /// Returns the remote manager, if any. `--socket` overrides `SWARMCTL_HOST`.
@@ -202,10 +194,9 @@ fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::
         Some(_) if names_socket => {
             Err("--socket is for this machine: use ssh://HOST/SOCKET".into())
         }
-        None if !names_socket && !variable.is_empty() => variable
-            .parse()
-            .map(Some)
-            .map_err(|why| format!("SWARMCTL_HOST: {why}")),
+        None if !names_socket && !variable.is_empty() => {
+            variable.parse().map(Some).map_err(|why| format!("SWARMCTL_HOST: {why}"))
+        }
         given => Ok(given),
     }
 }
@@ -412,12 +403,9 @@ mod tests {
 
     #[test]
     fn what_follows_the_image_is_the_command_of_the_containers() {
-        for command in [
-            &["sh", "-c", "--x"][..],
-            &["--user=mysql", "-p", "11212"],
-            &["--help"],
-            &[],
-        ] {
+        for command in
+            [&["sh", "-c", "--x"][..], &["--user=mysql", "-p", "11212"], &["--help"], &[]]
+        {
             let line = ["swarmctl", "service", "create", "--name", "web", "nginx"];
             let read = Cli::parse_from(line.iter().chain(command)).command;
             let Command::Service(service::Command::Create(args)) = read else {

@@ -74,13 +74,6 @@ async fn transfer(client: &Client, node: Option<&str>) -> Result<()> {
         None => String::new(),
     };
     let request = wire::swarm::v1::TransferLeadershipRequest { node_id };
-    let done = call(
-        "transfer leadership",
-        client.cluster().transfer_leadership(request),
-    )
-    .await?;
-    out::print(&format!(
-        "{} leads in term {}",
-        done.leader_node_id, done.term
-    ))
+    let done = call("transfer leadership", client.cluster().transfer_leadership(request)).await?;
+    out::print(&format!("{} leads in term {}", done.leader_node_id, done.term))
 }

@@ -80,14 +80,8 @@ pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> R
         _ => BTreeSet::new(),
     };
     // Shells insert completions unquoted, and host names come from untrusted nodes.
-    let is_plain = |name: &&String| {
-        name.chars()
-            .all(|c| c.is_alphanumeric() || "-_.".contains(c))
-    };
-    names
-        .iter()
-        .filter(is_plain)
-        .try_for_each(|name| out::print(name))
+    let is_plain = |name: &&String| name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+    names.iter().filter(is_plain).try_for_each(|name| out::print(name))
 }
 
 /// Returns the object type that comes next, based on the last flag or else the subcommand.
@@ -95,11 +89,8 @@ fn kind_after(root: &Command, words: &[String]) -> Option<String> {
     let (command, path) = help::named(root, words);
     let last = words.last()?;
     let is_last = |arg: &&clap::Arg| {
-        arg.get_long()
-            .is_some_and(|long| *last == format!("--{long}"))
-            || arg
-                .get_short()
-                .is_some_and(|short| *last == format!("-{short}"))
+        arg.get_long().is_some_and(|long| *last == format!("--{long}"))
+            || arg.get_short().is_some_and(|short| *last == format!("-{short}"))
     };
     let flag = command.get_arguments().find(is_last);
     if let Some(flag) = flag.filter(|f| f.get_action().takes_values() && !f.is_require_equals_set())
@@ -120,9 +111,6 @@ fn kind_after(root: &Command, words: &[String]) -> Option<String> {
 pub(crate) fn manual(root: Command, dir: &Path) -> Result<()> {
     let written = clap_mangen::generate_to(root, dir);
     written.map_err(|e| {
-        CliError::Failed(format!(
-            "cannot write manual pages to {}: {e}",
-            dir.display()
-        ))
+        CliError::Failed(format!("cannot write manual pages to {}: {e}", dir.display()))
     })
 }

@@ -127,12 +127,7 @@ pub(crate) async fn run(
     connect: impl AsyncFn() -> Result<Client>,
     args: ComposeArgs,
 ) -> Result<()> {
-    let ComposeArgs {
-        project,
-        dry_run,
-        progress: _,
-        command,
-    } = args;
+    let ComposeArgs { project, dry_run, progress: _, command } = args;
     match command {
         Command::Config(args) => config::run(&project, &args),
         Command::Run(_) | Command::Exec(_) | Command::Cp(_) | Command::PortForward(_)
@@ -158,13 +153,7 @@ pub(crate) async fn run(
             Box::pin(pull::run(&connect().await?, &project, &args, dry_run)).await
         }
         Command::Build(args) => {
-            Box::pin(build_command::run(
-                &connect().await?,
-                &project,
-                &args,
-                dry_run,
-            ))
-            .await
+            Box::pin(build_command::run(&connect().await?, &project, &args, dry_run)).await
         }
         Command::Up(args) => Box::pin(up::run(connect().await, &project, &args, dry_run)).await,
         Command::Down(args) => {
@@ -178,11 +167,7 @@ pub(crate) async fn run(
         Command::Logs { args, services } => {
             let client = connect().await?;
             let deployed = project.deployed(&client, &services).await?;
-            let ids: Vec<_> = deployed
-                .services
-                .into_values()
-                .map(|service| service.id)
-                .collect();
+            let ids: Vec<_> = deployed.services.into_values().map(|service| service.id).collect();
             match ids.is_empty() {
                 true => Ok(()),
                 false => Box::pin(args.run(&client, ids)).await,
@@ -209,10 +194,7 @@ impl Deployed {
             self.services.contains_key(*name) || declared.values().any(|known| known == *name)
         };
         match names.iter().find(|name| !is_known(name)) {
-            Some(unknown) => Err(CliError::NoSuch {
-                kind: "service",
-                wanted: unknown.clone(),
-            }),
+            Some(unknown) => Err(CliError::NoSuch { kind: "service", wanted: unknown.clone() }),
             None => Ok(()),
         }
     }
@@ -240,11 +222,10 @@ impl Deployed {
 impl ProjectArgs {
     /// Like [`Self::load`], but an unknown service gives exit code 1, as in Docker Compose.
     fn load_named(&self, host: &Host, services: &[String], no_deps: bool) -> Result<Project> {
-        self.load(host, services, no_deps)
-            .map_err(|error| match error {
-                CliError::Usage(why) if why.starts_with("no such service") => CliError::Failed(why),
-                error => error,
-            })
+        self.load(host, services, no_deps).map_err(|error| match error {
+            CliError::Usage(why) if why.starts_with("no such service") => CliError::Failed(why),
+            error => error,
+        })
     }
 
     async fn forward(&self, client: &Client, mut args: PortForwardArgs) -> Result<()> {
@@ -282,24 +263,14 @@ impl ProjectArgs {
                 (project.name.clone(), Some(project))
             }
         };
-        let names = project
-            .as_ref()
-            .map(Project::service_names)
-            .unwrap_or_default();
+        let names = project.as_ref().map(Project::service_names).unwrap_or_default();
         let mut services = BTreeMap::new();
         for service in deploy::services(client, Some(&name)).await? {
             let full = service.name();
             let short = full.strip_prefix(&format!("{name}_")).unwrap_or(full);
-            services.insert(
-                names.get(full).map_or(short, |name| name).to_owned(),
-                service,
-            );
+            services.insert(names.get(full).map_or(short, |name| name).to_owned(), service);
         }
-        let mut deployed = Deployed {
-            name,
-            project,
-            services,
-        };
+        let mut deployed = Deployed { name, project, services };
         deployed.require(wanted)?;
         (deployed.services).retain(|name, _| wanted.is_empty() || wanted.contains(name));
         Ok(deployed)

@@ -71,9 +71,7 @@ pub(crate) fn complete(root: Command) -> Command {
 fn add_examples(mut command: Command, parents: &str) -> Command {
     let path = format!("{parents}{} ", command.get_name());
     let examples = EXAMPLES.lines().filter(|line| line.starts_with(&path));
-    let examples: String = examples
-        .map(|line| format!("\n  swarmctl {line}"))
-        .collect();
+    let examples: String = examples.map(|line| format!("\n  swarmctl {line}")).collect();
     if !examples.is_empty() && !command.has_subcommands() {
         let before = command.get_after_help().map(|text| format!("{text}\n\n"));
         command = command.after_help(format!("{}Examples:{examples}", before.unwrap_or_default()));
@@ -83,9 +81,7 @@ fn add_examples(mut command: Command, parents: &str) -> Command {
         true => arg.help_heading(None),
         false => arg,
     };
-    command
-        .mut_args(unheaded)
-        .mut_subcommands(|inner| add_examples(inner, &path))
+    command.mut_args(unheaded).mut_subcommands(|inner| add_examples(inner, &path))
 }
 
 /// Returns the innermost subcommand that `words` name, and its path.
@@ -110,11 +106,7 @@ mod tests {
         for example in EXAMPLES.lines() {
             let words = crate::parse::words::split(&format!("swarmctl {example}")).unwrap();
             assert!(Cli::read(&words).is_ok(), "{example}");
-            let help = named(&Cli::documented(), &words)
-                .0
-                .clone()
-                .render_help()
-                .to_string();
+            let help = named(&Cli::documented(), &words).0.clone().render_help().to_string();
             assert!(help.contains(example), "{help}");
         }
     }

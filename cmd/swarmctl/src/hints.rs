@@ -59,10 +59,7 @@ pub(crate) fn improve(
     root: &Command,
     line: &[impl AsRef<OsStr>],
 ) -> clap::Error {
-    let words = line
-        .iter()
-        .skip(1)
-        .map(|word| word.as_ref().to_string_lossy().into_owned());
+    let words = line.iter().skip(1).map(|word| word.as_ref().to_string_lossy().into_owned());
     let words: Vec<_> = words.collect();
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
@@ -76,9 +73,7 @@ pub(crate) fn improve(
         ErrorKind::UnknownArgument => flag(help::named(root, &words).0, arg),
         ErrorKind::ValueValidation if error.to_string().contains("invalid digit") => {
             let value = context(ContextKind::InvalidValue);
-            Some(format!(
-                "invalid value {value:?} for '{arg}': expected a whole number such as 3"
-            ))
+            Some(format!("invalid value {value:?} for '{arg}': expected a whole number such as 3"))
         }
         _ => None,
     };
@@ -93,9 +88,7 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     match (help::named(root, before).1.as_str(), unknown) {
         ("stack", "config") => return Some(STACK_CONFIG.to_owned()),
         ("compose", _) => {
-            let (_, meant) = COMPOSE_COMMANDS
-                .iter()
-                .find(|(alias, _)| *alias == unknown)?;
+            let (_, meant) = COMPOSE_COMMANDS.iter().find(|(alias, _)| *alias == unknown)?;
             return Some(format!(
                 "there is no command '{unknown}': use `{meant}`, and name the service \
                  PROJECT_SERVICE"
@@ -106,9 +99,7 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     }
     let typed = typed.join(" ") + " ";
     COMMANDS.iter().find_map(|(aliases, meant)| {
-        let alias = aliases
-            .iter()
-            .find(|alias| typed.starts_with(&format!("{alias} ")))?;
+        let alias = aliases.iter().find(|alias| typed.starts_with(&format!("{alias} ")))?;
         Some(format!("there is no command '{alias}': use `{meant}`"))
     })
 }
@@ -116,10 +107,7 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
 fn flag(command: &Command, unknown: &str) -> Option<String> {
     let known = FLAGS.iter().find(|(aliases, _)| aliases.contains(&unknown));
     let name = known.map_or(unknown.trim_start_matches('-'), |(_, name)| name);
-    let forms = [
-        name.trim_end_matches("-add").to_owned(),
-        format!("{name}-add"),
-    ];
+    let forms = [name.trim_end_matches("-add").to_owned(), format!("{name}-add")];
     let mut longs = command.get_arguments().filter_map(|arg| arg.get_long());
     let meant = longs.find(|long| forms.iter().any(|form| form == long))?;
     Some(format!("unexpected argument '{unknown}': use --{meant}"))
@@ -127,12 +115,7 @@ fn flag(command: &Command, unknown: &str) -> Option<String> {
 
 /// Adds the relevant flags to a service's validation error.
 pub(crate) fn with_flags(mut error: CliError) -> CliError {
-    if let CliError::Call {
-        why,
-        code: tonic::Code::InvalidArgument,
-        ..
-    } = &mut error
-    {
+    if let CliError::Call { why, code: tonic::Code::InvalidArgument, .. } = &mut error {
         *why = Source::Flags.explain(why);
     }
     error
@@ -140,11 +123,7 @@ pub(crate) fn with_flags(mut error: CliError) -> CliError {
 
 /// Suggests `shop_web` if `web` was not found, because a compose file has the short name.
 pub(crate) async fn with_full_name(client: &Client, error: CliError) -> CliError {
-    let CliError::NoSuch {
-        kind: "service" | "service or task",
-        wanted,
-    } = &error
-    else {
+    let CliError::NoSuch { kind: "service" | "service or task", wanted } = &error else {
         return error;
     };
     let (short, slot) = wanted.split_at(wanted.find('.').unwrap_or(wanted.len()));
@@ -157,10 +136,7 @@ pub(crate) async fn with_full_name(client: &Client, error: CliError) -> CliError
     names.truncate(SUGGESTIONS_MAX);
     match names.is_empty() {
         true => error,
-        false => CliError::Failed(format!(
-            "{error}\nhint: did you mean {}?",
-            names.join(" or ")
-        )),
+        false => CliError::Failed(format!("{error}\nhint: did you mean {}?", names.join(" or "))),
     }
 }
 
@@ -181,10 +157,7 @@ mod tests {
             ("service create --env-add A=b a", "use --env"),
             ("service create -v /d:/d a", "use --mount"),
             ("service create --memory=1G a", "use --limit-memory"),
-            (
-                "service create --replicas=abc a",
-                "a whole number such as 3",
-            ),
+            ("service create --replicas=abc a", "a whole number such as 3"),
             ("node update --label a=b n", "use --label-add"),
             ("swarm init --advertise-addr a", "`swarmd init`"),
             ("swarm join-token worker", "`swarmctl join-token`"),
@@ -203,10 +176,7 @@ mod tests {
     #[test]
     fn every_command_that_is_proposed_exists() {
         for (_, meant) in COMMANDS.iter().filter(|(_, c)| c.starts_with("swarmctl")) {
-            assert_eq!(
-                refusal(&format!("{meant} --help")).kind(),
-                ErrorKind::DisplayHelp
-            );
+            assert_eq!(refusal(&format!("{meant} --help")).kind(), ErrorKind::DisplayHelp);
         }
     }
 }

@@ -115,10 +115,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     };
     out::list(&listing, args)?;
     for image in listed.images.iter().filter(|image| image.copies == 0) {
-        out::note(&format!(
-            "warning: no reachable manager has all of image {}",
-            image.name
-        ));
+        out::note(&format!("warning: no reachable manager has all of image {}", image.name));
     }
     for warning in &listed.warnings {
         out::note(&format!("warning: {warning}"));
@@ -128,11 +125,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
 
 /// Warns that a state backup omits the data of pushed images, if the cluster has such images.
 pub(crate) async fn warn_of_backup(client: &Client) {
-    let listed = call(
-        "list images",
-        client.image_store().list(ListImagesRequest {}),
-    )
-    .await;
+    let listed = call("list images", client.image_store().list(ListImagesRequest {})).await;
     let images = listed.unwrap_or_default().images;
     if images.iter().any(|image| image.kind() != ImageKind::Copy) {
         out::note("warning: the backup has the names of pushed images, but not their data");

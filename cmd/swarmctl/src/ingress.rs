@@ -113,10 +113,7 @@ impl EnableArgs {
             let trimmed = given.iter().map(|text| text.trim().to_owned());
             trimmed.filter(|text| !text.is_empty()).collect()
         };
-        let begins_acme = self
-            .acme_email
-            .as_ref()
-            .is_some_and(|email| !email.is_empty());
+        let begins_acme = self.acme_email.as_ref().is_some_and(|email| !email.is_empty());
         let acme_directory = match self.acme_directory {
             Some(url) => url.trim().to_owned(),
             None if begins_acme && old.acme_directory.is_empty() => LETS_ENCRYPT.to_owned(),
@@ -154,11 +151,7 @@ impl EnableArgs {
 }
 
 pub(crate) async fn status(client: &Client) -> Result<IngressStatus> {
-    call(
-        "read the ingress",
-        client.ingress().get(GetIngressRequest {}),
-    )
-    .await
+    call("read the ingress", client.ingress().get(GetIngressRequest {})).await
 }
 
 async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
@@ -217,11 +210,7 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
         sleep(POLL_PERIOD).await;
     };
     node_problems(&now).for_each(|text| out::note(&format!("warning: {text}")));
-    let count = now
-        .nodes
-        .iter()
-        .filter(|n| n.entry && n.state == "ready")
-        .count();
+    let count = now.nodes.iter().filter(|n| n.entry && n.state == "ready").count();
     if count == 0 {
         return Err(CliError::Failed(
             "the ingress is enabled, but no entry node is ready\n\
@@ -231,9 +220,7 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
     }
     let (http, https) = (settings.http_port, settings.https_port);
     let nodes = if count == 1 { "node" } else { "nodes" };
-    out::print(&format!(
-        "the ingress listens on ports {http} and {https} of {count} {nodes}"
-    ))
+    out::print(&format!("the ingress listens on ports {http} and {https} of {count} {nodes}"))
 }
 
 fn node_problems(status: &IngressStatus) -> impl Iterator<Item = String> {
@@ -256,12 +243,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     };
     let mut nodes: Vec<_> = status.nodes.iter().collect();
     nodes.sort_by_key(|proxy| &proxy.node);
-    let columns = &[
-        ("ID", "NODE"),
-        ("Ports", "PORTS"),
-        ("State", "STATE"),
-        ("Problem", "PROBLEM"),
-    ];
+    let columns = &[("ID", "NODE"), ("Ports", "PORTS"), ("State", "STATE"), ("Problem", "PROBLEM")];
     table(columns, nodes.into_iter().map(row), list)?;
     if !status.enabled {
         out::note("the ingress is disabled");
@@ -365,24 +347,12 @@ pub(crate) async fn warn(client: &Client) {
         let status = status(client).await.ok().filter(|status| status.enabled)?;
         address::summaries(&status).for_each(|line| out::note(&line));
         address::warn(address::risks(&status));
-        let routes = routes(client)
-            .await
-            .ok()?
-            .into_iter()
-            .filter(|r| !r.problem.is_empty());
+        let routes = routes(client).await.ok()?.into_iter().filter(|r| !r.problem.is_empty());
         let routes = routes.map(|route| format!("route {}: {}", route.route, route.problem));
         let zones = dns::problems(&status);
-        Some(
-            node_problems(&status)
-                .chain(zones)
-                .chain(routes)
-                .collect::<Vec<_>>(),
-        )
+        Some(node_problems(&status).chain(zones).chain(routes).collect::<Vec<_>>())
     };
-    let problems = timeout(WARNING_TIMEOUT, Box::pin(problems))
-        .await
-        .ok()
-        .flatten();
+    let problems = timeout(WARNING_TIMEOUT, Box::pin(problems)).await.ok().flatten();
     for problem in problems.iter().flatten().take(WARNINGS_MAX) {
         out::note(&format!("warning: {problem}"));
     }

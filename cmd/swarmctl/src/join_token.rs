@@ -30,23 +30,12 @@ pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
         true => retry_on_conflict(async || rotate(client, manager).await).await?,
         false => current_cluster(client).await?,
     };
-    let tokens = cluster
-        .root_ca
-        .and_then(|root| root.join_tokens)
-        .unwrap_or_default();
-    let token = if manager {
-        tokens.manager
-    } else {
-        tokens.worker
-    };
+    let tokens = cluster.root_ca.and_then(|root| root.join_tokens).unwrap_or_default();
+    let token = if manager { tokens.manager } else { tokens.worker };
     if args.quiet {
         return out::print(&token);
     }
-    let status = call(
-        "ask for an address",
-        client.cluster().status(StatusRequest {}),
-    )
-    .await?;
+    let status = call("ask for an address", client.cluster().status(StatusRequest {})).await?;
     let address = |id: &str| {
         let member = status.members.iter().find(|m| m.node_id == id);
         member.map(|m| m.addr.clone())
@@ -77,10 +66,6 @@ async fn rotate(client: &Client, manager: bool) -> Result<Cluster> {
         spec: cluster.spec,
         rotation: Some(rotation),
     };
-    let updated = call(
-        "rotate the join token",
-        client.control().update_cluster(request),
-    )
-    .await?;
+    let updated = call("rotate the join token", client.control().update_cluster(request)).await?;
     Ok(updated.cluster.unwrap_or_default())
 }

@@ -21,12 +21,8 @@ pub(crate) fn table(
     }
     let rows: Vec<Row> = rows.filter_map(|row| row.as_object().cloned()).collect();
     let has_id = columns.iter().any(|(field, _)| *field == "ID");
-    let listing = Listing {
-        columns,
-        extra: if has_id { &[] } else { &[("ID", "ID")] },
-        table: None,
-        rows,
-    };
+    let listing =
+        Listing { columns, extra: if has_id { &[] } else { &[("ID", "ID")] }, table: None, rows };
     out::list(&listing, args)
 }
 

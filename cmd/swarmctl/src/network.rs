@@ -138,18 +138,9 @@ fn to_json(network: &api::Network) -> Value {
         ("Internal", json!(spec.internal)),
         ("Ingress", json!(spec.ingress)),
         ("Attachable", json!(spec.attachable)),
-        (
-            "IPAM",
-            json!({"Driver": "default", "Config": shown["IPAMConfigs"]}),
-        ),
-        (
-            "Labels",
-            show::texts(&spec.annotations.unwrap_or_default().labels),
-        ),
-        (
-            "Options",
-            show::texts(&spec.driver_config.unwrap_or_default().options),
-        ),
+        ("IPAM", json!({"Driver": "default", "Config": shown["IPAMConfigs"]})),
+        ("Labels", show::texts(&spec.annotations.unwrap_or_default().labels)),
+        ("Options", show::texts(&spec.driver_config.unwrap_or_default().options)),
     ] {
         shown[out::object::unprinted(name)] = value;
     }
@@ -166,10 +157,7 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
     };
     let reserved = read("aux-address", &args.aux_addresses)?;
-    let config = |subnet| api::IpamConfig {
-        subnet,
-        ..api::IpamConfig::default()
-    };
+    let config = |subnet| api::IpamConfig { subnet, ..api::IpamConfig::default() };
     let mut configs: Vec<_> = args.subnet.into_iter().map(config).collect();
     // `--ip-range`, `--gateway` and `--aux-address` apply to the IPv4 subnet.
     if let Some(first) = configs.iter_mut().min_by_key(|c| c.subnet.contains(':')) {
@@ -190,10 +178,7 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         ipv6_enabled: args.ipv6,
         internal: args.internal,
         attachable: args.attachable,
-        ipam: (!configs.is_empty()).then_some(api::IpamOptions {
-            driver: None,
-            configs,
-        }),
+        ipam: (!configs.is_empty()).then_some(api::IpamOptions { driver: None, configs }),
         ..api::NetworkSpec::default()
     })
 }
@@ -205,9 +190,7 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
     };
     let question = "This removes all networks that no service uses. Continue?";
     if !args.force && !crate::confirm::ask(question) {
-        return Err(CliError::Failed(
-            "nothing removed; --force does not ask".into(),
-        ));
+        return Err(CliError::Failed("nothing removed; --force does not ask".into()));
     }
     let mut errors = Vec::new();
     for network in list::networks(client, filters).await? {
@@ -246,15 +229,8 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     }
     networks.sort_by(|a, b| a.name().cmp(b.name()));
     let row = |network: &api::Network| {
-        let driver = network
-            .driver_state
-            .as_ref()
-            .map_or("", |d| d.name.as_str());
-        let id = if args.no_trunc {
-            network.id.clone()
-        } else {
-            short(&network.id)
-        };
+        let driver = network.driver_state.as_ref().map_or("", |d| d.name.as_str());
+        let id = if args.no_trunc { network.id.clone() } else { short(&network.id) };
         Row::from_iter([
             ("ID".to_owned(), json!(id)),
             ("Name".to_owned(), json!(network.name())),

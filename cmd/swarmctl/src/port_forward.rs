@@ -62,11 +62,7 @@ pub(crate) async fn run(client: &Client, args: &PortForwardArgs) -> Result<()> {
     for (listener, port) in listeners {
         let (address, target) = (listener.local_addr()?, &args.target);
         out::print(&format!("forwarding {address} to port {port} of {target}"))?;
-        let forward = Forward {
-            client: client.clone(),
-            target: target.clone(),
-            port,
-        };
+        let forward = Forward { client: client.clone(), target: target.clone(), port };
         serving.spawn(forward.serve(listener));
     }
     tokio::select! {

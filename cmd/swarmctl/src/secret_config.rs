@@ -96,9 +96,7 @@ pub(crate) async fn run(client: &Client, kind: Kind, command: Command) -> Result
 
 async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
     if args.driver.is_some() && kind == Kind::Config {
-        return Err(CliError::Usage(
-            "--driver: only secrets can come from a plugin".into(),
-        ));
+        return Err(CliError::Usage("--driver: only secrets can come from a plugin".into()));
     }
     // Check this here too, because managers before 0.4.0 accept a driver.
     if args.driver.is_some() {
@@ -157,23 +155,13 @@ async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> Result<()> {
 
 fn listing(kind: Kind, entries: &[Entry], now: types::Timestamp) -> Listing {
     let row = |entry: &Entry| {
-        let labels: Vec<_> = entry
-            .labels
-            .iter()
-            .map(|(k, v)| format!("{k}={v}"))
-            .collect();
+        let labels: Vec<_> = entry.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         Row::from_iter([
             ("ID".to_owned(), json!(entry.id)),
             ("Name".to_owned(), json!(entry.name)),
             ("Driver".to_owned(), json!(entry.driver)),
-            (
-                "CreatedAt".to_owned(),
-                json!(human::ago(entry.created, now)),
-            ),
-            (
-                "UpdatedAt".to_owned(),
-                json!(human::ago(entry.updated, now)),
-            ),
+            ("CreatedAt".to_owned(), json!(human::ago(entry.created, now))),
+            ("UpdatedAt".to_owned(), json!(human::ago(entry.updated, now))),
             ("Labels".to_owned(), json!(labels.join(","))),
             (object::unprinted("Label"), show::texts(&entry.labels)),
         ])
@@ -186,12 +174,9 @@ fn listing(kind: Kind, entries: &[Entry], now: types::Timestamp) -> Listing {
             ("CreatedAt", "CREATED"),
             ("UpdatedAt", "UPDATED"),
         ],
-        Kind::Config => &[
-            ("ID", "ID"),
-            ("Name", "NAME"),
-            ("CreatedAt", "CREATED"),
-            ("UpdatedAt", "UPDATED"),
-        ],
+        Kind::Config => {
+            &[("ID", "ID"), ("Name", "NAME"), ("CreatedAt", "CREATED"), ("UpdatedAt", "UPDATED")]
+        }
     };
     Listing {
         columns,

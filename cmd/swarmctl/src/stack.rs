@@ -106,10 +106,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 async fn stack_service_names(client: &Client, stack: &str) -> Result<Vec<String>> {
     let services = services(client, Some(stack)).await?;
     if services.is_empty() {
-        return Err(CliError::NoSuch {
-            kind: "stack",
-            wanted: stack.to_owned(),
-        });
+        return Err(CliError::NoSuch { kind: "stack", wanted: stack.to_owned() });
     }
     Ok(services.iter().map(|s| s.name().to_owned()).collect())
 }

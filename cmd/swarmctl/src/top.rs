@@ -55,10 +55,7 @@ struct Figures {
 
 /// Shows nodes and tasks with their resource usage.
 pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
-    let mut scope = GetUsageRequest {
-        tasks_max: TASKS_MAX,
-        ..<_>::default()
-    };
+    let mut scope = GetUsageRequest { tasks_max: TASKS_MAX, ..<_>::default() };
     if let Some(name) = &args.service {
         scope.service_id = resolve::service(client, name).await?.id;
     }
@@ -121,10 +118,7 @@ async fn read(client: &Client, scope: &GetUsageRequest, order: Order) -> Result<
 fn text(Figures { overview, usage }: &Figures) -> String {
     let percent = |part: u64, all: u64| format!("{:.1}%", 100.0 * part as f64 / all.max(1) as f64);
     let figures = |id: &String, nano_cpus| match usage.get(id) {
-        Some(used) => [
-            percent(used.nano_cpus, nano_cpus),
-            human::bytes(used.memory_bytes),
-        ],
+        Some(used) => [percent(used.nano_cpus, nano_cpus), human::bytes(used.memory_bytes)],
         None => ["-".to_owned(), "-".to_owned()],
     };
     let node = |node: &NodeSummary| {

@@ -147,42 +147,30 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::DockerContext { .. } if std::io::stdout().is_terminal() => Err(CliError::Usage(
             "the archive holds a private key; redirect the output to a file".to_owned(),
         )),
-        Command::DockerContext {
-            endpoint,
-            issue: args,
-        } => {
+        Command::DockerContext { endpoint, issue: args } => {
             let name = args.name.clone();
             let issued = issue(client, args, true).await?;
             Ok(write_context(&name, &endpoint, &issued)?)
         }
         Command::Link { name: user } => {
             let attempt = format!("create a link for user {user}");
-            let request = pb::IssueCredentialRequest {
-                user,
-                link: true,
-                ..<_>::default()
-            };
+            let request = pb::IssueCredentialRequest { user, link: true, ..<_>::default() };
             let issued = call(&attempt, users.issue(request)).await?;
             out::note("the link works once, within 15 minutes");
             out::print(&issued.link)
         }
         Command::Revoke { name: user, id } => {
-            let request = pb::RevokeCredentialRequest {
-                user,
-                id: id.clone(),
-            };
+            let request = pb::RevokeCredentialRequest { user, id: id.clone() };
             call("revoke the credential", users.revoke(request)).await?;
             out::print(&id)
         }
         Command::Whoami => {
             let user = call("look up the user", users.who_am_i(pb::WhoAmIRequest {})).await?;
-            out::print(
-                &match (user.name.as_str(), user.stacks.join(", ").as_str()) {
-                    ("", _) => "control socket (admin)".to_owned(),
-                    (name, "") => format!("{name} ({})", user.role),
-                    (name, stacks) => format!("{name} ({} of {stacks})", user.role),
-                },
-            )
+            out::print(&match (user.name.as_str(), user.stacks.join(", ").as_str()) {
+                ("", _) => "control socket (admin)".to_owned(),
+                (name, "") => format!("{name} ({})", user.role),
+                (name, stacks) => format!("{name} ({} of {stacks})", user.role),
+            })
         }
     }
 }
@@ -211,10 +199,7 @@ async fn issue(
     };
     let issued = call(&attempt, client.users().issue(request)).await?;
     if let Some(summary) = &issued.summary {
-        out::note(&format!(
-            "created {}; it cannot be shown again",
-            describe(summary)
-        ));
+        out::note(&format!("created {}; it cannot be shown again", describe(summary)));
     }
     Ok(issued)
 }
@@ -245,9 +230,7 @@ fn write_context(name: &str, endpoint: &str, issued: &pb::IssuedCredential) -> s
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let wanted = filters.get("name");
-    let mut users = call("list users", client.users().list(pb::ListUsersRequest {}))
-        .await?
-        .users;
+    let mut users = call("list users", client.users().list(pb::ListUsersRequest {})).await?.users;
     users.retain(|user| {
         wanted.is_empty() || wanted.iter().any(|w| user.name.starts_with(w.as_str()))
     });
@@ -290,10 +273,7 @@ async fn require_quotas(client: &Client, attempt: &str) -> Result<()> {
 
 /// Returns a line for each limit of a quota, with what is used of it.
 fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
-    let (quota, used) = (
-        grants.quota.unwrap_or_default(),
-        grants.used.unwrap_or_default(),
-    );
+    let (quota, used) = (grants.quota.unwrap_or_default(), grants.used.unwrap_or_default());
     let line = |name: &str, used: u64, limit: u64, show: fn(u64) -> String| {
         (limit > 0).then(|| format!("quota {name} {} ({} used)", show(limit), show(used)))
     };
@@ -301,12 +281,7 @@ fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
     let lines = [
         line("tasks", used.tasks, quota.tasks, |count| count.to_string()),
         line("cpus", used.nano_cpus, quota.nano_cpus, cores),
-        line(
-            "memory",
-            used.memory_bytes,
-            quota.memory_bytes,
-            out::human::bytes,
-        ),
+        line("memory", used.memory_bytes, quota.memory_bytes, out::human::bytes),
     ];
     lines.into_iter().flatten().collect()
 }

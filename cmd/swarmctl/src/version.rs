@@ -33,10 +33,7 @@ pub(crate) async fn run(client: Result<Client>, args: &VersionArgs) -> Result<()
         Some(format) => out::print(&Template::parse(&unescape(format))?.render(&value)?),
         None => {
             let server = server.unwrap_or_else(|why| why.to_string());
-            out::print(&format!(
-                "Client: {}\nServer: {server}",
-                env!("CARGO_PKG_VERSION")
-            ))
+            out::print(&format!("Client: {}\nServer: {server}", env!("CARGO_PKG_VERSION")))
         }
     }
 }

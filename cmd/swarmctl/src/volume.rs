@@ -112,16 +112,10 @@ pub(crate) async fn list(
 }
 
 async fn find(client: &Client, name: &str) -> Result<LocalVolume> {
-    let request = ListLocalVolumesRequest {
-        name: name.to_owned(),
-        problems_only: false,
-    };
+    let request = ListLocalVolumesRequest { name: name.to_owned(), problems_only: false };
     let mut found = list(client, request).await?.into_iter();
     let found = found.find(|volume| volume.name == name);
-    found.ok_or_else(|| CliError::NoSuch {
-        kind: "volume",
-        wanted: name.to_owned(),
-    })
+    found.ok_or_else(|| CliError::NoSuch { kind: "volume", wanted: name.to_owned() })
 }
 
 async fn pin(client: &Client, args: PinArgs) -> Result<()> {

@@ -182,24 +182,14 @@ pub(crate) struct NodeArgs {
     #[arg(value_parser = label, value_delimiter = ',')]
     pub label_list: Vec<(String, String)>,
     /// Initial availability of the node
-    #[arg(
-        long,
-        value_enum,
-        default_value = "active",
-        env = "SWARMD_AVAILABILITY"
-    )]
+    #[arg(long, value_enum, default_value = "active", env = "SWARMD_AVAILABILITY")]
     pub availability: AvailabilityArg,
     /// Serve Prometheus metrics on this address
     #[arg(long, value_name = "IP:PORT", env = "SWARMD_METRICS_ADDR")]
     pub metrics_addr: Option<SocketAddr>,
     /// How long the cluster keeps this node's running tasks after the daemon stops gracefully; 0
     /// reschedules them as after a crash
-    #[arg(
-        long,
-        default_value = "300",
-        value_name = "SECONDS",
-        env = "SWARMD_MAX_ABSENCE"
-    )]
+    #[arg(long, default_value = "300", value_name = "SECONDS", env = "SWARMD_MAX_ABSENCE")]
     pub max_absence: u32,
 }
 
@@ -225,11 +215,7 @@ pub(crate) struct InitArgs {
     #[arg(value_parser = pool, value_delimiter = ',')]
     pub default_addr_pool: Vec<Subnet>,
     /// Prefix length of the subnets taken from the pool [default: 24]
-    #[arg(
-        long,
-        env = "SWARMD_DEFAULT_ADDR_POOL_MASK_LENGTH",
-        value_name = "BITS"
-    )]
+    #[arg(long, env = "SWARMD_DEFAULT_ADDR_POOL_MASK_LENGTH", value_name = "BITS")]
     #[arg(value_parser = clap::value_parser!(u8).range(8..=29))]
     pub default_addr_pool_mask_length: Option<u8>,
     /// UDP port for the traffic between tasks; WireGuard uses the next one [default: 4789]
@@ -261,17 +247,11 @@ impl InitArgs {
                 "--default-addr-pool {small} has no room for a subnet of /{subnet_size}; give a \
                  larger range or a longer --default-addr-pool-mask-length\n"
             );
-            return Err(clap::Error::raw(
-                clap::error::ErrorKind::ValueValidation,
-                text,
-            ));
+            return Err(clap::Error::raw(clap::error::ErrorKind::ValueValidation, text));
         }
         let is_asked = size.is_some() || !ranges.is_empty();
         let ranges = ranges.iter().map(Subnet::to_string).collect();
-        Ok(is_asked.then_some(node::AddressPool {
-            ranges,
-            subnet_size,
-        }))
+        Ok(is_asked.then_some(node::AddressPool { ranges, subnet_size }))
     }
 }
 
@@ -466,9 +446,7 @@ fn pool(text: &str) -> Result<Subnet, String> {
 
 /// Splits a comma-separated list. An empty string is an empty list.
 fn items(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 fn permissions(text: &str) -> Result<BTreeSet<Permission>, String> {

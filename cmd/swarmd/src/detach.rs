@@ -108,9 +108,7 @@ pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::
 
 /// Reopens the background child's log file after log rotation.
 pub(crate) fn reopen_log(state_dir: &Path) -> std::io::Result<()> {
-    Ok(nix::unistd::dup2_stderr(open_log(
-        &state_dir.join(LOG_FILE),
-    )?)?)
+    Ok(nix::unistd::dup2_stderr(open_log(&state_dir.join(LOG_FILE))?)?)
 }
 
 /// Returns the child's final error and its hints, from the log after offset `begin`.
@@ -123,11 +121,5 @@ fn reason(path: &Path, begin: u64) -> Option<String> {
     let output = output.or_else(|| text.lines().next_back())?;
     let after = text.rsplit_once(output)?.1.lines().skip(1);
     let hints = after.take_while(|line| line.starts_with("hint: "));
-    Some(
-        [output]
-            .into_iter()
-            .chain(hints)
-            .collect::<Vec<_>>()
-            .join("\n"),
-    )
+    Some([output].into_iter().chain(hints).collect::<Vec<_>>().join("\n"))
 }

@@ -56,9 +56,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
     let host = host.or_else(|| before.as_ref()?.docker_host.clone());
     let host = host.as_deref();
     let remembered = || before.as_ref().is_some_and(|b| b.always_pulls);
-    let always_pulls = args
-        .pull
-        .map_or_else(remembered, |pull| pull == Pull::Always);
+    let always_pulls = args.pull.map_or_else(remembered, |pull| pull == Pull::Always);
     let registry_config = registry_config(args, before.as_ref())?;
     let docker = || {
         let mut config = docker(host, always_pulls)?;
@@ -107,11 +105,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
         always_pulls,
         registry_config,
     };
-    Ok(SelectedExecutor {
-        executor,
-        plane,
-        runner,
-    })
+    Ok(SelectedExecutor { executor, plane, runner })
 }
 
 /// Returns the file with the node's registry credentials. A newly given file must be readable.
@@ -124,9 +118,7 @@ fn registry_config(
         Some("") => Ok(None),
         Some(file) => {
             let readable = std::fs::read(file).and_then(|_| std::path::absolute(file));
-            Ok(Some(readable.with_context(|| {
-                format!("cannot read --registry-config {file}")
-            })?))
+            Ok(Some(readable.with_context(|| format!("cannot read --registry-config {file}"))?))
         }
     }
 }
@@ -143,13 +135,10 @@ fn is_installed(address: &EngineAddress) -> bool {
 /// executor.
 fn saved_executor(state_dir: &Path) -> Option<ExecutorSettings> {
     SavedState::executor_settings(state_dir).or_else(|| {
-        std::fs::read_dir(processes_dir(state_dir))
-            .ok()?
-            .next()
-            .map(|_| ExecutorSettings {
-                executor: ExecutorKind::Process.name().to_owned(),
-                ..ExecutorSettings::default()
-            })
+        std::fs::read_dir(processes_dir(state_dir)).ok()?.next().map(|_| ExecutorSettings {
+            executor: ExecutorKind::Process.name().to_owned(),
+            ..ExecutorSettings::default()
+        })
     })
 }
 
@@ -162,11 +151,7 @@ fn kind(args: &NodeArgs, before: Option<&ExecutorSettings>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
     match args.executor {
         ExecutorKind::Auto => {
-            let known = [
-                ExecutorKind::Docker,
-                ExecutorKind::Process,
-                ExecutorKind::Sim,
-            ];
+            let known = [ExecutorKind::Docker, ExecutorKind::Process, ExecutorKind::Sim];
             known.into_iter().find(same).unwrap_or(ExecutorKind::Auto)
         }
         asked => asked,
@@ -181,10 +166,7 @@ pub(crate) async fn of_stopped(
     let before = saved_executor(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
-        "docker" => Arc::new(LazyDockerExecutor::new(
-            docker(host, false)?,
-            Arc::default(),
-        )),
+        "docker" => Arc::new(LazyDockerExecutor::new(docker(host, false)?, Arc::default())),
         "sim" => Arc::new(SimExecutor::new(SimConfig::default())),
         _ => Arc::new(process(state_dir)?),
     })
@@ -196,9 +178,8 @@ pub(crate) fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<D
         config.pull = PullPolicy::Always;
     }
     if let Some(host) = host {
-        config.address = host
-            .parse::<EngineAddress>()
-            .with_context(|| format!("--docker-host {host:?}"))?;
+        config.address =
+            host.parse::<EngineAddress>().with_context(|| format!("--docker-host {host:?}"))?;
     }
     Ok(config)
 }
@@ -216,19 +197,14 @@ fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
     let dir = processes_dir(state_dir);
     let shown = dir.display().to_string();
     let mut config = ProcessConfig::new(dir);
-    config
-        .shim
-        .extend(open_files::inherited().map(|limit| limit.to_string()));
+    config.shim.extend(open_files::inherited().map(|limit| limit.to_string()));
     ProcessExecutor::open(config).with_context(|| {
         format!("cannot use {shown} (run swarmd as root, or give another --state-dir)")
     })
 }
 
 fn sim(args: &NodeArgs) -> SimExecutor {
-    let mut config = SimConfig {
-        offer: Some(offer(args)),
-        ..SimConfig::default()
-    };
+    let mut config = SimConfig { offer: Some(offer(args)), ..SimConfig::default() };
     if let Some(hostname) = &args.hostname {
         config.hostname.clone_from(hostname);
     }

@@ -32,9 +32,7 @@ type Predicate = fn(&NodeError) -> bool;
 const FINAL: [(u8, Predicate); 3] = {
     use NodeError as E;
     [
-        (USAGE, |e| {
-            matches!(e, E::NoManager | E::Locked { .. } | E::WrongKey(_))
-        }),
+        (USAGE, |e| matches!(e, E::NoManager | E::Locked { .. } | E::WrongKey(_))),
         (REMOVED, |e| matches!(e, E::Removed { .. })),
         (STATE_LOST, |e| {
             matches!(
@@ -54,9 +52,7 @@ const FINAL: [(u8, Predicate); 3] = {
 
 /// Returns the exit code for an error.
 pub(crate) fn of(error: &anyhow::Error) -> ExitCode {
-    let found = FINAL
-        .iter()
-        .find(|(_, covers)| error.downcast_ref().is_some_and(covers));
+    let found = FINAL.iter().find(|(_, covers)| error.downcast_ref().is_some_and(covers));
     found.map_or(FAILED, |(code, _)| ExitCode::from(*code))
 }
 

@@ -29,10 +29,7 @@ pub(crate) fn take(args: &JoinArgs) -> anyhow::Result<String> {
         _ => first_line(std::io::stdin())
             .context("cannot read the join token from standard input")?,
     };
-    ensure!(
-        token.len() < TOKEN_BYTES_MAX.into(),
-        "cannot join: this is too long for a join token"
-    );
+    ensure!(token.len() < TOKEN_BYTES_MAX.into(), "cannot join: this is too long for a join token");
     hide(Some(&token), visible.is_some())?;
     Ok(token)
 }
@@ -65,10 +62,7 @@ pub(crate) fn first_line(source: impl Read) -> std::io::Result<String> {
 /// Rebuilds the current command, with the token only on its standard input.
 pub(crate) fn this_command(token: Option<&str>) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
-    command
-        .env_remove(TOKEN_ENV)
-        .env_remove(TOKEN_FILE_ENV)
-        .stdin(Stdio::null());
+    command.env_remove(TOKEN_ENV).env_remove(TOKEN_FILE_ENV).stdin(Stdio::null());
     let mut args = std::env::args_os();
     command.arg0(args.next().unwrap_or_default());
     // The subcommand.

@@ -25,9 +25,7 @@ pub(crate) fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
         _ => b"<7>",
     };
     let lines = text.split_inclusive(|byte| *byte == b'\n');
-    lines
-        .flat_map(|line| [&prefix[..], line].concat())
-        .collect()
+    lines.flat_map(|line| [&prefix[..], line].concat()).collect()
 }
 
 /// The log, with a priority on each line if it goes to the journal.
@@ -53,10 +51,7 @@ impl MakeWriter<'_> for Prioritized {
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
-        Self {
-            log: self.log.clone(),
-            level: self.level.map(|_| *event.level()),
-        }
+        Self { log: self.log.clone(), level: self.level.map(|_| *event.level()) }
     }
 }
 

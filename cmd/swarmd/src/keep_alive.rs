@@ -56,10 +56,7 @@ pub(crate) struct KeepAliveConfig {
 
 impl KeepAliveConfig {
     pub(crate) fn of(args: &NodeArgs) -> Self {
-        Self {
-            state_dir: args.state_dir.clone(),
-            seconds: args.max_absence,
-        }
+        Self { state_dir: args.state_dir.clone(), seconds: args.max_absence }
     }
 
     /// Starts the keep-alive process for a stopping node, or logs why there is none. If the machine
@@ -154,9 +151,7 @@ pub(crate) fn main(args: &KeepAliveArgs) -> anyhow::Result<ExitCode> {
     nix::unistd::setsid().context("cannot leave the daemon's session")?;
     let _only_a_name = nix::sys::prctl::set_name(c"swarmd-stand-in");
     let handover = Handover::read(io::stdin().lock()).context("cannot read the handover")?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run(args, handover))?;
     runtime.shutdown_background();
     Ok(exit::DONE)
@@ -166,14 +161,8 @@ async fn run(args: &KeepAliveArgs, handover: Handover) -> anyhow::Result<()> {
     let dir = &args.state_dir;
     let seen = |task: &node::TaskProcess| Some((ProcessRef::of(task.pid).ok()?, task.is_job));
     let tasks: Vec<_> = handover.processes.iter().filter_map(seen).collect();
-    ensure!(
-        !tasks.is_empty(),
-        "their processes cannot be seen from here"
-    );
-    let has_lost_one = handover
-        .processes
-        .iter()
-        .any(|task| !task.is_job && seen(task).is_none());
+    ensure!(!tasks.is_empty(), "their processes cannot be seen from here");
+    let has_lost_one = handover.processes.iter().any(|task| !task.is_job && seen(task).is_none());
     let stopping = StateDir::holder(dir)?;
     let mut keep_alive = KeepAlive::start(handover).await.map_err(|e| anyhow!(e))?;
     let own = std::process::id().to_string();

@@ -35,21 +35,18 @@ impl LogWriter {
         let (lines, queue) = sync_channel::<(Vec<u8>, SyncSender<()>)>(BACKLOG_LINES);
         let backlog = Arc::new(Backlog::default());
         let shared = backlog.clone();
-        std::thread::Builder::new()
-            .name("log".into())
-            .spawn(move || {
-                for (line, written) in queue {
-                    let line = String::from_utf8_lossy(&line);
-                    // A full disk must not stop the node.
-                    let _lost = out.write_all(types::text::escape_log(&line).as_bytes());
-                    if let dropped @ 1.. = shared.dropped.swap(0, Relaxed) {
-                        let _lost =
-                            writeln!(out, r#"{{"level":"WARN","lines_dropped":{dropped}}}"#);
-                    }
-                    shared.is_stuck.store(false, Relaxed);
-                    let _gave_up = written.send(());
+        std::thread::Builder::new().name("log".into()).spawn(move || {
+            for (line, written) in queue {
+                let line = String::from_utf8_lossy(&line);
+                // A full disk must not stop the node.
+                let _lost = out.write_all(types::text::escape_log(&line).as_bytes());
+                if let dropped @ 1.. = shared.dropped.swap(0, Relaxed) {
+                    let _lost = writeln!(out, r#"{{"level":"WARN","lines_dropped":{dropped}}}"#);
                 }
-            })?;
+                shared.is_stuck.store(false, Relaxed);
+                let _gave_up = written.send(());
+            }
+        })?;
         Ok(Self { lines, backlog })
     }
 }

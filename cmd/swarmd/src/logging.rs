@@ -33,10 +33,7 @@ impl AuditFile {
     fn open(path: &Path) -> anyhow::Result<&'static Self> {
         let file = open_log(path)
             .with_context(|| format!("--audit-log: cannot write {}", path.display()))?;
-        Ok(AUDIT_FILE.get_or_init(|| Self {
-            path: path.to_owned(),
-            file: Mutex::new(file),
-        }))
+        Ok(AUDIT_FILE.get_or_init(|| Self { path: path.to_owned(), file: Mutex::new(file) }))
     }
 
     fn file(&self) -> MutexGuard<'_, File> {
@@ -68,18 +65,12 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
         Some(path) => ("off", Some(AuditFile::open(path)?)),
     };
     let level = &common.log_level;
-    let filter = EnvFilter::try_new(format!(
-        "{},{AUDIT_TARGET}={audit_level}",
-        filter::directives(level)
-    ))
-    .with_context(|| format!("--log-level {level:?}: expected a level such as `info`"))?;
+    let filter =
+        EnvFilter::try_new(format!("{},{AUDIT_TARGET}={audit_level}", filter::directives(level)))
+            .with_context(|| format!("--log-level {level:?}: expected a level such as `info`"))?;
     // The layer would report a write error on standard error, and panic if that failed too. A full
     // disk must not stop the node.
-    let layer = || {
-        tracing_subscriber::fmt::layer()
-            .log_internal_errors(false)
-            .with_target(false)
-    };
+    let layer = || tracing_subscriber::fmt::layer().log_internal_errors(false).with_target(false);
     let stderr = LogWriter::start(io::stderr()).context("cannot start logging")?;
     let is_journal = journal::is_stderr();
     let ordinary = layer().with_writer(Prioritized::new(stderr, is_journal));
@@ -95,10 +86,7 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
         let lines = layer().json().flatten_event(true).with_writer(move || file);
         layers.push(lines.with_filter(only).boxed());
     }
-    tracing_subscriber::registry()
-        .with(layers)
-        .try_init()
-        .context("cannot start logging")
+    tracing_subscriber::registry().with(layers).try_init().context("cannot start logging")
 }
 
 /// Opens the audit log again after it was rotated.
@@ -112,11 +100,7 @@ pub(crate) fn reopen_audit_log() -> io::Result<()> {
 /// Opens a log that only its owner can read, even if an earlier release created it.
 pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     let mut options = File::options();
-    let log = options
-        .create(true)
-        .append(true)
-        .mode(LOG_MODE)
-        .open(path)?;
+    let log = options.create(true).append(true).mode(LOG_MODE).open(path)?;
     // A device such as /dev/null must keep its mode.
     if log.metadata()?.is_file() {
         log.set_permissions(Permissions::from_mode(LOG_MODE))?;

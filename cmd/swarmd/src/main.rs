@@ -97,10 +97,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             init_or_join(args.common, args.node, start_options, args.no_systemd)
         }
         Command::Join(args) => {
-            let start = node::Start::Join {
-                token: join_token::take(&args)?,
-                addr: args.addr,
-            };
+            let start = node::Start::Join { token: join_token::take(&args)?, addr: args.addr };
             init_or_join(args.common, args.node, start.into(), args.no_systemd)
         }
         Command::Run(args) => {

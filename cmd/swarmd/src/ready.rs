@@ -36,14 +36,8 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
                 "advertising {addr}; this machine also has {others}, which --advertise-addr selects"
             )?;
         }
-        writeln!(
-            out,
-            "to add a worker:  swarmd join --token {worker} --detach {addr}"
-        )?;
-        writeln!(
-            out,
-            "to add a manager: swarmd join --token {manager} --detach {addr}"
-        )?;
+        writeln!(out, "to add a worker:  swarmd join --token {worker} --detach {addr}")?;
+        writeln!(out, "to add a manager: swarmd join --token {manager} --detach {addr}")?;
     }
     if let Some(key) = &ready.unlock_key {
         let key = key.expose_text();
@@ -52,18 +46,9 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
             "to unlock a manager after a restart, `swarmctl cluster unlock` needs {key}"
         )?;
     }
-    let Ready {
-        node_id,
-        cluster_id,
-        role,
-        ..
-    } = ready;
+    let Ready { node_id, cluster_id, role, .. } = ready;
     let role = role.name();
-    writeln!(
-        out,
-        "{} id={node_id} role={role} cluster={cluster_id} addr={addr}",
-        detach::READY
-    )?;
+    writeln!(out, "{} id={node_id} role={role} cluster={cluster_id} addr={addr}", detach::READY)?;
     out.flush()
 }
 
@@ -71,10 +56,7 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
 fn write_summary(out: &mut impl Write, done: &node::Restored) -> std::io::Result<()> {
     writeln!(out, "Restored the backup taken at {}.", done.taken_at)?;
     if done.is_drill {
-        return writeln!(
-            out,
-            "This drill is a separate cluster, and its node is drained."
-        );
+        return writeln!(out, "This drill is a separate cluster, and its node is drained.");
     }
     writeln!(out, "{UNDONE}")?;
     if let Some(node) = done.kept_node {

@@ -30,12 +30,7 @@ pub(crate) struct Reporter {
 
 impl Reporter {
     pub(crate) fn new(state_dir: PathBuf, executor: String) -> Self {
-        Self {
-            state_dir,
-            executor,
-            last: None,
-            writing: None,
-        }
+        Self { state_dir, executor, last: None, writing: None }
     }
 
     /// Returns the state directory.
@@ -65,9 +60,7 @@ impl Reporter {
             last_line(std::process::id()),
         );
         let path = self.state_dir.join(STATUS_FILE);
-        self.writing = Some(tokio::task::spawn_blocking(move || {
-            drop(write(&path, &page))
-        }));
+        self.writing = Some(tokio::task::spawn_blocking(move || drop(write(&path, &page))));
     }
 
     /// Waits until `swarmd status` shows what was reported.

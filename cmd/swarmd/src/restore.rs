@@ -16,27 +16,14 @@ after that, `swarmd run` on the other survivors lets them in again.";
 
 /// Restores a backup and runs the node, or only describes the backup.
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
-    let RestoreArgs {
-        file,
-        dry_run,
-        drill,
-        force,
-        allow_second_cluster,
-        key,
-        common,
-        node,
-    } = args;
+    let RestoreArgs { file, dry_run, drill, force, allow_second_cluster, key, common, node } = args;
     if dry_run {
         let backup = node::StateBackup::read(&file, unlock::read(&key)?.as_ref())?;
         print_result(format!("{}\n", backup.describe()).as_bytes())?;
         return Ok(exit::DONE);
     }
     join_token::discard()?;
-    let options = node::RestoreOptions {
-        drill,
-        force,
-        allow_second_cluster,
-    };
+    let options = node::RestoreOptions { drill, force, allow_second_cluster };
     let start_options = StartOptions {
         unlock_key: unlock::read(&key)?,
         ..node::Start::Restore { file, options }.into()

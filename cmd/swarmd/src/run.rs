@@ -101,10 +101,7 @@ mod tests {
         else {
             panic!("another command");
         };
-        let start = Start::Join {
-            token,
-            addr: args.addr,
-        };
+        let start = Start::Join { token, addr: args.addr };
         let send_signal = async {
             // The signal handlers are installed before the node dials.
             let dialled = tokio::time::timeout(Duration::from_secs(30), silent.accept());

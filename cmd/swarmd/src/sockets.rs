@@ -21,10 +21,7 @@ pub(crate) fn default_socket(control_socket: &Path) -> PathBuf {
 pub(crate) fn sockets(args: &NodeArgs) -> Vec<Socket> {
     let mut all: Vec<_> = args.api.iter().filter_map(|arg| arg.0.clone()).collect();
     if has_default(args) {
-        all.push(Socket {
-            path: Some(default_socket(&args.control_socket)),
-            ..Socket::default()
-        });
+        all.push(Socket { path: Some(default_socket(&args.control_socket)), ..Socket::default() });
     }
     all
 }

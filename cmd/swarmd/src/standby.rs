@@ -58,14 +58,7 @@ pub(crate) async fn serve(
     args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
     args.docker_host.clone_from(&runner.docker_host);
     let api = engine_api::serve(&sockets(&args), &runner).await?;
-    let mut daemon = Daemon {
-        args,
-        api,
-        node: None,
-        lock,
-        locked: None,
-        key_store: None,
-    };
+    let mut daemon = Daemon { args, api, node: None, lock, locked: None, key_store: None };
     tokio::select! {
         ended = Box::pin(daemon.run(start_options)) => ended?,
         () = signals.recv() => {
@@ -173,25 +166,12 @@ impl Daemon {
         self.stop_node(None).await?;
         self.stop_waiting().await;
         match command {
-            Command::Init {
-                node,
-                force_new_cluster,
-                ..
-            } if force_new_cluster && was_member => {
-                let start_options = StartOptions {
-                    unlock_key: self.unlock_key(),
-                    ..resume_options(true)
-                };
+            Command::Init { node, force_new_cluster, .. } if force_new_cluster && was_member => {
+                let start_options =
+                    StartOptions { unlock_key: self.unlock_key(), ..resume_options(true) };
                 self.enter(&node, start_options).await
             }
-            Command::Init {
-                node,
-                address_pool,
-                subnet_size,
-                data_path_port,
-                autolock,
-                ..
-            } => {
+            Command::Init { node, address_pool, subnet_size, data_path_port, autolock, .. } => {
                 let start_options = StartOptions {
                     data_path_port,
                     address_pool: pool(&address_pool, subnet_size)?,
@@ -200,11 +180,9 @@ impl Daemon {
                 };
                 self.enter(&node, start_options).await
             }
-            Command::Join {
-                node,
-                token,
-                managers,
-            } => self.join(&node, token.trim(), &managers).await,
+            Command::Join { node, token, managers } => {
+                self.join(&node, token.trim(), &managers).await
+            }
             Command::Leave { force } => self.leave(force).await,
         }
     }
@@ -219,9 +197,7 @@ impl Daemon {
         let mut outcome = Err(wrong("name a manager".to_owned()).into());
         for manager in managers {
             let (token, addr) = (token.to_owned(), cli::host_port(manager).map_err(wrong)?);
-            outcome = self
-                .enter(options, Start::Join { token, addr }.into())
-                .await;
+            outcome = self.enter(options, Start::Join { token, addr }.into()).await;
             if self.node.is_some() {
                 break;
             }
@@ -238,9 +214,7 @@ impl Daemon {
         args.listen_addr = listen_addr(options)?.or(args.listen_addr);
         args.advertise_addr = options.advertise_addr.clone().or(args.advertise_addr);
         args.data_path_addr = options.data_path_addr.clone().or(args.data_path_addr);
-        let asked = options
-            .availability
-            .and_then(|a| ValueEnum::from_str(a.name(), false).ok());
+        let asked = options.availability.and_then(|a| ValueEnum::from_str(a.name(), false).ok());
         args.availability = asked.unwrap_or(args.availability);
         let (mut node, reporter) = self.start_node(args, start_options).await?;
         let outcome = match tokio::time::timeout(READY_TIMEOUT, node.ready(|_| {})).await {
@@ -279,12 +253,7 @@ impl Daemon {
         self.key_store = Some(node.key_store().clone());
         let (stop, stop_requested) = oneshot::channel();
         let stop_requested = async { stop_requested.await.unwrap_or_default() };
-        let task = tokio::spawn(lifecycle::monitor_until(
-            node,
-            reporter,
-            true,
-            stop_requested,
-        ));
+        let task = tokio::spawn(lifecycle::monitor_until(node, reporter, true, stop_requested));
         self.node = Some(RunningNode { stop, task });
     }
 
@@ -310,41 +279,25 @@ fn listen_addr(options: &NodeOptions) -> Result<Option<SocketAddr>, ApiError> {
 }
 
 fn resume_options(force_new_cluster: bool) -> StartOptions {
-    let start = Start::Run {
-        force_new_cluster,
-        allow_second_cluster: false,
-    };
+    let start = Start::Run { force_new_cluster, allow_second_cluster: false };
     start.into()
 }
 
 /// Validates a pool with the parser of `swarmd init`, whose flags match Docker's.
 fn pool(ranges: &[String], subnet_size: u32) -> Result<Option<AddressPool>, ApiError> {
-    let ranges = ranges
-        .iter()
-        .map(|range| format!("--default-addr-pool={range}"));
+    let ranges = ranges.iter().map(|range| format!("--default-addr-pool={range}"));
     let size = (subnet_size > 0).then(|| format!("--default-addr-pool-mask-length={subnet_size}"));
-    let line = ["swarmd", "init"]
-        .map(String::from)
-        .into_iter()
-        .chain(ranges)
-        .chain(size);
+    let line = ["swarmd", "init"].map(String::from).into_iter().chain(ranges).chain(size);
     let pool = Cli::try_parse_from(line).and_then(|cli| match cli.command {
         cli::Command::Init(args) => args.address_pool(),
         _ => Ok(None),
     });
     pool.map_err(|usage| {
         let text = usage.to_string();
-        ApiError::invalid(
-            text.lines()
-                .next()
-                .unwrap_or_default()
-                .trim_start_matches("error: "),
-        )
+        ApiError::invalid(text.lines().next().unwrap_or_default().trim_start_matches("error: "))
     })
 }
 
 fn api_error(error: anyhow::Error) -> ApiError {
-    error
-        .downcast()
-        .unwrap_or_else(|other| ApiError::unavailable(exit::format_error(&other)))
+    error.downcast().unwrap_or_else(|other| ApiError::unavailable(exit::format_error(&other)))
 }

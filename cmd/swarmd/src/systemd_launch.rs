@@ -64,9 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn has_cluster() -> bool {
     let markers = ["cluster", "certificates/swarm-node.crt"];
-    markers
-        .iter()
-        .any(|name| Path::new(STATE_DIR).join(name).exists())
+    markers.iter().any(|name| Path::new(STATE_DIR).join(name).exists())
 }
 
 /// Whether this process runs in the unit for a command that is waiting.
@@ -79,9 +77,7 @@ pub(crate) fn is_launched() -> bool {
 pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
     let is_supervised = shutdown::is_under_systemd() && !io::stdin().is_terminal();
     let is_enabled = || {
-        let asked = Command::new("systemctl")
-            .args(["is-enabled", "swarmd"])
-            .output();
+        let asked = Command::new("systemctl").args(["is-enabled", "swarmd"]).output();
         asked.is_ok_and(|answer| answer.stdout.trim_ascii() == b"enabled")
     };
     (detach || !is_supervised)
@@ -176,10 +172,7 @@ fn describe() {
     let mut stderr = io::stderr();
     let _ignored = writeln!(stderr, "the node runs as swarmd.service and starts at boot");
     let typed: Vec<_> = std::env::args_os().map(|word| name(&word)).collect();
-    for flag in UNSAVED_FLAGS
-        .iter()
-        .filter(|flag| typed.iter().any(|t| t == *flag))
-    {
+    for flag in UNSAVED_FLAGS.iter().filter(|flag| typed.iter().any(|t| t == *flag)) {
         let _ignored = writeln!(
             stderr,
             "warning: {flag} applies only until the daemon restarts\n\
@@ -261,9 +254,7 @@ pub(crate) fn failed(message: &str) -> Option<ExitCode> {
 }
 
 fn write_words<'a>(to: &mut impl Write, words: impl Iterator<Item = &'a OsStr>) -> io::Result<()> {
-    let bytes: Vec<u8> = words
-        .flat_map(|word| [word.as_bytes(), b"\0"].concat())
-        .collect();
+    let bytes: Vec<u8> = words.flat_map(|word| [word.as_bytes(), b"\0"].concat()).collect();
     let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
     to.write_all(&length.to_be_bytes())?;
     to.write_all(&bytes)
@@ -305,18 +296,10 @@ mod tests {
         let flags = |name| cli.find_subcommand(name).unwrap().get_arguments();
         let mut only: Vec<_> = flags("run")
             .filter(|flag| flags("init").all(|other| other.get_long() != flag.get_long()))
-            .map(|f| {
-                (
-                    format!("--{}", f.get_long().unwrap()),
-                    f.get_action().takes_values(),
-                )
-            })
+            .map(|f| (format!("--{}", f.get_long().unwrap()), f.get_action().takes_values()))
             .collect();
         only.sort();
-        assert_eq!(
-            only,
-            RUN_FLAGS.map(|(name, value)| (name.to_owned(), value))
-        );
+        assert_eq!(only, RUN_FLAGS.map(|(name, value)| (name.to_owned(), value)));
     }
 
     #[test]

@@ -18,10 +18,7 @@ pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
     };
     // A child in the background is given the key by its parent.
     let (line, from) = match path == Path::new(join_token::STDIN) || detach::is_child() {
-        true => (
-            join_token::first_line(std::io::stdin()),
-            "standard input".into(),
-        ),
+        true => (join_token::first_line(std::io::stdin()), "standard input".into()),
         false => {
             let line = std::fs::File::open(path).and_then(join_token::first_line);
             (line, path.to_string_lossy())

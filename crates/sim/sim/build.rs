@@ -15,26 +15,10 @@ const STAGE_PLANS: &str = "self.stages[self.turns - 1].plan(&self.head, now, ent
 
 /// Each bug's condition, an expression that occurs once in those modules, and its replacement.
 const MUTATIONS: [(&str, &str, &str); 9] = [
-    (
-        "LeadTooEarly.is_planted()",
-        "log.ready_term == Some(term)",
-        "true",
-    ),
-    (
-        "LeadOnce.is_planted()",
-        "self.phase != Phase::Following",
-        "self.epoch > 0",
-    ),
-    (
-        "SkipGuards.is_planted()",
-        "draft.add(step)",
-        "draft.add(Step::together(step.actions))",
-    ),
-    (
-        "SleepThroughNews.is_planted()",
-        "self.head.version() == self.began",
-        "true",
-    ),
+    ("LeadTooEarly.is_planted()", "log.ready_term == Some(term)", "true"),
+    ("LeadOnce.is_planted()", "self.phase != Phase::Following", "self.epoch > 0"),
+    ("SkipGuards.is_planted()", "draft.add(step)", "draft.add(Step::together(step.actions))"),
+    ("SleepThroughNews.is_planted()", "self.head.version() == self.began", "true"),
     (
         "PollAtRest.is_planted()",
         "plan.wake_at",

@@ -92,29 +92,17 @@ impl BugLayer {
     /// Returns the outer layer, which sees all calls that arrive at this manager.
     pub(crate) fn outside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
-            matches!(
-                bug,
-                Bug::StaleRead | Bug::RepeatWrites | Bug::UnknownIsRefused
-            )
+            matches!(bug, Bug::StaleRead | Bug::RepeatWrites | Bug::UnknownIsRefused)
         });
-        Self {
-            bug,
-            ..self.clone()
-        }
+        Self { bug, ..self.clone() }
     }
 
     /// Returns the inner layer, which sees only the calls that this manager handles itself.
     pub(crate) fn inside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
-            matches!(
-                bug,
-                Bug::EmptyReconnect | Bug::SwallowReports | Bug::BelieveCopy
-            )
+            matches!(bug, Bug::EmptyReconnect | Bug::SwallowReports | Bug::BelieveCopy)
         });
-        Self {
-            bug,
-            ..self.clone()
-        }
+        Self { bug, ..self.clone() }
     }
 
     fn count(&self) -> usize {
@@ -164,9 +152,7 @@ where
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
                 let mut stale_api = self.layer.stale_api.clone();
                 // This call bypasses the authorization layer, which normally sets the caller.
-                Box::pin(transport::as_manager(async move {
-                    stale_api.call(request).await
-                }))
+                Box::pin(transport::as_manager(async move { stale_api.call(request).await }))
             }
             (Bug::BelieveCopy, "Identify") => {
                 Box::pin(async { Ok(Status::unimplemented("").into_http()) })
@@ -203,11 +189,8 @@ where
 /// Returns whether a response reports an unknown outcome.
 fn has_unknown_outcome(answer: &Response<Body>) -> bool {
     let status = Status::from_header_map(answer.headers());
-    status.is_some_and(|s| {
-        UNKNOWN_OUTCOME_PHRASES
-            .iter()
-            .any(|phrase| s.message().contains(phrase))
-    })
+    status
+        .is_some_and(|s| UNKNOWN_OUTCOME_PHRASES.iter().any(|phrase| s.message().contains(phrase)))
 }
 
 /// Returns an error that claims that the call had no effect.

@@ -75,9 +75,6 @@ async fn has_converged(testbed: &Testbed, workload: &Workload, via: usize) -> bo
     };
     let running = state.tasks().iter();
     let running = running.filter(|t| t.status.state == TaskState::Running);
-    let engines = testbed
-        .hosts
-        .iter()
-        .map(|h| h.executor.engine().running_count());
+    let engines = testbed.hosts.iter().map(|h| h.executor.engine().running_count());
     check_converged(&state).is_ok() && running.count() == engines.sum::<usize>()
 }

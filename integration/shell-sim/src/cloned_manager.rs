@@ -30,9 +30,7 @@ pub fn run_cloned_manager(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     let mut sim = simulation(seed);
     for (number, host) in testbed.hosts[..MANAGERS].iter().enumerate() {
         let testbed = testbed.clone();
-        sim.host(host.name.as_str(), move || {
-            nodes::manager(testbed.clone(), number)
-        });
+        sim.host(host.name.as_str(), move || nodes::manager(testbed.clone(), number));
     }
     step_until(&mut sim, FORMED)?;
     ensure!(testbed.addresses().len() == MANAGERS, "no cluster formed");
@@ -58,10 +56,7 @@ pub fn run_cloned_manager(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     let is_believed = testbed.addresses().contains(&copy.address());
     ensure!(!is_believed, "the copy has taken the original's address");
     let end = end.get().context("the copy runs on")?;
-    ensure!(
-        end.contains(&original.address()),
-        "the copy ended so: {end}"
-    );
+    ensure!(end.contains(&original.address()), "the copy ended so: {end}");
     Ok(())
 }
 

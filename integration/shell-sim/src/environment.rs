@@ -20,8 +20,5 @@ impl Threads for Tasks {
 /// The environment of a manager that starts now.
 pub(crate) fn simulated() -> Environment {
     let wall = MonotonicClock::at(clock::now());
-    Environment {
-        threads: Arc::new(Tasks),
-        wall: Arc::new(move || wall.now()),
-    }
+    Environment { threads: Arc::new(Tasks), wall: Arc::new(move || wall.now()) }
 }

@@ -81,11 +81,8 @@ impl Host {
             NodeRole::Worker => 'w',
         };
         let name = format!("{letter}{number}");
-        let config = SimConfig {
-            hostname: name.clone(),
-            seed: number as u64,
-            ..SimConfig::default()
-        };
+        let config =
+            SimConfig { hostname: name.clone(), seed: number as u64, ..SimConfig::default() };
         Self {
             name,
             role,
@@ -98,8 +95,7 @@ impl Host {
     /// Copies the credentials of another host, which must have joined.
     pub(crate) fn take_identity_of(&self, other: &Self) {
         if let Some(node_credentials) = other.node_credentials.get() {
-            self.node_credentials
-                .get_or_init(|| node_credentials.clone());
+            self.node_credentials.get_or_init(|| node_credentials.clone());
         }
     }
 
@@ -136,9 +132,7 @@ impl Testbed {
 
     /// Returns every raft member address that any manager has stored.
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The managers' hosts.
@@ -153,10 +147,7 @@ impl Testbed {
             Some(node_credentials) => node_credentials,
             None => self.enroll(&self.hosts[number]).await?,
         };
-        Ok(Credentials::simulated(
-            Arc::new(Simulated),
-            node_credentials.clone(),
-        )?)
+        Ok(Credentials::simulated(Arc::new(Simulated), node_credentials.clone())?)
     }
 
     async fn enroll<'a>(&self, host: &'a Host) -> anyhow::Result<&'a NodeCredentials> {
@@ -190,19 +181,12 @@ pub(crate) async fn manager(testbed: Arc<Testbed>, number: usize) -> HostResult 
     let closer = incoming.closer();
     let layer = BugLayer::new(testbed.bug, &manager);
     let gate = AuthorizationLayer::new(credentials, BugView::new(testbed.bug, &manager));
-    let server = server_builder()
-        .layer(layer.outside())
-        .layer(gate)
-        .layer(layer.inside());
+    let server = server_builder().layer(layer.outside()).layer(gate).layer(layer.inside());
     let routes = manager.routes();
     let tokens = publish_tokens(testbed.clone(), manager.store().clone());
     let leader = track_leader(testbed.clone(), number, manager.leader());
     let addresses = track_addresses(testbed.clone(), manager.quorum().clone());
-    let watchers = [
-        tokio::spawn(tokens),
-        tokio::spawn(leader),
-        tokio::spawn(addresses),
-    ];
+    let watchers = [tokio::spawn(tokens), tokio::spawn(leader), tokio::spawn(addresses)];
     tokio::select! {
         served = server.serve_with_incoming(routes, incoming) => {
             served?;
@@ -281,9 +265,7 @@ async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<ReplicatedStore>) {
 async fn track_addresses(testbed: Arc<Testbed>, quorum: Arc<dyn Quorum>) {
     loop {
         let members = quorum.members().into_iter();
-        testbed
-            .addresses()
-            .extend(members.map(|member| member.addr));
+        testbed.addresses().extend(members.map(|member| member.addr));
         tokio::time::sleep(RETRY_PERIOD).await;
     }
 }
@@ -325,10 +307,7 @@ impl Connect for SimulatedConnect {
 pub(crate) async fn worker(testbed: Arc<Testbed>, number: usize) -> HostResult {
     let host = &testbed.hosts[number];
     let credentials = testbed.credentials(number).await?;
-    let peer = |host: &Host| Peer {
-        node: None,
-        addr: host.address(),
-    };
+    let peer = |host: &Host| Peer { node: None, addr: host.address() };
     let agent = Agent::start(agent::Config {
         node: credentials.identity().node_id,
         executor: host.executor.clone(),

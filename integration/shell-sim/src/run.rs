@@ -71,13 +71,7 @@ pub struct RunSummary {
 
 impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            seed,
-            faults,
-            calls,
-            answered,
-            took,
-        } = self;
+        let Self { seed, faults, calls, answered, took } = self;
         let secs = took.as_secs();
         write!(
             f,
@@ -130,13 +124,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> anyhow::Result<RunSummary> {
     let findings = workload.history.findings();
     ensure!(findings.is_empty(), "{}", findings.join("\n\n"));
     let (calls, answered) = workload.history.counts();
-    Ok(RunSummary {
-        seed,
-        faults: run.faults,
-        calls,
-        answered,
-        took: result?,
-    })
+    Ok(RunSummary { seed, faults: run.faults, calls, answered, took: result? })
 }
 
 pub(crate) fn simulation<'a>(seed: u64) -> Sim<'a> {
@@ -158,27 +146,19 @@ impl Run<'_> {
         for (number, name) in names.iter().enumerate() {
             let testbed = self.testbed.clone();
             if number < MANAGERS {
-                self.sim.host(name.as_str(), move || {
-                    nodes::manager(testbed.clone(), number)
-                });
+                self.sim.host(name.as_str(), move || nodes::manager(testbed.clone(), number));
             } else {
-                self.sim.host(name.as_str(), move || {
-                    nodes::worker(testbed.clone(), number)
-                });
+                self.sim.host(name.as_str(), move || nodes::worker(testbed.clone(), number));
             }
         }
         self.hosts = names;
         for name in CLIENT_HOSTS {
-            let clients = [
-                (ObjectKind::Config, 5..=80),
-                (ObjectKind::Service, 300..=2_000),
-            ]
-            .map(|work| {
-                self.clients += 1;
-                Client::new((self.clients, self.rng.fork()), work, workload.clone())
-            });
-            self.sim
-                .client(name, clients::run_all(clients, CLIENTS_END));
+            let clients =
+                [(ObjectKind::Config, 5..=80), (ObjectKind::Service, 300..=2_000)].map(|work| {
+                    self.clients += 1;
+                    Client::new((self.clients, self.rng.fork()), work, workload.clone())
+                });
+            self.sim.client(name, clients::run_all(clients, CLIENTS_END));
             self.hosts.push(name.to_owned());
         }
         let last = clients::last(self.testbed.clone(), workload.clone(), CLIENTS_END);
@@ -217,10 +197,8 @@ impl Run<'_> {
             let fault = self.choose();
             self.apply(fault);
             self.faults += 1;
-            self.active_fault = Some((
-                fault,
-                now + Duration::from_millis(self.rng.between(500, 6_000)),
-            ));
+            self.active_fault =
+                Some((fault, now + Duration::from_millis(self.rng.between(500, 6_000))));
         }
         Ok(())
     }
@@ -276,9 +254,9 @@ impl Run<'_> {
                 let name = self.hosts[manager].clone();
                 self.sim.crash(name.as_str());
             }
-            Fault::Stop(manager) => self.testbed.hosts[manager]
-                .stops
-                .send_modify(|count| *count += 1),
+            Fault::Stop(manager) => {
+                self.testbed.hosts[manager].stops.send_modify(|count| *count += 1)
+            }
         }
     }
 

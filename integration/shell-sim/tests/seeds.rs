@@ -37,9 +37,7 @@ fn each<T: Send>(
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..AT_A_TIME).map(|_| scope.spawn(share)).collect();
         threads.into_iter().try_for_each(|thread| {
-            thread
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     })
 }
@@ -85,10 +83,7 @@ fn find(bug: Bug) -> anyhow::Result<()> {
             }
         }
     }
-    bail!(
-        "{bug:?} was not seen as {:?} in {SEEDS_OF_BUG} seeds",
-        symptom(bug)
-    )
+    bail!("{bug:?} was not seen as {:?} in {SEEDS_OF_BUG} seeds", symptom(bug))
 }
 
 #[test]

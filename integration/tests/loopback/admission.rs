@@ -14,14 +14,8 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Attempts a join that must fail, and returns the last line of the error.
 fn refused(cluster: &Cluster, node: usize, token: &str, addr: &str) -> anyhow::Result<String> {
     let start = Instant::now();
-    let stderr = cluster
-        .swarmd(node, &["join", "--token", token, addr])?
-        .refused(1)?;
-    anyhow::ensure!(
-        start.elapsed() < ANSWER_TIME_MAX,
-        "after {:?}: {stderr}",
-        start.elapsed()
-    );
+    let stderr = cluster.swarmd(node, &["join", "--token", token, addr])?.refused(1)?;
+    anyhow::ensure!(start.elapsed() < ANSWER_TIME_MAX, "after {:?}: {stderr}", start.elapsed());
     let last = stderr.lines().last().unwrap_or_default().to_owned();
     eprintln!("{last}");
     Ok(last)
@@ -49,11 +43,7 @@ fn wrong_tokens_are_refused_and_the_right_one_works_afterwards() -> anyhow::Resu
     cluster.ctl_ok(0, &["join-token", "--rotate", "-q", "worker"])?;
     let stderr = refused(&cluster, joiner, &token, &seed)?;
     assert!(stderr.contains("token"), "{stderr}");
-    assert_eq!(
-        cluster.list_nodes(0)?.len(),
-        1,
-        "a refused node was left behind"
-    );
+    assert_eq!(cluster.list_nodes(0)?.len(), 1, "a refused node was left behind");
 
     let token = cluster.token(0, Role::Worker)?;
     cluster.start(joiner, &["join", "--token", &token, &seed])?;
@@ -101,10 +91,7 @@ fn init_reports_a_port_in_use() -> anyhow::Result<()> {
     let endpoint = cluster.node(node).endpoint();
     let _taken = TcpListener::bind(&endpoint)?;
     let stderr = cluster.swarmd(node, &["init"])?.refused(1)?;
-    assert!(
-        stderr.contains(&endpoint) && stderr.contains("in use"),
-        "{stderr}"
-    );
+    assert!(stderr.contains(&endpoint) && stderr.contains("in use"), "{stderr}");
     Ok(())
 }
 
@@ -114,18 +101,13 @@ fn a_state_directory_serves_one_process_of_one_cluster() -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     let holder = cluster.pid(0)?.to_string();
     let stderr = cluster.swarmd(0, &["run"])?.refused(1)?;
-    assert!(
-        stderr.contains("in use") && stderr.contains(&holder),
-        "{stderr}"
-    );
+    assert!(stderr.contains("in use") && stderr.contains(&holder), "{stderr}");
 
     cluster.stop(1)?;
     let stderr = cluster.swarmd(1, &["init"])?.refused(1)?;
     assert!(stderr.contains("already belongs to cluster"), "{stderr}");
     let (token, seed) = (cluster.token(0, Role::Manager)?, cluster.node(0).endpoint());
-    let stderr = cluster
-        .swarmd(1, &["join", "--token", &token, &seed])?
-        .refused(1)?;
+    let stderr = cluster.swarmd(1, &["join", "--token", &token, &seed])?.refused(1)?;
     assert!(stderr.contains("already belongs to cluster"), "{stderr}");
     // The rejected commands have not damaged the node.
     cluster.resume(1)?;
@@ -148,10 +130,7 @@ fn a_directory_of_no_cluster_or_of_a_newer_release_is_not_started() -> anyhow::R
     let kept = std::fs::read(&version)?;
     std::fs::write(&version, "99\n")?;
     let stderr = cluster.swarmd(empty, &["run"])?.refused(1)?;
-    assert!(
-        stderr.contains("99") && stderr.contains("newer"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("99") && stderr.contains("newer"), "{stderr}");
     std::fs::write(&version, kept)?;
     cluster.resume(empty)
 }

@@ -46,10 +46,7 @@ fn commands_in(text: &str) -> Vec<Range<usize>> {
 /// Returns whether a word is a placeholder, such as `NODE` or `{name}`.
 fn is_placeholder(word: &str) -> bool {
     let is_name = word.starts_with('{') && !word.starts_with("{{");
-    is_name
-        || word
-            .chars()
-            .all(|c| c.is_ascii_uppercase() || ":=".contains(c))
+    is_name || word.chars().all(|c| c.is_ascii_uppercase() || ":=".contains(c))
 }
 
 /// Splits a line into words, honoring single quotes as a shell does.
@@ -71,10 +68,7 @@ pub(crate) struct Advice {
 
 /// Returns the commands in a message fragment, which must be quoted verbatim from the sources.
 pub(crate) fn advice(quote: &'static str) -> Advice {
-    Advice {
-        text: quote.to_owned(),
-        own_words: Vec::new(),
-    }
+    Advice { text: quote.to_owned(), own_words: Vec::new() }
 }
 
 impl Advice {
@@ -108,11 +102,7 @@ impl Advice {
         let commands = commands_in(&self.text).into_iter();
         let mut lines: Vec<_> = commands.map(|at| words(&self.text[at])).collect();
         let mut own = self.own_words.into_iter();
-        for open in lines
-            .iter_mut()
-            .flatten()
-            .filter(|word| is_placeholder(word))
-        {
+        for open in lines.iter_mut().flatten().filter(|word| is_placeholder(word)) {
             *open = own.next().with_context(|| format!("a word for {open}"))?;
         }
         lines.last_mut().context("no command")?.extend(own);

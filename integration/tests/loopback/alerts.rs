@@ -29,10 +29,8 @@ fn has_prometheus() -> Result<bool> {
 fn each_rule_fires_for_its_problem_and_not_before() -> Result<()> {
     if has_prometheus()? {
         let mut promtool = Command::new("promtool");
-        let tested = promtool
-            .args(["test", "rules", "alerts-test.yml"])
-            .current_dir(MONITORING)
-            .output()?;
+        let tested =
+            promtool.args(["test", "rules", "alerts-test.yml"]).current_dir(MONITORING).output()?;
         ensure!(tested.status.success(), "{tested:?}");
     }
     Ok(())
@@ -46,18 +44,13 @@ fn receive(listener: &TcpListener, statuses: &[u16], bodies: &mpsc::Sender<Value
             match line?.to_lowercase().as_str() {
                 "" => break,
                 line => {
-                    length = line
-                        .strip_prefix("content-length: ")
-                        .map_or(Ok(length), str::parse)?
+                    length = line.strip_prefix("content-length: ").map_or(Ok(length), str::parse)?
                 }
             }
         }
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
-        write!(
-            reader.get_mut(),
-            "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n"
-        )?;
+        write!(reader.get_mut(), "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n")?;
         bodies.send(serde_json::from_slice(&body)?)?;
     }
     Ok(())
@@ -81,29 +74,19 @@ fn a_webhook_is_retried_until_accepted_and_not_resent_after_a_restart() -> Resul
     break_a_service(&cluster)?;
     let (refused, accepted) = (bodies.recv_timeout(TIMEOUT)?, bodies.recv_timeout(TIMEOUT)?);
     assert_eq!(refused, accepted);
-    assert_eq!(
-        accepted["problems"][0]["key"],
-        "replicas-missing service web"
-    );
+    assert_eq!(accepted["problems"][0]["key"], "replicas-missing service web");
     cluster.wait("the delivery to be noted", TIMEOUT, |cluster| {
         let listed = cluster.ctl_ok(0, &["alert", "webhook", "ls"])?;
         assert!(!listed.contains("canary"), "{listed}");
         Ok((!listed.contains("answered")).then_some(()))
     })?;
-    assert!(
-        cluster
-            .ctl_ok(0, &["alert", "ls"])?
-            .contains("runs 0 of 1 tasks")
-    );
+    assert!(cluster.ctl_ok(0, &["alert", "ls"])?.contains("runs 0 of 1 tasks"));
 
     cluster.stop(0)?;
     cluster.resume(0)?;
     assert!(bodies.recv_timeout(Duration::from_secs(7)).is_err());
     cluster.ctl_ok(0, &["service", "rm", "web"])?;
-    assert_eq!(
-        bodies.recv_timeout(TIMEOUT)?["resolved"][0],
-        "replicas-missing service web"
-    );
+    assert_eq!(bodies.recv_timeout(TIMEOUT)?["resolved"][0], "replicas-missing service web");
     Ok(())
 }
 
@@ -163,18 +146,11 @@ fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Re
         ctl(&cluster, &format!("alert webhook test {name}"))
     };
     for (name, host, reason) in [
-        (
-            "a",
-            format!("127.0.0.1:{other_port}"),
-            "invalid peer certificate",
-        ),
+        ("a", format!("127.0.0.1:{other_port}"), "invalid peer certificate"),
         ("b", format!("localhost:{port}"), "not valid for name"),
     ] {
         let stderr = test(name, &host)?.refused(1)?;
-        assert!(
-            stderr.contains(reason) && !stderr.contains("canary"),
-            "{stderr}"
-        );
+        assert!(stderr.contains(reason) && !stderr.contains("canary"), "{stderr}");
     }
     test("chat", &format!("127.0.0.1:{port}"))?.ok()?;
     assert_has(requests.recv_timeout(TIMEOUT)?, "/hook?key=canary {");
@@ -201,10 +177,7 @@ fn prometheus_scrapes_a_manager_and_raises_the_shipped_alerts() -> Result<()> {
         return Ok(());
     }
     let (metrics, web) = (reserve_port()?, reserve_port()?);
-    let (metrics, web) = (
-        metrics.local_addr()?.to_string(),
-        web.local_addr()?.to_string(),
-    );
+    let (metrics, web) = (metrics.local_addr()?.to_string(), web.local_addr()?.to_string());
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form_with(1, 0, &["--metrics-addr", &metrics])?;
     let config = cluster.dir().join("prometheus.yml");
@@ -215,46 +188,28 @@ fn prometheus_scrapes_a_manager_and_raises_the_shipped_alerts() -> Result<()> {
     );
     std::fs::write(&config, text)?;
     let mut prometheus = Command::new("prometheus");
-    prometheus
-        .arg("--config.file")
-        .arg(config)
-        .args(["--web.listen-address", &web]);
-    prometheus
-        .arg("--storage.tsdb.path")
-        .arg(cluster.dir().join("series"));
+    prometheus.arg("--config.file").arg(config).args(["--web.listen-address", &web]);
+    prometheus.arg("--storage.tsdb.path").arg(cluster.dir().join("series"));
     let _running = ChildGuard(prometheus.stderr(Stdio::null()).spawn()?);
     break_a_service(&cluster)?;
     let line = "service create -d --name=crash --restart-delay=1s \
                 --container-label=sim.fail-start=no busybox";
     cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?;
     let curl = |args: &[&str]| -> Result<String> {
-        let answer = Command::new("curl")
-            .args(["-sf", "--noproxy", "*"])
-            .args(args)
-            .output()?;
+        let answer = Command::new("curl").args(["-sf", "--noproxy", "*"]).args(args).output()?;
         Ok(String::from_utf8(answer.stdout)?)
     };
     cluster.wait("the alerts", TIMEOUT, |_| {
         let alerts = curl(&[&format!("http://{web}/api/v1/alerts")])?;
-        let expected = [
-            "Service web runs no task",
-            "Tasks of service crash keep failing",
-        ];
-        Ok(expected
-            .iter()
-            .all(|text| alerts.contains(text))
-            .then_some(()))
+        let expected = ["Service web runs no task", "Tasks of service crash keep failing"];
+        Ok(expected.iter().all(|text| alerts.contains(text)).then_some(()))
     })?;
     let dashboard: Value =
         serde_json::from_slice(&std::fs::read(format!("{MONITORING}/dashboard.json"))?)?;
     let panels = dashboard["panels"].as_array().into_iter().flatten();
     for expression in panels.filter_map(|panel| panel["targets"][0]["expr"].as_str()) {
         let query = format!("query={}", expression.replace("$job", "swarmd"));
-        let answer = curl(&[
-            "--data-urlencode",
-            &query,
-            &format!("http://{web}/api/v1/query"),
-        ])?;
+        let answer = curl(&["--data-urlencode", &query, &format!("http://{web}/api/v1/query")])?;
         assert!(answer.contains("\"success\""), "{expression}: {answer}");
     }
     Ok(())

@@ -13,10 +13,7 @@ use tempfile::TempDir;
 
 use crate::commands::assert_has;
 
-const STEPS: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../crates/client/provision/src/steps.sh"
-);
+const STEPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/client/provision/src/steps.sh");
 
 /// Offers the packages `tool` and `restic`. The mock `dpkg` logs its calls to the file `calls`.
 const PREPARE: &str = r#"

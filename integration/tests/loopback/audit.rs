@@ -17,21 +17,10 @@ fn the_receiving_manager_audits_changes_and_rejections() -> anyhow::Result<()> {
     fs::remove_file(&path)?;
     signal(cluster.pid(manager)?, Signal::SIGHUP);
     cluster.wait("the audit log to be reopened", SOON, |cluster| {
-        Ok(cluster
-            .node(manager)
-            .logged()
-            .contains("SIGHUP")
-            .then_some(()))
+        Ok(cluster.node(manager).logged().contains("SIGHUP").then_some(()))
     })?;
 
-    let create = [
-        "service",
-        "create",
-        "-d",
-        "--name=web",
-        "--env=A=canary",
-        "busybox",
-    ];
+    let create = ["service", "create", "-d", "--name=web", "--env=A=canary", "busybox"];
     let id = cluster.ctl_ok(manager, &create)?.trim().to_owned();
     cluster.ctl(manager, &create)?.refused(1)?;
     cluster.ctl_ok(manager, &["service", "rm", "web"])?;
@@ -39,17 +28,12 @@ fn the_receiving_manager_audits_changes_and_rejections() -> anyhow::Result<()> {
     let mistyped = if token.pop() == Some('0') { '1' } else { '0' };
     token.push(mistyped);
     let (joiner, seed) = (cluster.add(&[]), cluster.node(manager).endpoint());
-    let stderr = cluster
-        .swarmd(joiner, &["join", "--token", &token, &seed])?
-        .refused(1)?;
+    let stderr = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?.refused(1)?;
     assert!(stderr.contains("mistyped"), "{stderr}");
 
     let text = fs::read_to_string(&path)?;
     assert!(!text.contains("canary") && !text.contains(&token), "{text}");
-    let lines = text
-        .lines()
-        .map(serde_json::from_str)
-        .collect::<Result<Vec<Value>, _>>()?;
+    let lines = text.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
     let entries: Vec<_> = lines
         .iter()
         .map(|line| {
@@ -61,19 +45,11 @@ fn the_receiving_manager_audits_changes_and_rejections() -> anyhow::Result<()> {
         [me, "Control/CreateService", "web", "Ok"],
         [me, "Control/CreateService", "web", "AlreadyExists"],
         [me, "Control/RemoveService", &id, "Ok"],
-        [
-            "anonymous",
-            "NodeCA/IssueNodeCertificate",
-            "",
-            "InvalidArgument",
-        ],
+        ["anonymous", "NodeCA/IssueNodeCertificate", "", "InvalidArgument"],
     ];
     assert_eq!(entries, expected);
     assert!(lines[3]["from"].to_string().contains("127."), "{text}");
     let other = cluster.node(0).logged();
-    assert!(
-        other.contains("RaftMembership/Join") && !other.contains("Control/"),
-        "{other}"
-    );
+    assert!(other.contains("RaftMembership/Join") && !other.contains("Control/"), "{other}");
     Ok(())
 }

@@ -57,9 +57,7 @@ fn workers_keep_their_tasks_after_a_restore_on_another_node() -> anyhow::Result<
     cluster.start(last, &["run", "--manager", &cluster.node(new).endpoint()])?;
     logged(&cluster, last, "node admit")?;
     let admit = advice("let it in with `swarmctl node admit {node_id}`");
-    admit
-        .printed_in(&cluster.node(last).logged())?
-        .run(&mut cluster, new)?;
+    admit.printed_in(&cluster.node(last).logged())?.run(&mut cluster, new)?;
     cluster.ready(last)?;
     sleepers(&cluster, new, "more", 1)?;
     cluster.stop(new)?;
@@ -75,18 +73,13 @@ fn a_drill_creates_a_separate_cluster_and_rejects_bad_files() -> anyhow::Result<
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let (file, drill) = (backup(&mut cluster, 0)?, cluster.add(&[]));
-    let shown = cluster
-        .swarmd(drill, &["restore", "--dry-run", &file])?
-        .ok()?;
+    let shown = cluster.swarmd(drill, &["restore", "--dry-run", &file])?.ok()?;
     ensure!(shown.contains("0 secrets, 1 configs"), "{shown}");
     ensure!(!cluster.node(drill).state_dir.exists());
 
     let (whole, bad) = (fs::read(&file)?, format!("{file}.bad"));
     refused(&mut cluster, drill, &bad, "No such file")?;
-    for (bytes, reason) in [
-        (&whole[..whole.len() / 2], "cut short"),
-        (&[], "is not a file of"),
-    ] {
+    for (bytes, reason) in [(&whole[..whole.len() / 2], "cut short"), (&[], "is not a file of")] {
         fs::write(&bad, bytes)?;
         refused(&mut cluster, drill, &bad, reason)?;
     }
@@ -101,9 +94,7 @@ fn a_drill_creates_a_separate_cluster_and_rejects_bad_files() -> anyhow::Result<
     cluster.stop(drill)?;
     refused(&mut cluster, drill, &file, "already belongs to cluster")?;
     let mut recover = Command::new(Binaries::built()?.swarmd());
-    recover
-        .args(["recover", "--state-dir"])
-        .arg(&cluster.node(drill).state_dir);
+    recover.args(["recover", "--state-dir"]).arg(&cluster.node(drill).state_dir);
     let shown = String::from_utf8(recover.output()?.stdout)?;
     ensure!(shown.contains("2 configs\nManagers:  n2 ("), "{shown}");
     cluster.resume(drill)

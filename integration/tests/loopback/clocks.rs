@@ -118,35 +118,23 @@ fn scheduling_survives_clock_steps_and_a_leader_change() -> anyhow::Result<()> {
 
     for (earlier, offset) in ["+5h", "-5h"].into_iter().enumerate() {
         cluster.set_clock_offset(first, offset)?;
-        cluster.wait(
-            "the node to say that its clock was turned",
-            SOON,
-            |cluster| {
-                let log = cluster.node(first).logged();
-                let reports = log.matches("the clock of this machine was turned");
-                Ok((reports.count() > earlier).then_some(()))
-            },
-        )?;
+        cluster.wait("the node to say that its clock was turned", SOON, |cluster| {
+            let log = cluster.node(first).logged();
+            let reports = log.matches("the clock of this machine was turned");
+            Ok((reports.count() > earlier).then_some(()))
+        })?;
         check_restarts(&cluster, first, "hasty")?;
         let nodes = cluster.list_nodes(first)?;
-        assert!(
-            nodes.iter().all(|n| n.status == "Ready"),
-            "{offset}: {nodes:?}"
-        );
+        assert!(nodes.iter().all(|n| n.status == "Ready"), "{offset}: {nodes:?}");
         assert_eq!(cluster.leader(first)?, first, "{offset}");
     }
     // The next leader's clock is correct, and hours away from the previous leader's.
     cluster.kill(first)?;
-    cluster.wait("another leader", SOON, |cluster| {
-        Ok((cluster.leader(1)? != first).then_some(()))
-    })?;
+    cluster
+        .wait("another leader", SOON, |cluster| Ok((cluster.leader(1)? != first).then_some(())))?;
     check_restarts(&cluster, 1, "hastier")?;
     let now = processes(&cluster, "steady");
-    assert!(
-        before
-            .iter()
-            .all(|task| task.node == "n1" || now.contains(task))
-    );
+    assert!(before.iter().all(|task| task.node == "n1" || now.contains(task)));
     Ok(())
 }
 
@@ -169,10 +157,7 @@ fn reports_a_clock_outside_the_certificate_validity() -> anyhow::Result<()> {
     let stderr = cluster.swarmd(1, &["run"])?.refused(1)?;
     let last = stderr.lines().last().unwrap_or_default();
     eprintln!("{last}");
-    assert!(
-        last.contains("is valid from") && last.contains("NTP"),
-        "{last}"
-    );
+    assert!(last.contains("is valid from") && last.contains("NTP"), "{last}");
     clock.set(&mut cluster, 1, "+0")?;
     cluster.resume(1)
 }
@@ -189,19 +174,11 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     (0..6).rev().try_for_each(|node| cluster.kill(node))?;
     (0..6).try_for_each(|node| clock.set(&mut cluster, node, "+100d"))?;
     // Start a worker before any manager, then two managers without a leader, then the third.
-    [early, 0, 1]
-        .into_iter()
-        .try_for_each(|node| cluster.start(node, &["run"]))?;
-    [0, 1]
-        .into_iter()
-        .try_for_each(|node| cluster.ready(node).map(drop))?;
+    [early, 0, 1].into_iter().try_for_each(|node| cluster.start(node, &["run"]))?;
+    [0, 1].into_iter().try_for_each(|node| cluster.ready(node).map(drop))?;
     cluster.resume(2)?;
     cluster.wait("the worker to be back", SOON * 5, |cluster| {
-        Ok(cluster
-            .node(early)
-            .stdout_text()
-            .contains("node ready")
-            .then_some(()))
+        Ok(cluster.node(early).stdout_text().contains("node ready").then_some(()))
     })?;
 
     cluster.ctl_ok(0, &["node", "rm", "--force", "n6"])?;
@@ -214,17 +191,9 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     longer.with(&["480h"]).run(&mut cluster, 0)?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;
     cluster.resume(late)?;
-    cluster.wait(
-        "it to change its key, as it was asked to",
-        SOON * 3,
-        |cluster| {
-            Ok(cluster
-                .node(late)
-                .logged()
-                .contains("certificate renewed")
-                .then_some(()))
-        },
-    )?;
+    cluster.wait("it to change its key, as it was asked to", SOON * 3, |cluster| {
+        Ok(cluster.node(late).logged().contains("certificate renewed").then_some(()))
+    })?;
 
     // Repeat for machines that were suspended. A node may renew before it logs the clock step.
     let renewals = |cluster: &Cluster, node| {
@@ -238,9 +207,7 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
         Ok((0..5).all(renewed).then_some(()))
     })?;
     cluster.wait("a write", SOON * 3, |cluster| {
-        cluster
-            .ctl_ok(0, &["cluster", "update", "--cert-grace=0"])
-            .map(Some)
+        cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=0"]).map(Some)
     })?;
     Ok(())
 }

@@ -35,9 +35,7 @@ secrets: {key: {content: word}}
 fn from_guide(text: &str) -> Result<&'static str> {
     let blocks = GUIDE.split("```sh\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
-    blocks
-        .find(|block| block.contains(text))
-        .context("no block")
+    blocks.find(|block| block.contains(text)).context("no block")
 }
 
 /// One manager without a port for users, on which an admin has deployed `shop`.
@@ -53,23 +51,14 @@ impl Office {
         cluster.form(1, 0)?;
         std::fs::write(cluster.dir().join("compose.yaml"), project)?;
         let reserved = reserve_port()?;
-        let office = Self {
-            cluster,
-            address: reserved.local_addr()?,
-            _reserved: reserved,
-        };
-        office
-            .admin("swarmctl compose -p shop up -d --wait-timeout 40")?
-            .ok()?;
+        let office = Self { cluster, address: reserved.local_addr()?, _reserved: reserved };
+        office.admin("swarmctl compose -p shop up -d --wait-timeout 40")?.ok()?;
         Ok(office)
     }
 
     fn sh(&self, variable: &str, script: &str) -> Result<Output> {
         let command = self.cluster.ctl_command(0, &[]);
-        let (program, dir) = (
-            command.get_program().display(),
-            self.cluster.dir().display(),
-        );
+        let (program, dir) = (command.get_program().display(), self.cluster.dir().display());
         self.cluster.docker(0).sh(&format!(
             "cd {dir}; export {variable}\nswarmctl() {{ {program} \"$@\"; }}\n{script}"
         ))
@@ -106,10 +95,7 @@ fn the_pipeline_of_the_manual_deploys_a_stack_that_an_admin_has_deployed() -> Re
     let job = office.pipeline(&token, 2)?;
     assert_has(&job.err, "https://shop.example.com");
     assert_has(job.ok()?, "~ environment.VERSION: (hidden)\n");
-    assert_has(
-        ctl(&office.cluster, "service inspect shop_web")?.ok()?,
-        "VERSION=2",
-    );
+    assert_has(ctl(&office.cluster, "service inspect shop_web")?.ok()?, "VERSION=2");
 
     office.cluster.stop(0)?;
     office.cluster.resume(0)?;
@@ -156,11 +142,9 @@ fn the_port_follows_the_setting_and_a_port_in_use_is_a_problem() -> Result<()> {
         let listed = ctl(cluster, "alert ls")?.ok()?;
         Ok(listed.find("manager n2 cannot serve users"))
     })?;
-    for (line, code) in [
-        ("--user-port 0", 2),
-        ("--user-port m1:2376", 2),
-        ("--label-add swarmd.user-port=on", 1),
-    ] {
+    for (line, code) in
+        [("--user-port 0", 2), ("--user-port m1:2376", 2), ("--label-add swarmd.user-port=on", 1)]
+    {
         let refused = ctl(&office.cluster, &format!("cluster update {line}"))?;
         assert_has(refused.refused(code)?, "expected a port such as 2376");
     }

@@ -29,11 +29,7 @@ fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
     let file = cluster.dir().join("data");
     std::fs::write(&file, vec![b'x'; 1_020_000])?;
     let file = file.display();
-    let many = |flag| {
-        (0..4_097)
-            .map(|n| format!(" --{flag}=k{n}=v"))
-            .collect::<String>()
-    };
+    let many = |flag| (0..4_097).map(|n| format!(" --{flag}=k{n}=v")).collect::<String>();
     for line in [
         format!("config create {} a {file}", many("label")),
         format!("network create {} a", many("label")),
@@ -42,12 +38,8 @@ fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
     ] {
         assert_has(ctl(&cluster, &line)?.refused(1)?, "the most is 4096");
     }
-    let ports = |range: &str| {
-        ctl(
-            &cluster,
-            &format!("{CREATE} -d --replicas=0 -p {range}:{range} a"),
-        )
-    };
+    let ports =
+        |range: &str| ctl(&cluster, &format!("{CREATE} -d --replicas=0 -p {range}:{range} a"));
     assert_has(
         ports("1-65535")?.refused(1)?,
         "65535 entries: the most is 16384 (set by --publish)",
@@ -74,10 +66,8 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
     run("service update --timeout=60s --env-add=A=1 all")?.ok()?;
 
     run(&format!("node drain --timeout=60s {worker}"))?.ok()?;
-    run(&format!(
-        "{CREATE} -d --name=db --constraint=node.hostname=={worker} a sleep 900"
-    ))?
-    .ok()?;
+    run(&format!("{CREATE} -d --name=db --constraint=node.hostname=={worker} a sleep 900"))?
+        .ok()?;
     let output = cluster.wait("advice", SOON, |_| {
         Ok(Some(run("task explain db")?.ok()?).filter(|text| text.contains('`')))
     })?;
@@ -119,23 +109,10 @@ fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()>
 fn following_ends_with_the_job() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
-    let job = [
-        "service",
-        "create",
-        "-d",
-        "--name=job",
-        "--mode=replicated-job",
-        "a",
-    ];
-    cluster.ctl_ok(
-        0,
-        &[&job[..], &["sh", "-c", "echo a; sleep 3; echo b"]].concat(),
-    )?;
+    let job = ["service", "create", "-d", "--name=job", "--mode=replicated-job", "a"];
+    cluster.ctl_ok(0, &[&job[..], &["sh", "-c", "echo a; sleep 3; echo b"]].concat())?;
     for target in ["job", "job.0"] {
-        assert_eq!(
-            ctl(&cluster, &format!("logs -f --raw {target}"))?.ok()?,
-            "a\nb\n"
-        );
+        assert_eq!(ctl(&cluster, &format!("logs -f --raw {target}"))?.ok()?, "a\nb\n");
     }
     Ok(())
 }
@@ -171,19 +148,14 @@ fn commands_and_name_completion_work_over_ssh() -> Result<()> {
     std::fs::set_permissions(&ssh, PermissionsExt::from_mode(0o755))?;
     let remote = |line: &str| -> Result<String> {
         let done = std::process::Command::new(&program)
-            .arg(format!(
-                "--host=ssh://me@m1{}",
-                cluster.node(0).socket.display()
-            ))
+            .arg(format!("--host=ssh://me@m1{}", cluster.node(0).socket.display()))
             .args(line.split(' '))
             .env("PATH", cluster.dir())
             .output()?;
         assert!(done.status.success(), "{done:?}");
         Ok(String::from_utf8(done.stdout)?)
     };
-    remote(&format!(
-        "{CREATE} --timeout=60s --name=web --host=db:10.0.0.1 a"
-    ))?;
+    remote(&format!("{CREATE} --timeout=60s --name=web --host=db:10.0.0.1 a"))?;
     assert_eq!(remote("names -- service update --force")?, "web\n");
     assert_eq!(remote("names -- service update --image")?, "");
     Ok(())
@@ -219,10 +191,7 @@ fn pruning_asks_and_leaves_the_networks_that_are_used() -> Result<()> {
     }
     let unanswered = cluster.ctl_command(0, &["network", "prune"]).output()?;
     assert_eq!(unanswered.status.code(), Some(1));
-    assert_eq!(
-        ctl(&cluster, "network prune -f --filter=label=a")?.ok()?,
-        "marked\n"
-    );
+    assert_eq!(ctl(&cluster, "network prune -f --filter=label=a")?.ok()?, "marked\n");
     assert_eq!(ctl(&cluster, "network prune -f")?.ok()?, "idle\n");
     Ok(())
 }
@@ -242,10 +211,7 @@ fn a_crash_loop_that_is_scaled_to_0_keeps_its_error_and_its_output() -> Result<(
     wait_for(2)?;
     ctl(&cluster, "service scale web=0")?.ok()?;
     wait_for(1)?;
-    assert_has(
-        ctl(&cluster, "service ps --no-trunc web")?.ok()?,
-        "exit (3)",
-    );
+    assert_has(ctl(&cluster, "service ps --no-trunc web")?.ok()?, "exit (3)");
     assert_eq!(ctl(&cluster, "logs --raw web")?.ok()?, "oops\n");
     ctl(&cluster, "service rm web")?.ok().map(drop)
 }

@@ -39,10 +39,7 @@ impl Shop {
     }
 
     fn spec(&self, service: &str) -> Result<String> {
-        self.run(&format!(
-            "service inspect --format {{{{json(.Spec)}}}} {service}"
-        ))?
-        .ok()
+        self.run(&format!("service inspect --format {{{{json(.Spec)}}}} {service}"))?.ok()
     }
 }
 
@@ -69,31 +66,17 @@ fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
     assert_eq!(shop.run("service ls -q")?.ok()?, "");
     shop.run(UP)?.ok()?;
     assert_has(shop.spec("shop_web")?, "PW=first word");
-    assert_eq!(
-        shop.run(UP)?.ok()?,
-        "unchanged service shop_web\nunchanged service shop_db\n"
-    );
+    assert_eq!(shop.run(UP)?.ok()?, "unchanged service shop_web\nunchanged service shop_db\n");
     let listed = shop.run("compose -f FILE ps --format {{.Name}}/{{.Service}}/{{.State}}")?;
-    assert_eq!(
-        listed.ok()?,
-        "shop_db.1/db/running\nshop_web.1/web/running\n"
-    );
+    assert_eq!(listed.ok()?, "shop_db.1/db/running\nshop_web.1/web/running\n");
     let logs = shop.run("compose -f FILE logs")?.ok()?;
-    assert!(
-        logs.contains("| hello") && logs.contains("| ready"),
-        "{logs}"
-    );
-    assert_eq!(
-        shop.run("compose -p shop logs --no-log-prefix db")?.ok()?,
-        "ready\n"
-    );
+    assert!(logs.contains("| hello") && logs.contains("| ready"), "{logs}");
+    assert_eq!(shop.run("compose -p shop logs --no-log-prefix db")?.ok()?, "ready\n");
 
     shop.write(".env", "PW=second")?;
     shop.write("site.conf", "two")?;
     let fewer = file.replace("  db:", "  cache:");
-    let diff = shop
-        .deploy(&format!("{preview} --remove-orphans --scale web=2"), &fewer)?
-        .ok()?;
+    let diff = shop.deploy(&format!("{preview} --remove-orphans --scale web=2"), &fewer)?.ok()?;
     for line in [
         "- service shop_db\n+ config shop_site-conf-",
         "~ service shop_web\n",
@@ -102,16 +85,10 @@ fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
     ] {
         assert_has(&diff, line);
     }
-    assert!(
-        !diff.contains("second") && !diff.contains("image"),
-        "{diff}"
-    );
+    assert!(!diff.contains("second") && !diff.contains("image"), "{diff}");
     let changed = shop.run(UP)?;
     assert_has(&changed.err, "the files do not declare shop_db");
-    assert_has(
-        changed.ok()?,
-        ".v2\nupdated service shop_web\ncreated service shop_cache",
-    );
+    assert_has(changed.ok()?, ".v2\nupdated service shop_web\ncreated service shop_cache");
 
     assert_has(shop.run("compose -f FILE down")?.err, "are kept for db");
     shop.run("compose -f FILE down --remove-orphans")?.ok()?;
@@ -135,25 +112,16 @@ fn migrated(version: u32, exit_code: u32, run_ms: u32) -> String {
 fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> Result<()> {
     for (line, detached) in [(UP, "--no-wait"), (DEPLOY, "--detach")] {
         let shop = Shop::new()?;
-        assert_has(
-            shop.deploy(line, &migrated(1, 1, 50))?.refused(1)?,
-            "service shop_migrate: ",
-        );
+        assert_has(shop.deploy(line, &migrated(1, 1, 50))?.refused(1)?, "service shop_migrate: ");
         shop.deploy(line, &migrated(1, 0, 50))?.ok()?;
         let old = shop.0.wait_running(0, "shop_app", 1, SOON)?;
         for line in [line.to_owned(), format!("{line} {detached}")] {
             let output = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
             assert_has(output, "left as they were: shop_app");
         }
-        assert_eq!(
-            shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id,
-            old[0].id
-        );
+        assert_eq!(shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id, old[0].id);
         let output = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
-        assert_eq!(
-            output,
-            "updated service shop_migrate\nupdated service shop_app\n"
-        );
+        assert_eq!(output, "updated service shop_migrate\nupdated service shop_app\n");
 
         // A job that is still running is not restarted.
         let line = format!("{line} {detached}");
@@ -181,22 +149,11 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
             "back: {internal: true, ",
             "network shop_back exists with other settings (internal",
         ),
-        (
-            "10.9.",
-            "10.8.",
-            "subnet is \"10.9.0.0/24\", not \"10.8.0.0/24\"",
-        ),
-        (
-            "/srv/old",
-            "/srv/new",
-            "volume shop_data exists with another driver",
-        ),
+        ("10.9.", "10.8.", "subnet is \"10.9.0.0/24\", not \"10.8.0.0/24\""),
+        ("/srv/old", "/srv/new", "volume shop_data exists with another driver"),
     ] {
         let before = shop.spec("shop_a")?;
-        assert_has(
-            shop.deploy(&up, &file.replace(old, new))?.refused(1)?,
-            output,
-        );
+        assert_has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, output);
         assert_eq!(shop.spec("shop_a")?, before);
         let deployed = shop.run(&deploy)?;
         assert_has(&deployed.err, output);
@@ -217,12 +174,10 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
     let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
     let create = commands.lines().last().unwrap_or_default();
     let create = create.replace("swarmctl service create", "service create -d");
-    shop.run(&create.replace("volume-label=swarm.volume.external=true,", ""))?
-        .ok()?;
+    shop.run(&create.replace("volume-label=swarm.volume.external=true,", ""))?.ok()?;
     assert_eq!(shop.run(&deploy)?.ok()?, "unchanged service shop_a\n");
     assert!(!shop.spec("shop_a")?.contains("swarm.volume.external"));
-    shop.deploy(&deploy, &file.replace("image: a", "image: b"))?
-        .ok()?;
+    shop.deploy(&deploy, &file.replace("image: a", "image: b"))?.ok()?;
     assert_has(shop.spec("shop_a")?, "swarm.volume.external");
     Ok(())
 }
@@ -233,18 +188,13 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     let file = "services: {once: {image: a, labels: [sim.run-ms=50]}}";
     let ended = |count| {
         shop.0.wait("the end of the task", SOON, |_| {
-            let states = shop
-                .run("compose -p shop ps -a --format {{.State}}")?
-                .ok()?;
+            let states = shop.run("compose -p shop ps -a --format {{.State}}")?.ok()?;
             Ok((states == "complete\n".repeat(count)).then_some(()))
         })
     };
     shop.deploy(UP, file)?.ok()?;
     ended(1)?;
-    assert_has(
-        shop.run(&format!("{UP} --dry-run"))?.ok()?,
-        "~ service shop_once (started again)",
-    );
+    assert_has(shop.run(&format!("{UP} --dry-run"))?.ok()?, "~ service shop_once (started again)");
     // Without -d, the command ends with the last service.
     shop.run(&UP.replace(" -d", ""))?.ok()?;
     ended(2)
@@ -263,9 +213,7 @@ volumes: {data: {}, shared: {}, uploads: {}}";
         .ok()?;
     let doomed = |line: &str| -> Result<Vec<String>> {
         let output = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
-        let names = output
-            .lines()
-            .filter_map(|line| line.strip_prefix("- volume "));
+        let names = output.lines().filter_map(|line| line.strip_prefix("- volume "));
         // The name of an anonymous volume continues with a hash and the slot.
         Ok(names.map(|name| name.chars().take(13).collect()).collect())
     };

@@ -33,11 +33,7 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
     browser.shows("No services yet")?;
 
     let script = "echo '<b>hello</b>'; exec sleep 600";
-    create(
-        &cluster,
-        "--name web --replicas 4 --update-delay 4s",
-        script,
-    )?;
+    create(&cluster, "--name web --replicas 4 --update-delay 4s", script)?;
     browser.counts(".tiles .good", 4)?;
     ctl(&cluster, "service update -d --env-add A=1 web")?;
     browser.counts(".tiles .old", 2)?;
@@ -64,10 +60,7 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
     browser.until("document.querySelector('[name=replicas]').value = 6")?;
     browser.click("button", "Scale")?;
     browser.shows("6/6")?;
-    let listed = ctl(
-        &cluster,
-        "service ls --filter name=web --format {{.Replicas}}",
-    )?;
+    let listed = ctl(&cluster, "service ls --filter name=web --format {{.Replicas}}")?;
     assert_eq!(listed.trim(), "6/6");
     promote_a_canary(&cluster, &browser)?;
     visit_the_published_console(&cluster, &browser)
@@ -93,16 +86,11 @@ fn promote_a_canary(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> 
 }
 
 fn visit_the_published_console(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> {
-    ctl(
-        cluster,
-        "ingress enable --http-port=18080 --https-port=18443",
-    )?;
+    ctl(cluster, "ingress enable --http-port=18080 --https-port=18443")?;
     ctl(cluster, "console publish console.internal")?;
     ctl(cluster, "user add alice --role viewer")?;
     let link = ctl(cluster, "user link alice")?;
-    wait_for("the certificate", LIMIT, || {
-        browser.open(link.trim()).map(Some)
-    })?;
+    wait_for("the certificate", LIMIT, || browser.open(link.trim()).map(Some))?;
     browser.click("button", "Open the console")?;
     browser.shows("Cluster map")?;
     ctl(cluster, "service scale -d web=2")?;

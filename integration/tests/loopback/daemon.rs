@@ -31,11 +31,7 @@ fn stop_and_status_point_out_a_state_directory_that_does_not_exist() -> anyhow::
             let output = cluster.swarmd(node, &[verb])?;
             assert_eq!(output.code, code, "{output:?}");
             assert!(output.out.contains("not running in"), "{output:?}");
-            assert_eq!(
-                output.err.contains("does not exist"),
-                is_missing,
-                "{output:?}"
-            );
+            assert_eq!(output.err.contains("does not exist"), is_missing, "{output:?}");
         }
         fs::create_dir_all(&dir)?;
     }
@@ -81,16 +77,9 @@ fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
     let join = advice("to add a worker:  swarmd join --token {worker} --detach {addr}");
     join.printed_in(&init_output)?.run(cluster, node)?;
     let page = cluster.swarmd(node, &["status"])?.ok()?;
-    assert!(
-        page.contains(&cluster.row(0, node)?.id) && page.contains("worker"),
-        "{page}"
-    );
+    assert!(page.contains(&cluster.row(0, node)?.id) && page.contains("worker"), "{page}");
 
-    let pid = page
-        .split_whitespace()
-        .last()
-        .context("find the process")?
-        .parse()?;
+    let pid = page.split_whitespace().last().context("find the process")?.parse()?;
     let log = cluster.node(node).state_dir.join("swarmd.log");
     fs::rename(&log, log.with_extension("1"))?;
     signal(pid, Signal::SIGHUP);
@@ -107,16 +96,12 @@ fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
     // The PID of an exited daemon may be reused by any other process.
     fs::write(log.with_file_name("lock"), std::process::id().to_string())?;
     let status = cluster.swarmd(node, &["status"])?;
-    assert!(
-        status.code == 3 && status.out.contains("not running"),
-        "{status:?}"
-    );
+    assert!(status.code == 3 && status.out.contains("not running"), "{status:?}");
 
     cluster.ended(0, SOON)?;
     cluster.resume(0)?;
     let name = advice("name them with `swarmd run --manager`").printed_in(&missed)?;
-    name.with(&[&cluster.node(0).endpoint()])
-        .run(cluster, node)?;
+    name.with(&[&cluster.node(0).endpoint()]).run(cluster, node)?;
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave"])?.ok()?;
     let join = advice("to add a manager: swarmd join --token {manager} --detach {addr}");
@@ -155,10 +140,7 @@ fn advertise_addr_resolves_interfaces_and_rejects_invalid_values() -> anyhow::Re
     for wrong in ["127.0.0.4/24", "no such host"] {
         let node = cluster.add(&["--advertise-addr", wrong]);
         let stderr = cluster.swarmd(node, &["init"])?.refused(1)?;
-        assert!(
-            stderr.contains("--advertise-addr") && stderr.contains(wrong),
-            "{stderr}"
-        );
+        assert!(stderr.contains("--advertise-addr") && stderr.contains(wrong), "{stderr}");
     }
     let reserved = reserve_port()?;
     let free = reserved.local_addr()?.to_string();

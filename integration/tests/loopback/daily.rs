@@ -39,16 +39,10 @@ fn status(cluster: &Cluster) -> Result<String> {
 fn a_stopped_project_keeps_its_replica_counts_and_raises_no_alert() -> Result<()> {
     let cluster = &deployed()?;
     ctl(cluster, "service scale shop_web=3")?.ok()?;
-    assert_has(
-        compose(cluster, "stop --dry-run")?.err,
-        "would stop service shop_db",
-    );
+    assert_has(compose(cluster, "stop --dry-run")?.err, "would stop service shop_db");
     assert_eq!(status(cluster)?, "running(5)\n");
     let stopped = compose(cluster, "stop")?.err;
-    assert!(
-        stopped.find("shop_web") < stopped.find("shop_db"),
-        "{stopped}"
-    );
+    assert!(stopped.find("shop_web") < stopped.find("shop_db"), "{stopped}");
     assert_eq!(status(cluster)?, "exited(5)\n");
     assert_eq!(compose(cluster, "ls -q")?.ok()?, "");
     assert!(!ctl(cluster, "alert ls")?.out.contains("shop_"));
@@ -70,10 +64,7 @@ fn a_rollback_never_stops_a_service() -> Result<()> {
     let changed = PROJECT.replace("db: {image: a", "db: {image: b");
     std::fs::write(cluster.dir().join("compose.yaml"), &changed)?;
     compose(cluster, "up -d --pull never db")?.ok()?;
-    std::fs::write(
-        cluster.dir().join("compose.yaml"),
-        changed.replace("image: b", "image: c"),
-    )?;
+    std::fs::write(cluster.dir().join("compose.yaml"), changed.replace("image: b", "image: c"))?;
     compose(cluster, "up -d --pull never")?.ok()?;
     compose(cluster, "rollback")?.ok()?;
     assert_eq!(status(cluster)?, "running(4)\n");
@@ -84,10 +75,9 @@ fn a_rollback_never_stops_a_service() -> Result<()> {
 fn a_restart_includes_the_dependents_that_ask_for_it() -> Result<()> {
     let cluster = &deployed()?;
     let tasks = || ["db", "web", "agent"].map(|name| compose(cluster, &format!("ps -q {name}")));
-    for (line, expected) in [
-        ("restart db", [true, true, false]),
-        ("restart --no-deps -t 1 db", [true, false, false]),
-    ] {
+    for (line, expected) in
+        [("restart db", [true, true, false]), ("restart --no-deps -t 1 db", [true, false, false])]
+    {
         let before = tasks();
         compose(cluster, line)?.ok()?;
         for ((old, new), is_replaced) in before.into_iter().zip(tasks()).zip(expected) {
@@ -105,25 +95,16 @@ fn a_one_off_command_changes_no_service_and_is_no_part_of_the_project() -> Resul
     let edited = PROJECT.replace("image: a", "image: b");
     std::fs::write(cluster.dir().join("compose.yaml"), edited)?;
     let job = compose(cluster, "run -d --pull never -e A=1 web migrate")?.ok()?;
-    assert!(
-        job.starts_with("shop_web-run-") && job.lines().count() == 1,
-        "{job}"
-    );
+    assert!(job.starts_with("shop_web-run-") && job.lines().count() == 1, "{job}");
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
-    assert_has(
-        ctl(cluster, &format!("service inspect --format {format} {job}"))?.ok()?,
-        "b",
-    );
+    assert_has(ctl(cluster, &format!("service inspect --format {format} {job}"))?.ok()?, "b");
     assert_eq!(compose(cluster, "ps -q")?.ok()?, tasks);
 
     let deploy = compose(cluster, "up -d --pull never --remove-orphans")?;
     assert!(!(deploy.out + &deploy.err).contains("-run-"));
     compose(cluster, "rollback")?.ok()?;
     assert_has(ctl(cluster, "service ls")?.ok()?, job.trim());
-    assert_has(
-        compose(cluster, "run -v ./out:/out web")?.refused(2)?,
-        "stay on its node",
-    );
+    assert_has(compose(cluster, "run -v ./out:/out web")?.refused(2)?, "stay on its node");
     compose(cluster, "run --dry-run web")?.refused(2)?;
     compose(cluster, "down -t 1")?.ok()?;
     assert_eq!(ctl(cluster, "service ls -q")?.ok()?, "");
@@ -141,13 +122,7 @@ fn an_older_cluster_restarts_services_and_refuses_what_it_could_not_keep() -> Re
     cluster.form(1, 0)?;
     cluster.install(&new);
     std::fs::write(cluster.dir().join("compose.yaml"), PROJECT)?;
-    for line in [
-        "up -d --pull never",
-        "restart db",
-        "start",
-        "pull",
-        "exec web true",
-    ] {
+    for line in ["up -d --pull never", "restart db", "start", "pull", "exec web true"] {
         compose(cluster, line)?.ok()?;
     }
     for line in ["stop", "restart -t 1", "run web", "run -d web"] {

@@ -49,9 +49,7 @@ impl Shop {
         let text = PROJECT.replace("MIGRATE", migrate).replace("WEB", web);
         std::fs::write(&path, text)?;
         let path = path.display();
-        Ok(format!(
-            "compose -p shop -f {path} up -d --pull never --wait-timeout 50"
-        ))
+        Ok(format!("compose -p shop -f {path} up -d --pull never --wait-timeout 50"))
     }
 
     fn piped(&self, migrate: &str, web: &str) -> Result<Output> {
@@ -60,12 +58,7 @@ impl Shop {
 
     /// Deploys on a terminal, and returns the exit code and all bytes that the terminal got.
     fn on_terminal(&self, columns: u16, migrate: &str, web: &str) -> Result<(i32, String)> {
-        let size = Winsize {
-            ws_row: 24,
-            ws_col: columns,
-            ws_xpixel: 0,
-            ws_ypixel: 0,
-        };
+        let size = Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         let (terminal, line) = (openpty(&size, None)?, self.prepare(migrate, web)?);
         let mut child = (self.0.ctl_command(0, &line.split(' ').collect::<Vec<_>>()))
             .envs([("TERM", "xterm"), ("NO_COLOR", "1")])
@@ -129,10 +122,7 @@ fn a_failed_migration_shows_its_last_lines_and_what_was_not_deployed() -> Result
 
     // Only the latest task of a service counts for the tail.
     shop.piped("echo mended", WORKS)?.ok()?;
-    let tail = ctl(
-        &shop.0,
-        "compose -p shop logs --no-log-prefix --tail 2 migrate",
-    )?;
+    let tail = ctl(&shop.0, "compose -p shop logs --no-log-prefix --tail 2 migrate")?;
     assert_eq!(tail.ok()?, "mended\n");
     Ok(())
 }

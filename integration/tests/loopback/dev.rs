@@ -13,13 +13,7 @@ use nix::sys::signal::Signal;
 #[test]
 fn the_throw_away_cluster_converges_and_ends_with_its_result() -> anyhow::Result<()> {
     let mut dev = Command::new(Binaries::built()?.swarmd())
-        .args([
-            "dev",
-            "--managers=1",
-            "--workers=1",
-            "--exit",
-            "--timeout=60",
-        ])
+        .args(["dev", "--managers=1", "--workers=1", "--exit", "--timeout=60"])
         .stdin(Stdio::null())
         .spawn()?;
     let limit = Duration::from_secs(90);
@@ -44,9 +38,7 @@ fn a_closed_terminal_takes_the_throw_away_cluster_down() -> anyhow::Result<()> {
     let dir = std::env::temp_dir().join(format!("swarmd-dev-{}", dev.id()));
     assert!(dir.exists());
     signal(dev.id().try_into()?, Signal::SIGHUP);
-    let status = wait_for("swarmd dev to end", Duration::from_secs(60), || {
-        Ok(dev.try_wait()?)
-    })?;
+    let status = wait_for("swarmd dev to end", Duration::from_secs(60), || Ok(dev.try_wait()?))?;
     assert!(status.success() && !dir.exists(), "{status}");
     Ok(())
 }
@@ -87,9 +79,7 @@ fn serves(url: &str, text: &str) -> anyhow::Result<()> {
     wait_for(url, Duration::from_secs(60), || {
         let mut curl = Command::new("curl");
         let answer = curl.args(["-s", "-m5", "--noproxy", "*", url]).output()?;
-        Ok(String::from_utf8(answer.stdout)?
-            .contains(text)
-            .then_some(()))
+        Ok(String::from_utf8(answer.stdout)?.contains(text).then_some(()))
     })
 }
 

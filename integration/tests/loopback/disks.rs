@@ -33,11 +33,7 @@ impl Disk {
     }
 
     fn make_read_only(&self, is_read_only: bool) -> anyhow::Result<()> {
-        let mode = if is_read_only {
-            "remount,ro"
-        } else {
-            "remount,rw"
-        };
+        let mode = if is_read_only { "remount,ro" } else { "remount,rw" };
         run("mount", &["-o", mode], &self.path)
     }
 
@@ -123,15 +119,9 @@ fn a_manager_with_a_full_disk_is_read_only_and_recovers() -> anyhow::Result<()> 
         refused += i32::from(done.code != 0);
         Ok((refused >= 3).then_some(done.err))
     })?;
-    ensure!(
-        output.contains("is full") && output.contains("free some space"),
-        "{output}"
-    );
+    ensure!(output.contains("is full") && output.contains("free some space"), "{output}");
     let status = cluster.ctl_ok(node, &["cluster", "status"])?;
-    ensure!(
-        status.contains("Disk:      full: writes are refused"),
-        "{status}"
-    );
+    ensure!(status.contains("Disk:      full: writes are refused"), "{status}");
     // Reads still work, and tasks are unaffected.
     ensure!(cluster.list_services(node)?[0].replicas == "2/2");
     ensure!(cluster.list_nodes(node)?.len() == 1);
@@ -161,10 +151,7 @@ fn a_node_keeps_running_when_its_output_is_unwritable() -> anyhow::Result<()> {
         Ok((cluster.list_nodes(node)?.len() == 1).then_some(()))
     })?;
     sleepers(&cluster, node, "steady", 2)?;
-    cluster.ctl_ok(
-        node,
-        &["service", "scale", "--quiet", "--timeout=20s", "steady=3"],
-    )?;
+    cluster.ctl_ok(node, &["service", "scale", "--quiet", "--timeout=20s", "steady=3"])?;
     let ended = cluster.stop(node)?;
     ensure!(ended.success(), "{ended}");
     Ok(())
@@ -180,10 +167,8 @@ fn a_leader_with_a_full_disk_transfers_leadership() -> anyhow::Result<()> {
     };
     cluster.start(node, &["init"])?;
     cluster.ready(node)?;
-    let (second, _) = (
-        cluster.join(node, Role::Manager, &[])?,
-        cluster.join(node, Role::Manager, &[])?,
-    );
+    let (second, _) =
+        (cluster.join(node, Role::Manager, &[])?, cluster.join(node, Role::Manager, &[])?);
     disk.fill()?;
     let mut number = 0;
     cluster.wait("another leader", SOON, |cluster| {
@@ -236,10 +221,7 @@ fn a_worker_with_a_full_disk_keeps_its_tasks_and_recovers() -> anyhow::Result<()
     let running = processes(&cluster, "steady");
     ensure!(running.len() == 4, "{running:?}");
     cluster.resume(worker)?;
-    cluster.ctl_ok(
-        0,
-        &["service", "scale", "--quiet", "--timeout=30s", "steady=5"],
-    )?;
+    cluster.ctl_ok(0, &["service", "scale", "--quiet", "--timeout=30s", "steady=5"])?;
     let after = processes(&cluster, "steady");
     ensure!(running.iter().all(|task| after.contains(task)), "{after:?}");
     ensure!(after.len() == 5, "{after:?}");
@@ -262,19 +244,10 @@ fn reports_a_read_only_state_directory() -> anyhow::Result<()> {
     let last = stderr.lines().last().unwrap_or_default();
     eprintln!("{last}");
     ensure!(last.contains(&state_dir.display().to_string()), "{stderr}");
-    ensure!(
-        last.contains("Read-only") && last.contains("make it writable"),
-        "{stderr}"
-    );
-    ensure!(
-        last.matches("Read-only").count() == 1,
-        "said twice: {stderr}"
-    );
+    ensure!(last.contains("Read-only") && last.contains("make it writable"), "{stderr}");
+    ensure!(last.matches("Read-only").count() == 1, "said twice: {stderr}");
     let stderr = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
-    ensure!(
-        stderr.contains("Read-only") && stderr.contains("make the"),
-        "{stderr}"
-    );
+    ensure!(stderr.contains("Read-only") && stderr.contains("make the"), "{stderr}");
     disk.make_read_only(false)?;
     cluster.resume(node)
 }
@@ -297,10 +270,7 @@ fn reports_damaged_state_files_and_starts_once_they_are_restored() -> anyhow::Re
     fs::rename(dir.join("raft"), dir.join("elsewhere"))?;
     let stderr = cluster.swarmd(0, &["run"])?.refused(5)?;
     let last = stderr.lines().last().unwrap_or_default();
-    ensure!(
-        last.contains("no replicated log") && last.contains("backup"),
-        "{stderr}"
-    );
+    ensure!(last.contains("no replicated log") && last.contains("backup"), "{stderr}");
     fs::remove_dir_all(dir.join("raft"))?;
     fs::rename(dir.join("elsewhere"), dir.join("raft"))?;
     cluster.resume(0)

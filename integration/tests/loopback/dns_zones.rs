@@ -15,10 +15,7 @@ use crate::commands::{assert_has, ctl};
 
 const SLOW: Duration = Duration::from_secs(120);
 
-const MOCK: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/loopback/dns_zones/provider.py"
-);
+const MOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/loopback/dns_zones/provider.py");
 
 /// The records that the cluster must never change. The address of `mail` is on a second page.
 const KEPT: &str = "\
@@ -64,11 +61,7 @@ impl Site {
         let add = format!(
             "ingress dns add example.org --provider {provider} --server {server} --manage-records"
         );
-        Ok(Self {
-            cluster,
-            add,
-            _mock: mock,
-        })
+        Ok(Self { cluster, add, _mock: mock })
     }
 
     /// The command does not wait for the proxy of a node that simulates its tasks.
@@ -143,12 +136,9 @@ impl Site {
         self.cluster.ctl(0, &words)?;
         let mut seen = sh(&self.cluster, "tar -xzOf bundle.tar.gz")?;
         seen.extend(self.cluster.nodes().iter().map(|node| node.logged()));
-        for line in [
-            "secret inspect writing",
-            "ingress status",
-            "ingress dns ls --format json",
-            "events",
-        ] {
+        for line in
+            ["secret inspect writing", "ingress status", "ingress dns ls --format json", "events"]
+        {
             seen += &self.ok(0, line)?;
         }
         assert_has(&seen, "wrote DNS records");
@@ -280,9 +270,7 @@ fn a_restored_copy_writes_nothing_until_it_is_resumed_and_then_prevails() -> Res
     site.ok(drill, "node update --availability active n2")?;
     let paused = site.shows(drill, "cluster status", "management is paused")?;
     assert_eq!(site.read("calls")?, calls);
-    resume()
-        .printed_in(&paused)?
-        .run(&mut site.cluster, drill)?;
+    resume().printed_in(&paused)?.run(&mut site.cluster, drill)?;
     site.shows(drill, list, "another cluster manages the name")?;
     site.has("shop.example.org", &["A 60 127.0.0.11"])?;
     site.cluster.stop(drill)?;

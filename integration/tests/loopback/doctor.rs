@@ -32,11 +32,7 @@ fn it_examines_all_nodes_and_its_advice_can_be_followed() -> Result<()> {
     let findings = ["Examined 3 nodes", "warning: the cluster has one manager"];
     wait_findings(cluster, 0, &findings)?;
     assert_eq!(cluster.ctl(0, &["doctor", "--strict"])?.code, 1);
-    wait_findings(
-        cluster,
-        1,
-        &["Examined 1 node", "ports         ok", "is a worker"],
-    )?;
+    wait_findings(cluster, 1, &["Examined 1 node", "ports         ok", "is a worker"])?;
     cluster.ctl(1, &["node", "ls"])?.refused(1)?;
 
     for node in ["n2", "n3"] {
@@ -64,19 +60,9 @@ fn it_works_without_a_quorum_and_without_a_daemon() -> Result<()> {
         "Examined 1 node",
     ];
     assert_eq!(wait_findings(cluster, 0, &findings)?, 1);
-    let closed = format!(
-        "n3: cannot reach the manager at {}",
-        cluster.node(1).endpoint()
-    );
+    let closed = format!("n3: cannot reach the manager at {}", cluster.node(1).endpoint());
     assert_eq!(wait_findings(cluster, 2, &[&closed])?, 1);
-    assert_eq!(
-        wait_findings(
-            cluster,
-            1,
-            &["daemon        error", "quorum        skipped"]
-        )?,
-        1
-    );
+    assert_eq!(wait_findings(cluster, 1, &["daemon        error", "quorum        skipped"])?, 1);
     Ok(())
 }
 
@@ -90,12 +76,7 @@ fn it_finds_a_wrong_clock() -> Result<()> {
     cluster.stop(1)?;
     clock.set(cluster, 1, "+600")?;
     cluster.resume(1)?;
-    wait_findings(
-        cluster,
-        0,
-        &["warning: n2: the clock is ", "ahead of the manager"],
-    )
-    .map(drop)
+    wait_findings(cluster, 0, &["warning: n2: the clock is ", "ahead of the manager"]).map(drop)
 }
 
 #[test]
@@ -113,10 +94,7 @@ fn a_bundle_is_private_has_no_secrets_and_replaces_no_file() -> Result<()> {
     assert_has(cluster.ctl(0, &["doctor", "--bundle", &path])?.err, "Wrote");
     assert_eq!(file.metadata()?.permissions().mode() & 0o077, 0);
     let mut unpack = Command::new("tar");
-    let unpacked = unpack
-        .arg("-xzO")
-        .stdin(std::fs::File::open(&file)?)
-        .output()?;
+    let unpacked = unpack.arg("-xzO").stdin(std::fs::File::open(&file)?).output()?;
     let all = String::from_utf8(unpacked.stdout)?;
     for expected in ["shop.1.", "first line", "Examined 1 node"] {
         assert!(all.contains(expected), "{expected}");
@@ -124,9 +102,6 @@ fn a_bundle_is_private_has_no_secrets_and_replaces_no_file() -> Result<()> {
     for secret in ["hunter2", &token[token.len() - 20..], "PRIVATE KEY"] {
         assert!(!all.contains(secret), "{secret}");
     }
-    assert_has(
-        cluster.ctl(0, &["doctor", "--bundle", &path])?.refused(1)?,
-        "it exists",
-    );
+    assert_has(cluster.ctl(0, &["doctor", "--bundle", &path])?.refused(1)?, "it exists");
     Ok(())
 }

@@ -57,9 +57,7 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
         "Leader Ready Reachable Ready Reachable Ready",
     )?;
     let task = "busybox sh -c 'echo out$N; echo err$N >&2; exec sleep 900'";
-    docker.ok(&format!(
-        "{CREATE} --name web -e N=1 --constraint node.hostname=={host} {task}"
-    ))?;
+    docker.ok(&format!("{CREATE} --name web -e N=1 --constraint node.hostname=={host} {task}"))?;
     docker.eventually("docker service logs --raw web 2>&1 >/dev/null", "err1")?;
     docker.prints(
         "docker service logs --no-task-ids $(docker service ps -q web)",
@@ -73,10 +71,7 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
     let last = "busybox sh -c 'sleep 3; echo last; sleep $T'";
     let follow = "timeout 60 docker service logs -f --raw short";
     docker.ok(&format!("{create} --mode replicated-job -e T=0 {last}"))?;
-    docker.prints(
-        &format!("{follow} && docker service rm short"),
-        "last short",
-    )?;
+    docker.prints(&format!("{follow} && docker service rm short"), "last short")?;
     docker.ok(&format!("{create} -e T=900 {last}"))?;
     let followed = docker.spawn(&format!("sh -c '{follow} && echo over'"))?;
     followed.wait_for("last")?;
@@ -86,26 +81,20 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
     logs.wait_for("out1")?;
     let events = docker.spawn("docker events --since 0 -f service=web")?;
     events.wait_for("service create")?;
-    let waiting = docker.spawn(&format!(
-        "{CREATE} --name late --constraint node.labels.a==b {task}"
-    ))?;
+    let waiting =
+        docker.spawn(&format!("{CREATE} --name late --constraint node.labels.a==b {task}"))?;
     waiting.wait_for("no suitable node")?;
 
     cluster.kill(leader)?;
-    docker.eventually(
-        "docker node update --label-add a=b $(docker info -f '{{.Name}}') >&2",
-        "",
-    )?;
+    docker
+        .eventually("docker node update --label-add a=b $(docker info -f '{{.Name}}') >&2", "")?;
     waiting.wait_for("converged")?;
     docker.ok("docker service update --env-add N=2 web")?;
     let output = logs.wait_for("out2")?;
     ensure!(output.matches("out1").count() == 1, "{output}");
     events.wait_for("updatestate.new=completed, updatestate.old=updating")?;
     docker.ok("docker service rollback web")?;
-    docker.prints(
-        "docker inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Env}}' web",
-        "[N=1]",
-    )?;
+    docker.prints("docker inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Env}}' web", "[N=1]")?;
     docker.ok("docker service create --mode replicated-job --replicas 3 busybox true")?;
     docker.prints(
         "docker service ls -f mode=replicated-job --format '{{.Replicas}}'",
@@ -120,24 +109,17 @@ fn a_stack_that_is_deployed_again_or_written_back_keeps_its_tasks() -> Result<()
     };
     let (docker, file) = (cluster.docker(0), cluster.dir().join("stack.yml"));
     std::fs::write(&file, STACK)?;
-    let deploy = format!(
-        "docker stack deploy --detach=false -c {} shop",
-        file.display()
-    );
+    let deploy = format!("docker stack deploy --detach=false -c {} shop", file.display());
     docker.ok(&deploy)?;
     let tasks = docker.ok("docker stack ps -q shop")?;
-    docker.ok(&format!(
-        "{deploy}; docker service update --label-add a=b shop_web; {deploy}"
-    ))?;
+    docker.ok(&format!("{deploy}; docker service update --label-add a=b shop_web; {deploy}"))?;
     docker.prints("docker stack ps -q shop", &tasks)?;
     docker.prints(
         "docker service ls -f label=swarm.cronjob.enable --format '{{.Replicas}} {{.Ports}}'",
         "2/2 *:8080->80/tcp",
     )?;
-    docker.prints(
-        "docker service inspect --pretty shop_web | grep priority",
-        "swarm.priority=5",
-    )?;
+    docker
+        .prints("docker service inspect --pretty shop_web | grep priority", "swarm.priority=5")?;
     docker.refuses("docker secret rm shop_password", "in use")?;
     docker.refuses("docker network rm shop_front", "in use by service shop_web")?;
     docker.ok("docker stack rm --detach=false shop")?;
@@ -169,10 +151,7 @@ fn a_socket_controls_the_cluster_only_on_a_manager() -> Result<()> {
     manager.refuses(&format!("docker node rm {name}"), "is not down")?;
     worker.refuses("docker swarm leave", "--standby")?;
     manager.eventually(&format!("docker node promote {name} >&2"), "")?;
-    worker.eventually(
-        "docker swarm join-token -q worker",
-        &cluster.token(0, Role::Worker)?,
-    )?;
+    worker.eventually("docker swarm join-token -q worker", &cluster.token(0, Role::Worker)?)?;
     cluster.wait_voters(0, 2)?;
     manager.eventually(&format!("docker node demote {name} >&2"), "")?;
     has_no_rights()
@@ -208,18 +187,13 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
     let key = cluster.dir().join("key");
     std::fs::write(&key, &new)?;
     let give = advice("the key with `docker swarm unlock`").printed_in(&locked)?;
-    give.with(&[&format!("<{}", key.display())])
-        .run(&mut cluster, 0)?;
+    give.with(&[&format!("<{}", key.display())]).run(&mut cluster, 0)?;
     docker.ok("docker node ls")?;
     docker.ok("docker swarm init --force-new-cluster")?;
     restart(&mut cluster)?;
     docker.refuses("docker swarm leave", "needs to be unlocked")?;
     docker.ok("docker swarm leave --force && docker swarm init")?;
-    ensure!(
-        docker
-            .ok("docker swarm update --autolock=true")?
-            .contains("SWMKEY-1-")
-    );
+    ensure!(docker.ok("docker swarm update --autolock=true")?.contains("SWMKEY-1-"));
     Ok(())
 }
 
@@ -242,24 +216,16 @@ fn a_standby_daemon_inits_and_leaves_repeatedly_and_rejects_bad_flags() -> Resul
         docker
             .ok("docker swarm init; echo a | docker secret create same -; docker swarm leave -f")?;
     }
-    docker.ok(
-        "docker swarm init --default-addr-pool 10.9.0.0/16 --task-history-limit 2 \
-         --availability drain --data-path-port 5000",
-    )?;
+    docker.ok("docker swarm init --default-addr-pool 10.9.0.0/16 --task-history-limit 2 \
+         --availability drain --data-path-port 5000")?;
     docker.prints("docker info | grep -o 'Path Port.*'", "Path Port: 5000")?;
     docker.refuses("docker swarm init", "already part of a swarm")?;
     docker.refuses("docker swarm leave", "--force")?;
     docker.ok("docker network create -d overlay a; docker swarm init --force-new-cluster")?;
     docker.prints("docker network inspect a | grep -c '\"10.9.*/24'", "1")?;
-    docker.prints(
-        "docker info | grep -o 'Retention Limit.*'",
-        "Retention Limit: 2",
-    )?;
+    docker.prints("docker info | grep -o 'Retention Limit.*'", "Retention Limit: 2")?;
     docker.prints("docker node ls --format '{{.Availability}}'", "Drain")?;
-    ensure!(
-        !cluster.node(0).stdout_text().contains("SWMTKN"),
-        "a token is in the daemon's output"
-    );
+    ensure!(!cluster.node(0).stdout_text().contains("SWMTKN"), "a token is in the daemon's output");
     ensure!(cluster.stop(0)?.success());
     Ok(())
 }
@@ -313,7 +279,5 @@ fn a_daemon_on_standby_joins_and_outlives_its_removal() -> Result<()> {
     docker.eventually(STATE, "error false")?;
     docker.ok("docker swarm leave")?;
     docker.prints(&join("manager")?, "This node joined a swarm as a manager.")?;
-    cluster.wait("two nodes", SOON, |c| {
-        Ok((c.list_nodes(1)?.len() == 2).then_some(()))
-    })
+    cluster.wait("two nodes", SOON, |c| Ok((c.list_nodes(1)?.len() == 2).then_some(())))
 }

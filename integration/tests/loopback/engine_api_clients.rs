@@ -65,10 +65,7 @@ fn answers_have_the_keys_of_dockerds_and_bollard_reads_them() -> Result<()> {
     for line in RECORDED.lines() {
         let recorded: Value = serde_json::from_str(line)?;
         let request = recorded["request"].as_str().context("no request")?;
-        let body = recorded
-            .get("body")
-            .map(Value::to_string)
-            .unwrap_or_default();
+        let body = recorded.get("body").map(Value::to_string).unwrap_or_default();
         cluster.wait(request, SOON, |_| {
             let (status, answer) = docker.http(request, &body)?;
             let missing = missing_keys(&recorded["answer"], &answer);
@@ -89,26 +86,15 @@ async fn read_and_scale(docker: &Docker) -> Result<()> {
     ensure!(client.info().await?.swarm.and_then(|swarm| swarm.nodes) == Some(1));
     ensure!(client.inspect_swarm().await?.join_tokens.is_some());
     ensure!(client.list_nodes(None).await?.len() == 1);
-    ensure!(
-        client
-            .list_networks(None)
-            .await?
-            .iter()
-            .any(|n| n.ingress == Some(false))
-    );
+    ensure!(client.list_networks(None).await?.iter().any(|n| n.ingress == Some(false)));
     ensure!(client.list_secrets(None).await?.len() == 1);
     ensure!(!client.list_tasks(None).await?.is_empty());
     let service = client.inspect_service("full", None).await?;
-    let version = service
-        .version
-        .and_then(|v| v.index)
-        .context("no version")?;
+    let version = service.version.and_then(|v| v.index).context("no version")?;
     let mut spec = service.spec.context("no spec")?;
     spec.mode = serde_json::from_value(json!({"Replicated": {"Replicas": 0}}))?;
     let options = UpdateServiceOptionsBuilder::new().version(version.try_into()?);
-    client
-        .update_service("full", spec.clone(), options.build(), None)
-        .await?;
+    client.update_service("full", spec.clone(), options.build(), None).await?;
     ensure!(client.inspect_service("full", None).await?.spec == Some(spec));
     Ok(client.delete_service("full").await?)
 }
@@ -126,10 +112,8 @@ fn bad_input_is_refused_with_dockers_status_and_changes_nothing() -> Result<()> 
     let (before, huge) = (lists(), "A".repeat(5 << 20));
     for line in BAD_REQUESTS.trim().lines() {
         let case: Vec<_> = line.split('|').map(str::trim).collect();
-        let (status, answer) = docker.http(
-            case[2],
-            &case[3].replace("TASK", TASK).replace("HUGE", &huge),
-        )?;
+        let (status, answer) =
+            docker.http(case[2], &case[3].replace("TASK", TASK).replace("HUGE", &huge))?;
         ensure!(
             status.to_string() == case[0] && answer["message"].to_string().contains(case[1]),
             "{line}: {status} {answer}"
@@ -149,9 +133,8 @@ fn a_follower_that_is_behind_shows_every_acknowledged_write() -> Result<()> {
         cluster.freeze(follower, true)?;
         create(&cluster.docker(leader), "configs", &name)?;
         cluster.freeze(follower, false)?;
-        let (status, answer) = cluster
-            .docker(follower)
-            .http(&format!("GET /configs/{name}"), "")?;
+        let (status, answer) =
+            cluster.docker(follower).http(&format!("GET /configs/{name}"), "")?;
         ensure!(status == 200, "{answer}");
     }
     Ok(())
@@ -164,45 +147,21 @@ fn a_read_only_socket_gives_no_secret_and_no_token() -> Result<()> {
     let group = cluster.dir().metadata()?.gid();
     let flags = [
         format!("--api={}", full.0.display()),
-        format!(
-            "--api=unix://{},read-only,group={group}",
-            reader.0.display()
-        ),
+        format!("--api=unix://{},read-only,group={group}", reader.0.display()),
     ];
     cluster.form_with(1, 0, &[&flags[0], &flags[1]])?;
     ensure!(full.0.metadata()?.mode() & 0o777 == 0o600);
     ensure!(reader.0.metadata()?.mode() & 0o777 == 0o660);
-    for (kind, name) in [
-        ("secrets", "hidden"),
-        ("configs", "hidden"),
-        ("services", "web"),
-    ] {
+    for (kind, name) in [("secrets", "hidden"), ("configs", "hidden"), ("services", "web")] {
         create(&full, kind, name)?;
     }
-    let events = format!(
-        "events?until={}",
-        std::time::UNIX_EPOCH.elapsed()?.as_secs() + 2
-    );
-    ensure!(
-        full.http(&format!("GET /{events}"), "")?
-            .1
-            .to_string()
-            .contains("hidden")
-    );
-    for path in [
-        "_ping",
-        "version",
-        "info",
-        "nodes",
-        "services/web",
-        "tasks",
-        "networks",
-        &events,
-    ] {
+    let events = format!("events?until={}", std::time::UNIX_EPOCH.elapsed()?.as_secs() + 2);
+    ensure!(full.http(&format!("GET /{events}"), "")?.1.to_string().contains("hidden"));
+    for path in ["_ping", "version", "info", "nodes", "services/web", "tasks", "networks", &events]
+    {
         let (status, answer) = reader.http(&format!("GET /{path}"), "")?;
-        let leaks = ["hidden", "SWMTKN", "PRIVATE"]
-            .iter()
-            .any(|word| answer.to_string().contains(word));
+        let leaks =
+            ["hidden", "SWMTKN", "PRIVATE"].iter().any(|word| answer.to_string().contains(word));
         ensure!(status == 200 && !leaks, "{path}: {status} {answer}");
     }
     for request in [
@@ -234,23 +193,13 @@ fn only_an_explicit_api_socket_can_fail_startup() -> Result<()> {
     let path = cluster.docker(node).0;
     let _taken = UnixListener::bind(&path)?;
     let asked = format!("--api={}", path.display());
-    ensure!(
-        cluster
-            .swarmd(node, &["init", &asked])?
-            .refused(1)?
-            .contains("--api")
-    );
+    ensure!(cluster.swarmd(node, &["init", &asked])?.refused(1)?.contains("--api"));
     cluster.start(node, &["init"])?;
     cluster.ready(node)?;
 
     let other = cluster.add(&["--executor", "docker"]);
     let itself = format!("--docker-host={}", cluster.docker(other).0.display());
-    ensure!(
-        cluster
-            .swarmd(other, &["init", &itself])?
-            .refused(1)?
-            .contains("own socket")
-    );
+    ensure!(cluster.swarmd(other, &["init", &itself])?.refused(1)?.contains("own socket"));
     Ok(())
 }
 
@@ -263,11 +212,7 @@ fn the_packaged_docker_socket_unit_starts_in_standby() -> Result<()> {
     let line: Vec<_> = ["run"].into_iter().chain(flags).collect();
     let node = cluster.add(&[]);
     let docker = Docker(cluster.dir().join("docker.sock"));
-    cluster.start_with_input(
-        node,
-        &line,
-        OwnedFd::from(UnixListener::bind(&docker.0)?).into(),
-    )?;
+    cluster.start_with_input(node, &line, OwnedFd::from(UnixListener::bind(&docker.0)?).into())?;
     integration::wait_for("it to be in no cluster", SOON, || {
         let (_, info) = docker.http("GET /info", "")?;
         Ok((info["Swarm"]["LocalNodeState"] == "inactive").then_some(()))

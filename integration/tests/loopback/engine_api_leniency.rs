@@ -52,10 +52,7 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     let network = json!({"Name": "front", "Driver": "overlay", "Options": options});
     let response = post(&api, "/networks/create", &network)?;
     assert!(response["Warning"].to_string().contains("vxlanid_list"));
-    assert_eq!(
-        api.http("POST /networks/create", r#"{"Name":"front"}"#)?.0,
-        409
-    );
+    assert_eq!(api.http("POST /networks/create", r#"{"Name":"front"}"#)?.0, 409);
 
     let limits = json!({"Limits": {"MemoryBytes": 1 << 26}});
     let container = json!({"Image": "nginx", "Env": ["", "my var=1"]});
@@ -68,10 +65,7 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     // Docker 29 no longer sends this field.
     shown["Networks"] = Value::Null;
     let mut shown = update(&api, &shown)?;
-    assert_eq!(
-        shown["TaskTemplate"]["Networks"][0]["Target"],
-        response["Id"]
-    );
+    assert_eq!(shown["TaskTemplate"]["Networks"][0]["Target"], response["Id"]);
     shown["TaskTemplate"]["Networks"] = json!([]);
     assert!(update(&api, &shown)?["TaskTemplate"]["Networks"].is_null());
     Ok(())
@@ -114,20 +108,13 @@ fn exchange(api: &Docker, requests: &str) -> Result<String> {
 fn every_request_of_a_connection_may_have_a_raw_or_long_url() -> Result<()> {
     let (_cluster, api) = formed()?;
     let config = r#"{"Name":"wanted","Labels":{"a":"<b>"},"Data":"YQ=="}"#;
-    post(
-        &api,
-        "/configs/create",
-        &json!({"Name": "other", "Data": "YQ=="}),
-    )?;
+    post(&api, "/configs/create", &json!({"Name": "other", "Data": "YQ=="}))?;
     let filter = r#"filters={"label":["a=<b>"]}"#;
     let requests = [
         "POST /configs/create?a=\" HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned(),
         format!("{:x}\r\n{config}\r\n0\r\n\r\n", config.len()),
         format!("GET /configs?{filter} HTTP/1.1\r\n\r\n"),
-        format!(
-            "GET /configs?a={}&{filter} HTTP/1.1\r\n\r\n",
-            "x".repeat(1_000_000)
-        ),
+        format!("GET /configs?a={}&{filter} HTTP/1.1\r\n\r\n", "x".repeat(1_000_000)),
         format!("GET /configs?{filter} HTTP/1.0\r\n\r\n"),
     ];
     let answers = exchange(&api, &requests.concat())?;
@@ -166,25 +153,12 @@ fn a_stream_outlasts_the_input_of_its_client_and_ends_with_the_client() -> Resul
         stream.write_all(b"GET /events HTTP/1.0\r\n\r\n")?;
         stream.shutdown(Shutdown::Write)?;
         let mut lines = BufReader::new(stream).lines();
-        assert_eq!(
-            lines.next().transpose()?.as_deref(),
-            Some("HTTP/1.0 200 OK")
-        );
+        assert_eq!(lines.next().transpose()?.as_deref(), Some("HTTP/1.0 200 OK"));
         streams.push(lines);
     }
-    post(
-        &api,
-        "/configs/create",
-        &json!({"Name": "late", "Data": "YQ=="}),
-    )?;
+    post(&api, "/configs/create", &json!({"Name": "late", "Data": "YQ=="}))?;
     for lines in streams {
-        assert!(
-            lines
-                .map_while(Result::ok)
-                .any(|line| line.contains("late"))
-        );
+        assert!(lines.map_while(Result::ok).any(|line| line.contains("late")));
     }
-    wait_for("the connections to be closed", SOON, || {
-        Ok((open()? < before + 10).then_some(()))
-    })
+    wait_for("the connections to be closed", SOON, || Ok((open()? < before + 10).then_some(())))
 }

@@ -27,11 +27,7 @@ impl Node {
         let api = format!("--api={},cluster", socket.0.display());
         let local = format!("--api={}", cluster.dir().join("local").display());
         cluster.form_with(1, 0, &[&api, &local, "--docker-host", &engine.host()])?;
-        Ok(Self {
-            cluster,
-            socket,
-            engine,
-        })
+        Ok(Self { cluster, socket, engine })
     }
 
     /// Sends a request, checks the response status, and returns the body.
@@ -108,10 +104,7 @@ fn a_create_is_completed_although_its_client_goes_away() -> Result<()> {
     // The task is placed by then, and the container is not created yet.
     let image = node.engine.hold_response("GET /images/app/json");
     let mut client = UnixStream::connect(&node.socket.0)?;
-    let head = format!(
-        "Content-Type: application/json\r\nContent-Length: {}",
-        SPEC.len()
-    );
+    let head = format!("Content-Type: application/json\r\nContent-Length: {}", SPEC.len());
     write!(client, "{CREATE}?name=web HTTP/1.0\r\n{head}\r\n\r\n{SPEC}")?;
     image.wait_reached();
     drop(client);

@@ -33,26 +33,15 @@ fn tasks_of_a_worker_without_power_run_elsewhere_in_seconds() -> anyhow::Result<
         let tasks = cluster.wait_running(0, SERVICE, 10, Duration::ZERO)?;
         Ok((count_on(&tasks, &dead) == 0).then_some(tasks))
     })?;
-    eprintln!(
-        "the dead worker's tasks moved after {:.2} s",
-        start.elapsed().as_secs_f64()
-    );
-    assert_eq!(
-        ids(&before).intersection(&ids(&after)).count(),
-        8,
-        "other tasks were restarted"
-    );
+    eprintln!("the dead worker's tasks moved after {:.2} s", start.elapsed().as_secs_f64());
+    assert_eq!(ids(&before).intersection(&ids(&after)).count(), 8, "other tasks were restarted");
     assert_eq!(cluster.row(0, 4)?.status, "Down");
 
     cluster.power_on(4)?;
     cluster.wait("the worker to be back", SOON, |cluster| {
         Ok((cluster.row(0, 4)?.status == "Ready").then_some(()))
     })?;
-    wait_processes_match(
-        &cluster,
-        SERVICE,
-        &cluster.wait_running(0, SERVICE, 10, SOON)?,
-    )
+    wait_processes_match(&cluster, SERVICE, &cluster.wait_running(0, SERVICE, 10, SOON)?)
 }
 
 #[test]
@@ -72,15 +61,8 @@ fn an_agent_that_is_killed_and_started_again_finds_its_tasks() -> anyhow::Result
     assert_eq!(ids(&after), ids(&before));
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
     // The restarted agent still receives new assignments.
-    cluster.ctl_ok(
-        0,
-        &["service", "scale", "--quiet", "--timeout=30s", "steady=8"],
-    )?;
-    wait_processes_match(
-        &cluster,
-        SERVICE,
-        &cluster.wait_running(0, SERVICE, 8, SOON)?,
-    )
+    cluster.ctl_ok(0, &["service", "scale", "--quiet", "--timeout=30s", "steady=8"])?;
+    wait_processes_match(&cluster, SERVICE, &cluster.wait_running(0, SERVICE, 8, SOON)?)
 }
 
 #[test]
@@ -92,11 +74,7 @@ fn all_daemons_killed_and_started_again_keep_every_task() -> anyhow::Result<()> 
     let before = cluster.wait_running(0, SERVICE, 10, SOON)?;
     let running = pids(&processes(&cluster, SERVICE));
     (0..5).try_for_each(|node| cluster.kill(node))?;
-    assert_eq!(
-        pids(&processes(&cluster, SERVICE)),
-        running,
-        "tasks died with the daemons"
-    );
+    assert_eq!(pids(&processes(&cluster, SERVICE)), running, "tasks died with the daemons");
 
     start_all(&mut cluster)?;
     let after = cluster.wait_running(0, SERVICE, 10, SOON)?;
@@ -121,9 +99,7 @@ fn a_cluster_wide_power_cut_restarts_every_task_once() -> anyhow::Result<()> {
         let tasks = cluster.wait_running(0, SERVICE, 10, Duration::ZERO)?;
         Ok((processes(cluster, SERVICE).len() == 10).then_some(tasks))
     })?;
-    samples
-        .iter()
-        .try_for_each(|seen| check_unique_slots(seen))?;
+    samples.iter().try_for_each(|seen| check_unique_slots(seen))?;
     wait_processes_match(&cluster, SERVICE, &after)?;
     assert_eq!(cluster.list_services(1)?[0].replicas, "10/10");
     Ok(())
@@ -135,11 +111,7 @@ fn start_all(cluster: &mut Cluster) -> anyhow::Result<()> {
     (0..all).try_for_each(|node| cluster.start(node, &["run"]))?;
     (0..all).try_for_each(|node| cluster.ready(node).map(drop))?;
     cluster.wait("all nodes to be ready again", SOON, |cluster| {
-        let ready = cluster
-            .list_nodes(0)?
-            .iter()
-            .filter(|n| n.status == "Ready")
-            .count();
+        let ready = cluster.list_nodes(0)?.iter().filter(|n| n.status == "Ready").count();
         Ok((ready == all).then_some(()))
     })
 }
@@ -152,15 +124,10 @@ fn quorum_loss_rejects_writes_with_the_reason() -> anyhow::Result<()> {
     let running = pids(&processes(&cluster, SERVICE));
     cluster.kill(1)?;
     cluster.kill(2)?;
-    let line = [
-        "service", "create", "--detach", "--name", "late", "busybox", "sleep", "900",
-    ];
+    let line = ["service", "create", "--detach", "--name", "late", "busybox", "sleep", "900"];
     let stderr = cluster.ctl(0, &line)?.refused(1)?;
     // Only the manager's error has these words. A client-side timeout has neither.
-    assert!(
-        stderr.contains("leader") || stderr.contains("majority"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("leader") || stderr.contains("majority"), "{stderr}");
     // `cluster status` works without a leader, and tasks keep running.
     cluster.ctl_ok(0, &["cluster", "status"])?;
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
@@ -204,20 +171,14 @@ fn graceful_shutdown_is_timely_and_leaves_tasks_running() -> anyhow::Result<()> 
     let leader = cluster.leader(0)?;
     let start = Instant::now();
     assert!(cluster.stop(leader)?.success());
-    eprintln!(
-        "the leader stopped after {:.2} s",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("the leader stopped after {:.2} s", start.elapsed().as_secs_f64());
     let witness = (leader + 1) % 3;
     cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(witness)? != leader).then_some(()))
     })?;
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
     let output = cluster.node(leader).stdout_text();
-    let ready = output
-        .lines()
-        .filter(|line| line.starts_with("node ready"))
-        .count();
+    let ready = output.lines().filter(|line| line.starts_with("node ready")).count();
     assert_eq!(ready, 1, "{output}");
     cluster.resume(leader)
 }

@@ -63,22 +63,15 @@ fn following_logs_loses_no_line_when_the_leader_dies() -> anyhow::Result<()> {
     let err = cluster.dir().join("followed.err");
     let follow = ["service", "logs", "--follow", "--raw", "counting"];
     let mut command = cluster.ctl_command(via, &follow);
-    command
-        .stdout(File::create(&out)?)
-        .stderr(File::create(&err)?);
+    command.stdout(File::create(&out)?).stderr(File::create(&err)?);
     let mut follower = ChildGuard(command.spawn()?);
     let read = || numbers(&std::fs::read_to_string(&out).unwrap_or_default());
     let both_beyond = |numbers: &BTreeMap<String, Vec<u64>>, bound: u64| {
         let beyond = |sequence: &&Vec<u64>| sequence.last().is_some_and(|last| *last > bound);
         numbers.values().filter(beyond).count() == 2
     };
-    cluster.wait("lines of both tasks", SOON, |_| {
-        Ok(both_beyond(&read(), 10).then_some(()))
-    })?;
-    let before = read()
-        .values()
-        .filter_map(|sequence| sequence.last().copied())
-        .max();
+    cluster.wait("lines of both tasks", SOON, |_| Ok(both_beyond(&read(), 10).then_some(())))?;
+    let before = read().values().filter_map(|sequence| sequence.last().copied()).max();
 
     cluster.kill(leader)?;
     let bound = before.unwrap_or_default() + 60;
@@ -88,10 +81,7 @@ fn following_logs_loses_no_line_when_the_leader_dies() -> anyhow::Result<()> {
     })?;
 
     // A restarted agent resumes the stream without repeating lines.
-    let before = all
-        .values()
-        .filter_map(|sequence| sequence.last().copied())
-        .max();
+    let before = all.values().filter_map(|sequence| sequence.last().copied()).max();
     cluster.kill(4)?;
     cluster.resume(4)?;
     let bound = before.unwrap_or_default() + 60;

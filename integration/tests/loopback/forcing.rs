@@ -28,10 +28,7 @@ fn force_new_cluster_is_rejected_with_a_live_leader_or_after_demotion() -> anyho
     cluster.stop(1)?;
     write(&cluster, 0, "kept")?;
     let stderr = refusal(&mut cluster, 1)?;
-    ensure!(
-        stderr.contains("leads this cluster") && stderr.contains("start without"),
-        "{stderr}"
-    );
+    ensure!(stderr.contains("leads this cluster") && stderr.contains("start without"), "{stderr}");
     cluster.resume(1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
 
@@ -66,13 +63,9 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
     ensure!(configs(&cluster, 2)?.contains("kept"));
 
     cluster.stop(1)?;
-    std::fs::rename(
-        cluster.node(1).state_dir.join("raft"),
-        cluster.dir().join("given-up"),
-    )?;
+    std::fs::rename(cluster.node(1).state_dir.join("raft"), cluster.dir().join("given-up"))?;
     let join = advice("and `swarmd run --manager ADDR`").printed_in(&output)?;
-    join.with(&[&cluster.node(0).endpoint()])
-        .run(&mut cluster, 1)?;
+    join.with(&[&cluster.node(0).endpoint()]).run(&mut cluster, 1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
     Ok(())
 }
@@ -96,10 +89,7 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
     cluster.wait_voters(2, 3)?;
     ensure!(configs(&cluster, 0)?.contains("alone"));
     let forks = |node| std::fs::read(cluster.node(node).state_dir.join("raft/forks"));
-    ensure!(
-        forks(0)? == forks(2)?,
-        "who joins can tell latecomers where the logs part"
-    );
+    ensure!(forks(0)? == forks(2)?, "who joins can tell latecomers where the logs part");
     ensure!(processes(&cluster, "web") == before);
     Ok(())
 }
@@ -116,15 +106,9 @@ fn a_cloned_manager_exits_without_affecting_the_original() -> anyhow::Result<()>
     cluster.start(twin, &["run"])?;
     ensure!(cluster.ended(twin, SOON)?.code() == Some(5));
     let original = cluster.node(1).endpoint();
-    logged(
-        &cluster,
-        twin,
-        &format!("the same manager runs at {original}"),
-    )?;
+    logged(&cluster, twin, &format!("the same manager runs at {original}"))?;
     let leave = advice("of this machine, `swarmd leave --force`");
-    leave
-        .printed_in(&cluster.node(twin).logged())?
-        .run(&mut cluster, twin)?;
+    leave.printed_in(&cluster.node(twin).logged())?.run(&mut cluster, twin)?;
     join_again(&mut cluster, twin)?;
     wait_status(&cluster, 0, &original)?;
     // The quorum now depends on the original manager.
@@ -136,10 +120,7 @@ fn a_cloned_manager_exits_without_affecting_the_original() -> anyhow::Result<()>
 #[ignore = "soak: restarts managers several times"]
 fn a_diverged_log_is_logged_once_and_shown_on_every_manager() -> anyhow::Result<()> {
     let mut cluster = three_managers("sim")?;
-    let (dir, earlier) = (
-        cluster.node(1).state_dir.clone(),
-        cluster.dir().join("earlier"),
-    );
+    let (dir, earlier) = (cluster.node(1).state_dir.clone(), cluster.dir().join("earlier"));
     write(&cluster, 0, "common")?;
     make_leader(&cluster, 0)?;
     cluster.stop(1)?;
@@ -156,23 +137,17 @@ fn a_diverged_log_is_logged_once_and_shown_on_every_manager() -> anyhow::Result<
     let output = wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
     wait_status(&cluster, 0, "Tables:    differ")?;
     ensure!(logged(&cluster, 0, "has committed another entry")? == 1);
-    ensure!(
-        logged(&cluster, 0, "refused a raft message")? <= 2,
-        "once for each peer"
-    );
+    ensure!(logged(&cluster, 0, "refused a raft message")? <= 2, "once for each peer");
     for hint in [
         advice("`swarmctl cluster status` on it says what to do"),
         advice("`swarmctl cluster status` on each manager shows which"),
     ] {
         ensure!(hint.run(&mut cluster, 0)?.contains("demote"));
     }
-    for step in [
-        advice("then `swarmctl node demote` it"),
-        advice("`swarmctl node promote` it again"),
-    ] {
-        step.printed_in(&output)?
-            .with(&["n1"])
-            .run(&mut cluster, 1)?;
+    for step in
+        [advice("then `swarmctl node demote` it"), advice("`swarmctl node promote` it again")]
+    {
+        step.printed_in(&output)?.with(&["n1"]).run(&mut cluster, 1)?;
     }
     cluster.wait_voters(1, 3)?;
     wait_status(&cluster, 0, "Tables:    as the leader's")?;

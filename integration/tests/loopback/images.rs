@@ -14,10 +14,8 @@ use crate::support::SOON;
 
 /// Writes an archive of the image `web:1` whose layers have this content.
 pub(crate) fn archive(cluster: &Cluster, layers: &[&[u8]]) -> Result<String> {
-    let blob = |bytes: &[u8]| Blob {
-        digest: Hasher::digest(bytes),
-        size_bytes: bytes.len() as u64,
-    };
+    let blob =
+        |bytes: &[u8]| Blob { digest: Hasher::digest(bytes), size_bytes: bytes.len() as u64 };
     let ids: Vec<_> = layers.iter().map(|l| blob(l).digest.to_string()).collect();
     let json = serde_json::json!({"os": "linux", "rootfs": {"diff_ids": ids}}).to_string();
     let config = Config::parse(json.as_bytes())?;
@@ -43,10 +41,7 @@ pub(crate) fn archive(cluster: &Cluster, layers: &[&[u8]]) -> Result<String> {
 }
 
 fn push(cluster: &Cluster, via: usize, layers: &[&[u8]]) -> Result<integration::Output> {
-    cluster.ctl(
-        via,
-        &["image", "push", "--file", &archive(cluster, layers)?],
-    )
+    cluster.ctl(via, &["image", "push", "--file", &archive(cluster, layers)?])
 }
 
 fn image_dir(cluster: &Cluster, node: usize) -> PathBuf {
@@ -104,9 +99,7 @@ fn a_second_push_sends_only_the_changed_layer_and_only_capable_nodes_get_the_tas
     assert_eq!(image, second.out);
     cluster.wait("the task to wait for a node", SOON, |cluster| {
         let reason = cluster.ctl(0, &["task", "explain", "web"])?.out;
-        Ok(reason
-            .contains("has no access to pushed images")
-            .then_some(()))
+        Ok(reason.contains("has no access to pushed images").then_some(()))
     })?;
     let refused = cluster.ctl(0, &["image", "rm", "web:1"])?.refused(1)?;
     assert!(refused.contains("service web uses it"), "{refused}");

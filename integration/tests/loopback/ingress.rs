@@ -68,11 +68,7 @@ fn only_entry_nodes_accept_clients_and_only_a_trusted_proxy_may_name_one() -> Re
     ctl(cluster, "node update --label-add edge=true n2")?.ok()?;
     let flags = "--constraint node.labels.edge==true --trusted-proxy 127.0.0.8/31 --access-log";
     enable(cluster, flags)?;
-    create_web(
-        cluster,
-        port.local_addr()?.port(),
-        "--constraint node.role==manager",
-    )?;
+    create_web(cluster, port.local_addr()?.port(), "--constraint node.role==manager")?;
     let claim = |from: &str| {
         let words = format!("--interface {from} -H 'X-Forwarded-For: 198.18.0.9' {PAGE}");
         curl(cluster, 1, &words)
@@ -90,9 +86,7 @@ fn only_entry_nodes_accept_clients_and_only_a_trusted_proxy_may_name_one() -> Re
     drop(taken);
     wait_printed(cluster, &curl(cluster, 0, PAGE), "for=127.")?;
     ctl(cluster, "node update --label-rm edge n2")?.ok()?;
-    cluster.wait("the port to close", SLOW, |_| {
-        Ok((!is_open(1)).then_some(()))
-    })?;
+    cluster.wait("the port to close", SLOW, |_| Ok((!is_open(1)).then_some(())))?;
 
     enable(cluster, "--proxy-protocol")?;
     let balancer = |flag| curl(cluster, 0, &format!("--interface 127.0.0.9 {flag} {PAGE}"));
@@ -152,26 +146,15 @@ async fn a_grpc_client_gets_answers_errors_and_streams_through_the_hop() -> Resu
     assert_has(sh(cluster, &nodes)?, r#""hostname": "n2""#);
     let unknown = r#"{"node_id": "0000000000000000000000000"}"#;
     let unknown = call(file, unknown, &format!("{method}/GetNode"));
-    assert_has(
-        sh(cluster, &format!("{unknown} || true"))?,
-        "Code: NotFound",
-    );
+    assert_has(sh(cluster, &format!("{unknown} || true"))?, "Code: NotFound");
 
     // Each message must arrive while the stream is open.
-    let watch = call(
-        "swarm/v1/events",
-        r#"{"follow": true}"#,
-        "swarm.v1.Events/Watch",
-    );
+    let watch = call("swarm/v1/events", r#"{"follow": true}"#, "swarm.v1.Events/Watch");
     let mut command = std::process::Command::new("sh");
     let command = command.args(["-c", &format!("exec >events; exec {watch}")]);
     let mut watcher = command.current_dir(cluster.dir()).spawn()?;
     let followed = wait_printed(cluster, "cat events", "{").and_then(|()| {
-        ctl(
-            cluster,
-            "service create -d --name newcomer --replicas 0 none true",
-        )?
-        .ok()?;
+        ctl(cluster, "service create -d --name newcomer --replicas 0 none true")?.ok()?;
         wait_printed(cluster, "cat events", "newcomer")
     });
     let is_open = watcher.try_wait()?.is_none();
@@ -198,19 +181,12 @@ fn nodes_of_0_2_0_get_no_routes_and_no_routed_tasks_until_they_are_upgraded() ->
     assert_has(ctl(&cluster, "ingress enable")?.refused(1)?, "not offered");
     cluster.join(0, Role::Worker, &[])?;
     upgrade(&mut cluster, 0)?;
-    assert_has(
-        ctl(&cluster, "ingress enable")?.refused(1)?,
-        "feature level",
-    );
+    assert_has(ctl(&cluster, "ingress enable")?.refused(1)?, "feature level");
     raise_level(&cluster, 0)?;
     wait_newest_level(&cluster, 0)?;
     enable(&cluster, "")?;
     let port = reserve_port()?;
-    create_web(
-        &cluster,
-        port.local_addr()?.port(),
-        "--constraint node.hostname==n2",
-    )?;
+    create_web(&cluster, port.local_addr()?.port(), "--constraint node.hostname==n2")?;
     wait_output(&cluster, "service ps --no-trunc web", "no suitable node")?;
     wait_output(&cluster, "task explain web.1", "needs swarmd 0.3.0")?;
     println!("{}", ctl(&cluster, "ingress status")?.ok()?);

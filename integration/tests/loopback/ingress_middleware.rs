@@ -44,15 +44,7 @@ fn a_protection_that_an_update_drops_stays_until_the_old_task_is_gone() -> Resul
         format!("--route-add=web.localhost:{new}"),
         "--route-add=web.localhost/marker,redirect=other.localhost",
     );
-    let update = [
-        "service",
-        "update",
-        "-d",
-        &open,
-        marker,
-        "--args=sleep 600",
-        "web",
-    ];
+    let update = ["service", "update", "-d", &open, marker, "--args=sleep 600", "web"];
     cluster.ctl_ok(0, &update)?;
     let marked = curl(&cluster, 0, "-i https://web.localhost:18443/marker");
     wait_printed(&cluster, &marked, "other.localhost")?;
@@ -74,12 +66,7 @@ fn forward_authentication_finds_a_later_service_on_another_node() -> Result<()> 
     let (web, auth) = (web.local_addr()?.port(), auth.local_addr()?.port());
     let request = |words: &str| curl(&cluster, 0, &format!("{words} {PAGE}"));
     create_web(&cluster, web, "")?;
-    protect(
-        &cluster,
-        web,
-        &format!("forward-auth=http://auth:{auth}/cgi-bin/auth"),
-    )?
-    .ok()?;
+    protect(&cluster, web, &format!("forward-auth=http://auth:{auth}/cgi-bin/auth"))?.ok()?;
     wait_output(&cluster, "route ls --no-trunc", "no service \"auth\"")?;
     wait_printed(&cluster, &request("-b ok=1"), "service did not answer")?;
 
@@ -131,22 +118,12 @@ fn a_file_for_traefik_is_served_with_its_protection_or_refused() -> Result<()> {
         );
         std::fs::write(cluster.dir().join("compose.yaml"), file)?;
         let up = "up -d --pull never --wait-timeout 90";
-        ctl(
-            &cluster,
-            &format!("compose -p shop -f {dir}/compose.yaml {up}"),
-        )
+        ctl(&cluster, &format!("compose -p shop -f {dir}/compose.yaml {up}"))
     };
     let request = |words: &str, path: &str| {
-        curl(
-            &cluster,
-            0,
-            &format!("{words} https://web.localhost:18443{path}"),
-        )
+        curl(&cluster, 0, &format!("{words} https://web.localhost:18443{path}"))
     };
-    for (middleware, cause) in [
-        ("sso@file", "not in labels"),
-        ("typo", "no service defines"),
-    ] {
+    for (middleware, cause) in [("sso@file", "not in labels"), ("typo", "no service defines")] {
         let said = up(USER, middleware)?.err;
         assert_has(&said, "router \"admin\" is refused");
         assert_has(&said, cause);
@@ -259,9 +236,7 @@ fn docker_stack_deploy_serves_no_router_whose_traefik_service_is_unknown() -> Re
     write(", traefik.swarmd.proxies=shop_proxy", "--ping")?;
     // The Traefik service of the first attempt may still be there, with its middleware.
     cluster.docker(0).ok("docker stack rm shop")?;
-    cluster
-        .docker(0)
-        .ok(&format!("docker stack deploy {flags}"))?;
+    cluster.docker(0).ok(&format!("docker stack deploy {flags}"))?;
     let served = routes()?;
     ensure!(served.contains("web.localhost") && !served.contains("refused"));
 

@@ -75,11 +75,7 @@ fn a_certificate_that_cannot_work_does_not_replace_one_that_does() -> Result<()>
         sh(&cluster, &make(name, shift, curve))?;
         sh(&cluster, &format!("cat {name}.crt {key}.key > {name}.pem"))?;
         let file = cluster.dir().join(format!("{name}.pem"));
-        ctl(
-            &cluster,
-            &format!("secret create {name} {}", file.display()),
-        )?
-        .ok()?;
+        ctl(&cluster, &format!("secret create {name} {}", file.display()))?.ok()?;
         let route = format!("--route-add=web.localhost:{port},certificate={name}");
         assert_has(update(&cluster, &[&route])?.refused(1)?, reason);
     }
@@ -98,26 +94,15 @@ fn a_stop_first_update_holds_requests_and_does_not_wait_for_an_event_stream() ->
     let events = "#!/bin/sh\nprintf 'Content-Type: text/event-stream\\r\\n\\r\\n'\n\
                   printf 'data: 1\\n\\n'\nexec sleep 100\n";
     std::fs::write(cluster.dir().join("www/cgi-bin/events"), events)?;
-    let follow = curl(
-        &cluster,
-        0,
-        "-N -m100 https://web.localhost:18443/cgi-bin/events",
-    );
+    let follow = curl(&cluster, 0, "-N -m100 https://web.localhost:18443/cgi-bin/events");
     let follow = format!("({follow}; echo \"status $?\") >events 2>&1 &");
     sh(&cluster, &format!("chmod +x www/cgi-bin/events; {follow}"))?;
     wait_printed(&cluster, "cat events", "data: 1")?;
     let www = cluster.dir().join("www");
     let server = format!("busybox httpd -f -p 127.0.0.1:{port} -h {}", www.display());
-    update(
-        &cluster,
-        &[&format!("--args=sh -c 'sleep 15; exec {server}'")],
-    )?
-    .ok()?;
+    update(&cluster, &[&format!("--args=sh -c 'sleep 15; exec {server}'")])?.ok()?;
     wait_printed(&cluster, "cat events", "status 0")?;
-    assert_has(
-        sh(&cluster, &curl(&cluster, 0, &format!("-m100 {PAGE}")))?,
-        "for=127.",
-    );
+    assert_has(sh(&cluster, &curl(&cluster, 0, &format!("-m100 {PAGE}")))?, "for=127.");
     ensure!(!cluster.node(0).logged().contains("still has open requests"));
     Ok(())
 }

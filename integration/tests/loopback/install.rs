@@ -51,10 +51,7 @@ impl Mirror {
         let mut server = Command::new(python);
         server.args(["-u", "-m", "http.server", "--bind=127.0.0.1", "0"]);
         server.current_dir(dir.path().join("site"));
-        let server = server
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()?;
+        let server = server.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let url = String::new();
         let mut mirror = Self { dir, server, url };
         let mut line = String::new();
@@ -104,11 +101,7 @@ fn a_node_is_installed_and_upgraded_and_keeps_its_settings() -> Result<()> {
     };
     let (code, errors) = mirror.install("Linux/aarch64", &[])?;
     assert_eq!(code, Some(0), "{errors}");
-    for file in [
-        "usr/bin/swarmd",
-        "usr/local/bin/restic",
-        "etc/default/swarmd",
-    ] {
+    for file in ["usr/bin/swarmd", "usr/local/bin/restic", "etc/default/swarmd"] {
         assert_has(mirror.installed(file), "1.9.0-linux-aarch64");
     }
     mirror.sh(PUBLISH, "1.10.0")?;
@@ -125,10 +118,9 @@ fn a_client_gets_only_swarmctl_and_the_url() -> Result<()> {
     let Some(mirror) = Mirror::start()? else {
         return Ok(());
     };
-    for (system, flags, archive) in [
-        ("Darwin/arm64", &[][..], "macos-arm64"),
-        ("Linux/x86_64", &["--client"], "linux-x86_64"),
-    ] {
+    for (system, flags, archive) in
+        [("Darwin/arm64", &[][..], "macos-arm64"), ("Linux/x86_64", &["--client"], "linux-x86_64")]
+    {
         assert_eq!(mirror.install(system, flags)?.0, Some(0));
         assert_has(mirror.installed("usr/local/bin/swarmctl"), archive);
         let url = mirror.installed("usr/local/share/swarmd/download-url");
@@ -148,11 +140,7 @@ fn nothing_is_installed_from_a_release_that_is_damaged_or_does_not_fit() -> Resu
         (":", "Linux/riscv64", "no programs for Linux on riscv64"),
         (":", "Darwin/x86_64", "lists no archive for Darwin"),
         (damage, "Linux/x86_64", "does not match its checksum"),
-        (
-            "sed -i p site/SHA256SUMS",
-            "Linux/aarch64",
-            "several versions",
-        ),
+        ("sed -i p site/SHA256SUMS", "Linux/aarch64", "several versions"),
         ("rm site/SHA256SUMS", "Linux/aarch64", "cannot download"),
     ] {
         mirror.sh(change, "")?;

@@ -30,12 +30,7 @@ fn a_removed_node_stops_its_tasks_and_exits_with_code_4() -> anyhow::Result<()> 
     let worker = cluster.row(0, 1)?.id;
     cluster.ctl_ok(0, &["node", "rm", "--force", &worker])?;
     let ended = cluster.ended(1, SOON)?;
-    assert_eq!(
-        ended.code(),
-        Some(REMOVED),
-        "{}",
-        cluster.node(1).log_tail(5)
-    );
+    assert_eq!(ended.code(), Some(REMOVED), "{}", cluster.node(1).log_tail(5));
     let log = cluster.node(1).log_tail(1);
     assert!(
         log.starts_with("swarmd: this node was removed from its cluster, and its tasks were")
@@ -64,19 +59,13 @@ fn a_stopped_node_that_leaves_ends_its_tasks() -> anyhow::Result<()> {
     cluster.stop(1)?;
     assert_eq!(task_count(&cluster, 1), 2, "tasks outlive the daemon");
     let output = cluster.swarmd(1, &["leave"])?.ok()?;
-    assert!(
-        output.contains("2 tasks were stopped and removed"),
-        "{output}"
-    );
+    assert!(output.contains("2 tasks were stopped and removed"), "{output}");
     assert_eq!(task_count(&cluster, 1), 0);
     // After leaving, both `leave` and `run` fail.
     let output = cluster.swarmd(1, &["leave"])?.refused(1)?;
     assert!(output.contains("belongs to no cluster"), "{output}");
     let output = cluster.swarmd(1, &["run"])?.refused(1)?;
-    assert!(
-        output.contains("swarmd init") && output.contains("swarmd join"),
-        "{output}"
-    );
+    assert!(output.contains("swarmd init") && output.contains("swarmd join"), "{output}");
     Ok(())
 }
 
@@ -92,15 +81,8 @@ fn a_node_whose_port_is_taken_is_refused_before_it_is_in_the_cluster() -> anyhow
         let token = cluster.token(0, role)?;
         let output = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?;
         let output = output.refused(1)?;
-        assert!(
-            output.contains(&endpoint) && output.contains("in use"),
-            "{output}"
-        );
-        assert_eq!(
-            cluster.list_nodes(0)?.len(),
-            1,
-            "{role:?}: it was left behind"
-        );
+        assert!(output.contains(&endpoint) && output.contains("in use"), "{output}");
+        assert_eq!(cluster.list_nodes(0)?.len(), 1, "{role:?}: it was left behind");
     }
     drop(taken);
     let token = cluster.token(0, Role::Manager)?;
@@ -145,9 +127,7 @@ fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Re
 }
 
 fn mode(path: &Path) -> anyhow::Result<u32> {
-    let meta = path
-        .metadata()
-        .with_context(|| path.display().to_string())?;
+    let meta = path.metadata().with_context(|| path.display().to_string())?;
     Ok(meta.permissions().mode() & 0o777)
 }
 
@@ -160,10 +140,7 @@ fn the_files_of_a_detached_node_are_private() -> anyhow::Result<()> {
     let flags = nix::fcntl::OFlag::O_CREAT | nix::fcntl::OFlag::O_RDWR;
     let _held = nix::fcntl::open(&lock, flags, nix::sys::stat::Mode::S_IRUSR)?;
     let output = cluster.swarmd(node, &["init", "--detach"])?.ok()?;
-    assert!(
-        output.lines().any(|line| line.starts_with("node ready")),
-        "{output}"
-    );
+    assert!(output.lines().any(|line| line.starts_with("node ready")), "{output}");
     let dir = cluster.node(node).state_dir.clone();
     let pid: i32 = std::fs::read_to_string(dir.join("lock"))?.trim().parse()?;
     for open in std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten() {
@@ -173,10 +150,7 @@ fn the_files_of_a_detached_node_are_private() -> anyhow::Result<()> {
     assert_eq!(mode(&dir.join("swarmd.log"))?, 0o600);
     // A second daemon on the same directory prints one error, with the PID of the first.
     let second = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
-    assert!(
-        second.contains("in use by process") && second.lines().count() == 1,
-        "{second}"
-    );
+    assert!(second.contains("in use by process") && second.lines().count() == 1, "{second}");
     stop_detached(&cluster, node)
 }
 

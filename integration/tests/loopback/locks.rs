@@ -26,11 +26,7 @@ fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
 fn start_locked(cluster: &mut Cluster, node: usize, verb: &[&str]) -> Result<()> {
     cluster.start(node, verb)?;
     cluster.wait("it to be locked", SOON, |cluster| {
-        Ok(cluster
-            .node(node)
-            .stdout_text()
-            .contains(LOCKED)
-            .then_some(()))
+        Ok(cluster.node(node).stdout_text().contains(LOCKED).then_some(()))
     })
 }
 
@@ -61,9 +57,7 @@ fn wait_resealed(cluster: &Cluster, node: usize, times: usize) -> Result<()> {
 fn is_readable(cluster: &Cluster, node: usize) -> Result<bool> {
     let dir = &cluster.node(node).state_dir;
     cluster.wait("files that hold still", SOON, |_| {
-        Ok(Some(
-            contains_text(dir, "PRIVATE KEY")? || contains_text(dir, "canary")?,
-        ))
+        Ok(Some(contains_text(dir, "PRIVATE KEY")? || contains_text(dir, "canary")?))
     })
 }
 
@@ -86,20 +80,12 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     ensure!(!is_readable(&cluster, first)? && !contains_text(&backup, "canary")?);
 
     start_locked(&mut cluster, first, &["run"])?;
-    ensure!(
-        cluster
-            .ctl(first, &["node", "ls"])?
-            .refused(1)?
-            .contains(LOCKED)
-    );
+    ensure!(cluster.ctl(first, &["node", "ls"])?.refused(1)?.contains(LOCKED));
     ensure!(cluster.swarmd(first, &["status"])?.out.contains(LOCKED));
     ensure!(unlock(&cluster, first, &wrong)?.contains("not the unlock key"));
     ensure!(unlock(&cluster, first, &backup)?.contains("not an unlock key"));
     let give = advice("give it the unlock key with `swarmctl cluster unlock`");
-    let (give, input) = (
-        give.printed_in(&cluster.node(first).stdout_text())?,
-        format!("<{key}"),
-    );
+    let (give, input) = (give.printed_in(&cluster.node(first).stdout_text())?, format!("<{key}"));
     give.with(&[&input]).run(&mut cluster, first)?;
     ensure!(configs(&cluster, first)?.contains("canary"));
     cluster.ready(first)?;
@@ -128,10 +114,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     ensure!(output.contains("it is encrypted"), "{output}");
     let output = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
     ensure!(output.refused(1)?.contains("not the unlock key"));
-    from_backup
-        .with(&restore[1..])
-        .with(&[&key])
-        .run(&mut cluster, first)?;
+    from_backup.with(&restore[1..]).with(&[&key]).run(&mut cluster, first)?;
     ensure!(configs(&cluster, first)?.contains("canary"));
     cluster.kill(first)?;
     ensure!(!is_readable(&cluster, first)?);
@@ -162,9 +145,7 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
     wait_resealed(&cluster, 2, 2)?;
     cluster.kill(2)?;
     ensure!(!is_readable(&cluster, 2)?);
-    cluster
-        .swarmd(2, &["run", "--unlock-key-file", &old])?
-        .refused(2)?;
+    cluster.swarmd(2, &["run", "--unlock-key-file", &old])?.refused(2)?;
     cluster.start(2, &["run", "--unlock-key-file", &new])?;
     cluster.ready(2)?;
 
@@ -221,7 +202,5 @@ fn raising_the_feature_level_encrypts_the_state_of_0_1_0() -> Result<()> {
     ensure!(configs(&cluster, second)?.len() == 5);
     ensure!(retired.exists(), "an upgrade removed what was set aside");
     cluster.ctl_ok(0, &["cluster", "update", "--autolock"])?;
-    cluster.wait("the lock to remove it", SOON, |_| {
-        Ok((!retired.exists()).then_some(()))
-    })
+    cluster.wait("the lock to remove it", SOON, |_| Ok((!retired.exists()).then_some(())))
 }

@@ -16,11 +16,7 @@ pub(crate) const PAYLOAD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.tom
 pub(crate) fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     cluster.wait("a write", SOON, |cluster| {
         let done = cluster.ctl(via, &["config", "create", name, PAYLOAD])?;
-        ensure!(
-            done.code == 0 || configs(cluster, via)?.contains(name),
-            "{}",
-            done.err
-        );
+        ensure!(done.code == 0 || configs(cluster, via)?.contains(name), "{}", done.err);
         Ok(Some(()))
     })
 }
@@ -28,9 +24,7 @@ pub(crate) fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result
 /// Returns the names of all configs.
 pub(crate) fn configs(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
     cluster.wait("a read", SOON, |cluster| {
-        let names = cluster
-            .ctl(via, &["config", "ls", "--format={{.Name}}"])?
-            .ok()?;
+        let names = cluster.ctl(via, &["config", "ls", "--format={{.Name}}"])?.ok()?;
         Ok(Some(names.lines().map(str::to_owned).collect()))
     })
 }
@@ -59,11 +53,7 @@ pub(crate) fn wait_newest_level(cluster: &Cluster, via: usize) -> anyhow::Result
 /// Waits until a node has logged `text`, and returns the number of occurrences.
 pub(crate) fn logged(cluster: &Cluster, node: usize, text: &str) -> anyhow::Result<usize> {
     cluster.wait(&format!("the log to say {text:?}"), SOON, |cluster| {
-        let times = cluster
-            .node(node)
-            .log_tail(usize::MAX)
-            .matches(text)
-            .count();
+        let times = cluster.node(node).log_tail(usize::MAX).matches(text).count();
         Ok((times > 0).then_some(times))
     })
 }
@@ -74,10 +64,7 @@ pub(crate) fn make_leader(cluster: &Cluster, node: usize) -> anyhow::Result<()> 
         if cluster.leader(node)? == node {
             return Ok(Some(()));
         }
-        cluster.ctl(
-            node,
-            &["cluster", "transfer-leadership", &cluster.node(node).name],
-        )?;
+        cluster.ctl(node, &["cluster", "transfer-leadership", &cluster.node(node).name])?;
         Ok(None)
     })
 }
@@ -92,10 +79,6 @@ pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Starts stopped nodes together, and waits until they are ready.
 pub(crate) fn resume_all(cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-    nodes
-        .iter()
-        .try_for_each(|node| cluster.start(*node, &["run"]))?;
-    nodes
-        .iter()
-        .try_for_each(|node| cluster.ready(*node).map(drop))
+    nodes.iter().try_for_each(|node| cluster.start(*node, &["run"]))?;
+    nodes.iter().try_for_each(|node| cluster.ready(*node).map(drop))
 }

@@ -49,10 +49,7 @@ fn a_manager_that_comes_back_at_another_address_is_found_there() -> anyhow::Resu
     let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
     restart_at_new_address(&mut cluster, moved)?;
     wait_addresses(&cluster, &[0, 1, 2], 3)?;
-    let (name, endpoint) = (
-        cluster.node(moved).name.clone(),
-        cluster.node(moved).endpoint(),
-    );
+    let (name, endpoint) = (cluster.node(moved).name.clone(), cluster.node(moved).endpoint());
     let shown = cluster.ctl_ok(other, &["node", "inspect", &name])?;
     assert!(shown.contains(&endpoint), "{shown}");
     assert_eq!(cluster.row(other, moved)?.manager_status, "Reachable");

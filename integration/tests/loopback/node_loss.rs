@@ -86,10 +86,7 @@ fn check(cluster: &Cluster, predicted: &Value) -> Result<()> {
     let text = |field: &str| predicted[field].as_str().unwrap_or_default();
     let (name, reason) = (text("Name"), text("Reason"));
     let nodes = places(cluster, name)?;
-    ensure!(
-        predicted["RunningAfter"] == nodes.len(),
-        "{name}: {nodes:?}"
-    );
+    ensure!(predicted["RunningAfter"] == nodes.len(), "{name}: {nodes:?}");
     let mut destinations = predicted["Destinations"].as_array().into_iter().flatten();
     let is_used = |to: &Value| nodes.iter().any(|node| to == node);
     ensure!(destinations.all(is_used), "{name}: {nodes:?}");
@@ -114,12 +111,7 @@ fn what_is_predicted_for_the_loss_of_a_node_is_what_then_happens() -> Result<()>
         create(&cluster, "bound", "--constraint=node.hostname==n2", 1)?;
         create(&cluster, "once", "--restart-condition=none", 1)
     })?;
-    create(
-        &cluster,
-        "spread",
-        "--replicas=3 --replicas-max-per-node=1",
-        3,
-    )?;
+    create(&cluster, "spread", "--replicas=3 --replicas-max-per-node=1", 3)?;
     create(&cluster, "agent", "--mode=global", 3)?;
     create(&cluster, "apart", "--constraint=node.hostname==n3", 1)?;
     assert_has(ctl(&cluster, "doctor")?.out, worst);
@@ -148,10 +140,7 @@ fn what_is_predicted_for_the_loss_of_a_node_is_what_then_happens() -> Result<()>
 
     lose_n2(&mut cluster)?;
     cluster.wait("the prediction to hold", SOON, |cluster| {
-        services
-            .iter()
-            .try_for_each(|s| check(cluster, s))
-            .map(Some)
+        services.iter().try_for_each(|s| check(cluster, s)).map(Some)
     })?;
     assert_eq!(cluster.list_tasks(0, "apart")?, untouched);
     Ok(())
@@ -193,9 +182,7 @@ fn the_hints_about_a_lost_node_lead_to_a_running_service_and_a_removed_node() ->
     wait_moved(cluster, "shop_redis")?;
     wait_moved(cluster, "bound")?;
     // `machine rm` prints this one, and needs SSH.
-    advice("restore them with `swarmctl node recover NODE` first")
-        .with(&["n2"])
-        .run(cluster, 0)?;
+    advice("restore them with `swarmctl node recover NODE` first").with(&["n2"]).run(cluster, 0)?;
     let again = ctl(cluster, "node recover n2")?;
     assert_has(&again.err, "holds no volume");
     let remove = advice("`swarmctl node rm {name}`").printed_in(&again.err)?;

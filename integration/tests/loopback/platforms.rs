@@ -41,12 +41,7 @@ fn archive(cluster: &Cluster, architectures: &[&str], is_saved: bool) -> Result<
         fs::write(dir.join("manifest.json"), json!([saved[0]]).to_string())?;
     }
     let (file, mut tar) = (format!("{}.tar", dir.display()), Command::new("tar"));
-    ensure!(
-        tar.args(["-cf", &file, "."])
-            .current_dir(dir)
-            .status()?
-            .success()
-    );
+    ensure!(tar.args(["-cf", &file, "."]).current_dir(dir).status()?.success());
     Ok(file)
 }
 

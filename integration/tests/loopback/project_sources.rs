@@ -90,9 +90,7 @@ fn a_large_source_is_encrypted_on_the_managers_for_as_long_as_it_is_needed() -> 
 
     // A restored cluster has the secrets without the blobs.
     for node in [0, 1] {
-        blobs(&cluster, node, 2)?
-            .iter()
-            .try_for_each(fs::remove_file)?;
+        blobs(&cluster, node, 2)?.iter().try_for_each(fs::remove_file)?;
     }
     assert_has(deploy(2)?, "created secret shop_files-");
     blobs(&cluster, 1, 1)?;

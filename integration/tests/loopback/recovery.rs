@@ -21,10 +21,7 @@ fn refusal(cluster: &mut Cluster, node: usize, code: i32) -> anyhow::Result<Stri
 fn create_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
     for n in 0..count {
         let name = format!("--name=s{n}");
-        cluster.ctl_ok(
-            0,
-            &["service", "create", "-d", &name, "--replicas=0", "busybox"],
-        )?;
+        cluster.ctl_ok(0, &["service", "create", "-d", &name, "--replicas=0", "busybox"])?;
     }
     Ok(())
 }
@@ -35,9 +32,7 @@ fn truncate_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
     let files = fs::read_dir(cluster.node(node).state_dir.join("raft/log"))?;
     let mut paths = files.flatten().map(|entry| entry.path());
     let path = paths.find(|path| path.extension().is_some_and(|e| e == "raftlog"));
-    let file = fs::File::options()
-        .write(true)
-        .open(path.context("find the log")?)?;
+    let file = fs::File::options().write(true).open(path.context("find the log")?)?;
     Ok(file.set_len(file.metadata()?.len() * 3 / 4)?)
 }
 
@@ -48,24 +43,15 @@ fn a_single_manager_accepts_a_truncated_log_only_on_request() -> anyhow::Result<
     create_services(&cluster, 20)?;
     truncate_log(&mut cluster, 0)?;
     let stderr = refusal(&mut cluster, 0, 5)?;
-    assert!(
-        stderr.contains("cut short") && !stderr.contains("join"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("cut short") && !stderr.contains("join"), "{stderr}");
     assert_eq!(refusal(&mut cluster, 0, 5)?, stderr);
     let resume = advice("what is missing: `rm {}` and `swarmd run{}`");
     resume.printed_in(&stderr)?.run(&mut cluster, 0)?;
     assert!((1..20).contains(&cluster.list_services(0)?.len()));
 
     for (lost, give_up) in [
-        (
-            "raft/log",
-            advice("give the cluster up: `swarmd leave --force` and `swarmd init`"),
-        ),
-        (
-            "raft",
-            advice("or give the cluster up: `swarmd leave --force` and `swarmd init`"),
-        ),
+        ("raft/log", advice("give the cluster up: `swarmd leave --force` and `swarmd init`")),
+        ("raft", advice("or give the cluster up: `swarmd leave --force` and `swarmd init`")),
     ] {
         cluster.stop(0)?;
         fs::remove_dir_all(cluster.node(0).state_dir.join(lost))?;
@@ -146,18 +132,14 @@ fn hints_for_a_worker_with_lost_files_work() -> anyhow::Result<()> {
     cluster.form_with(1, 1, &["--availability=drain"])?;
     cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=1m"])?;
     sleepers(&cluster, 0, "steady", 1)?;
-    let (before, dir) = (
-        processes(&cluster, "steady"),
-        cluster.node(1).state_dir.clone(),
-    );
+    let (before, dir) = (processes(&cluster, "steady"), cluster.node(1).state_dir.clone());
     cluster.stop(1)?;
     fs::write(dir.join("state.json"), "junk")?;
     let no_engine = format!("--docker-host=unix://{}/none", dir.display());
     cluster.node_mut(1).flags = vec!["--executor".into(), "auto".into(), no_engine];
     let stderr = refusal(&mut cluster, 1, 2)?;
     let name = advice("name one with `swarmd run --manager HOST:PORT`").printed_in(&stderr)?;
-    name.with(&[&cluster.node(0).endpoint()])
-        .run(&mut cluster, 1)?;
+    name.with(&[&cluster.node(0).endpoint()]).run(&mut cluster, 1)?;
     cluster.stop(1)?;
     cluster.resume(1)?;
     assert_eq!(processes(&cluster, "steady"), before);

@@ -39,12 +39,7 @@ fn a_port_moves_to_another_service_in_either_order_of_the_file() -> Result<()> {
     let direct = "  proxy: {Q}\n  web: {Q, ports: ['8090:80']}";
     up(&cluster, "shop", direct, "")?.ok()?;
     assert_has(inspect(&cluster, "shop_web", ".Endpoint.Ports")?, "8090");
-    let twice = up(
-        &cluster,
-        "shop",
-        &direct.replace("{Q}", "{Q, ports: ['8090:80']}"),
-        "",
-    )?;
+    let twice = up(&cluster, "shop", &direct.replace("{Q}", "{Q, ports: ['8090:80']}"), "")?;
     assert_has(twice.refused(1)?, "port 8090/tcp is published by service");
     Ok(())
 }
@@ -84,10 +79,7 @@ fn a_missing_external_network_is_named_with_its_line_and_remedy() -> Result<()> 
     let mut cluster = manager()?;
     let file = "  web: {Q, networks: [edge]}\nnetworks:\n  edge: {external: true, name: proxy}";
     let refusal = up(&cluster, "shop", file, "")?.refused(1)?;
-    assert_has(
-        &refusal,
-        "compose.yaml:5: networks.edge: no such network: proxy",
-    );
+    assert_has(&refusal, "compose.yaml:5: networks.edge: no such network: proxy");
     let create = advice("with `swarmctl network create {network}`");
     create.printed_in(&refusal)?.run(&mut cluster, 0)?;
     up(&cluster, "shop", file, "")?.ok().map(drop)
@@ -99,13 +91,7 @@ const SIDECAR: &str = "  app: {Q, network_mode: 'service:vpn'}\n  vpn: {Q}";
 fn a_member_is_added_to_a_running_service_and_removed_again() -> Result<()> {
     let cluster = manager()?;
     let separate = "  app: {Q}\n  vpn: {Q}";
-    let labels = || {
-        inspect(
-            &cluster,
-            "shop_vpn",
-            ".Spec.TaskTemplate.ContainerSpec.Labels",
-        )
-    };
+    let labels = || inspect(&cluster, "shop_vpn", ".Spec.TaskTemplate.ContainerSpec.Labels");
     up(&cluster, "shop", separate, "")?.ok()?;
     up(&cluster, "shop", SIDECAR, "")?.ok()?;
     assert_has(labels()?, "shareable");

@@ -57,10 +57,7 @@ impl Shop {
         let words = self.arguments(text, UP)?;
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         let mut command = self.0.ctl_command(0, &words);
-        Ok(command
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()?)
+        Ok(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?)
     }
 
     fn run(&self, via: usize, line: &str) -> Result<Output> {
@@ -74,10 +71,7 @@ impl Shop {
 
     fn await_history(&self, via: usize, expected: &str) -> Result<()> {
         self.0.wait(expected, SOON, |_| {
-            Ok(self
-                .history(via)
-                .is_ok_and(|all| all == expected)
-                .then_some(()))
+            Ok(self.history(via).is_ok_and(|all| all == expected).then_some(()))
         })
     }
 
@@ -89,9 +83,7 @@ impl Shop {
 
     fn assert_runs(&self, via: usize, version: &str) -> Result<()> {
         let expected = format!("web=app:{version}/running worker=app:{version}/running");
-        self.0.wait(&expected, SOON, |_| {
-            Ok((self.running(via)? == expected).then_some(()))
-        })
+        self.0.wait(&expected, SOON, |_| Ok((self.running(via)? == expected).then_some(())))
     }
 }
 
@@ -108,8 +100,7 @@ fn the_runs_of_a_scheduled_job_affect_no_deploy_start_or_prediction() -> Result<
             )
         };
         shop.up(&file("1", "1"), "")?.ok()?;
-        shop.run(0, "service update --detach --force shop_report")?
-            .ok()?;
+        shop.run(0, "service update --detach --force shop_report")?.ok()?;
         shop.0.wait(state, SOON, |_| {
             let line = "service ps --format {{.CurrentState}} shop_report";
             Ok(shop.run(0, line)?.ok()?.contains(state).then_some(()))
@@ -125,8 +116,7 @@ fn the_runs_of_a_scheduled_job_affect_no_deploy_start_or_prediction() -> Result<
         }
         assert_eq!(shop.history(0)?, "1=deployed, 2=deployed, 3=deployed");
         shop.run(0, "compose -p shop stop")?.ok()?;
-        shop.run(0, "compose -p shop start --wait-timeout 60")?
-            .ok()?;
+        shop.run(0, "compose -p shop start --wait-timeout 60")?.ok()?;
     }
     Ok(())
 }
@@ -183,10 +173,7 @@ fn the_cluster_finishes_a_release_without_its_client_and_its_leader() -> Result<
     let mut shop = Shop::new(3)?;
     shop.up(&project("1", 50), "")?.ok()?;
     let timed_out = shop.up(&project("2", 15_000), "--wait-timeout 1")?;
-    assert_has(
-        timed_out.refused(3)?,
-        "has not deployed these yet: shop_web",
-    );
+    assert_has(timed_out.refused(3)?, "has not deployed these yet: shop_web");
     shop.await_history(0, "1=deployed, 2=deployed")?;
     shop.assert_runs(0, "2")?;
 
@@ -198,9 +185,7 @@ fn the_cluster_finishes_a_release_without_its_client_and_its_leader() -> Result<
     shop.0.kill(leader)?;
     let other = (leader + 1) % 3;
     shop.await_history(other, "1=deployed, 2=deployed, 3=rolled back")?;
-    let images = shop
-        .run(other, "service ls --format {{.Name}}={{.Image}}")?
-        .ok()?;
+    let images = shop.run(other, "service ls --format {{.Name}}={{.Image}}")?.ok()?;
     assert_has(images, "shop_web=app:2\nshop_worker=app:2\n");
     Ok(())
 }
@@ -208,10 +193,7 @@ fn the_cluster_finishes_a_release_without_its_client_and_its_leader() -> Result<
 #[test]
 fn two_deploys_of_a_stack_run_one_after_the_other() -> Result<()> {
     let shop = Shop::new(1)?;
-    let clients = [
-        shop.spawn(&project("1", 500))?,
-        shop.spawn(&project("2", 500))?,
-    ];
+    let clients = [shop.spawn(&project("1", 500))?, shop.spawn(&project("2", 500))?];
     let mut said = String::new();
     for client in clients {
         let output = client.wait_with_output()?;
@@ -220,9 +202,7 @@ fn two_deploys_of_a_stack_run_one_after_the_other() -> Result<()> {
     }
     assert_has(said, "waiting for the deploy of stack shop");
     assert_eq!(shop.history(0)?, "1=deployed, 2=deployed");
-    let last = shop
-        .run(0, "compose -p shop history --format {{.Images}}")?
-        .ok()?;
+    let last = shop.run(0, "compose -p shop history --format {{.Images}}")?.ok()?;
     shop.assert_runs(0, last.trim().rsplit(':').next().unwrap_or_default())
 }
 
@@ -232,10 +212,7 @@ fn a_dry_run_shows_the_default_policy_of_a_service_with_a_new_secret() -> Result
     shop.up("services: {web: {image: a}}", "")?.ok()?;
     let next = "services: {web: {image: a, secrets: [key], deploy: {replicas: 2}}}
 secrets: {key: {content: first}}";
-    assert_has(
-        shop.up(next, "--dry-run")?.ok()?,
-        "+ deploy.update_config.order: start-first",
-    );
+    assert_has(shop.up(next, "--dry-run")?.ok()?, "+ deploy.update_config.order: start-first");
     Ok(())
 }
 
@@ -269,8 +246,7 @@ fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -
         Ok(tasks.into_iter().map(|task| task.id).collect())
     };
     let old = ids()?;
-    shop.up(&file("sim.run-ms=1, sim.exit-code=3"), "")?
-        .refused(1)?;
+    shop.up(&file("sim.run-ms=1, sim.exit-code=3"), "")?.refused(1)?;
     assert_eq!(ids()?, old);
     Ok(())
 }
@@ -281,26 +257,17 @@ fn a_deployer_rolls_back_and_a_viewer_reads_no_value() -> Result<()> {
     site.ok("for u in ci eye; do root user token $u > $u.token; done")?;
     site.eventually("as eye service ls")?;
     for version in ["1", "2"] {
-        std::fs::write(
-            site.cluster.dir().join("compose.yaml"),
-            project(version, 50),
-        )?;
+        std::fs::write(site.cluster.dir().join("compose.yaml"), project(version, 50))?;
         site.ok(&format!("as ci compose -p shop {UP}"))?;
     }
     let own = site.ok("as ci compose -p shop history 2")?;
     assert_has(&own, "User:     ci\n");
     assert_has(own, "environment.PASSWORD: secret-1 -> secret-2");
     let masked = site.ok("as eye compose -p shop history 2")?;
-    assert!(
-        masked.contains("app:1 -> app:2") && !masked.contains("secret-"),
-        "{masked}"
-    );
+    assert!(masked.contains("app:1 -> app:2") && !masked.contains("secret-"), "{masked}");
     site.refuses("as eye compose -p shop rollback", "viewer")?;
     site.refuses("as ci compose -p blog rollback", "not one of your stacks")?;
     site.ok("as ci compose -p shop rollback")?;
-    assert_has(
-        site.ok("as eye compose -p shop history")?,
-        "deployed (rollback to 1, current)",
-    );
+    assert_has(site.ok("as eye compose -p shop history")?, "deployed (rollback to 1, current)");
     site.eventually("grep Releases/Start audit | grep -q app:2 && grep -q Releases/Rollback audit")
 }

@@ -42,9 +42,7 @@ fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
 fn wait_status(cluster: &Cluster, status: &str) -> Result<Value> {
     let line = "volume replication ls shop_data --format json";
     let output = wait_output(cluster, line, &format!("\"Status\":\"{status}\""))?;
-    Ok(serde_json::from_str(
-        output.lines().next().unwrap_or_default(),
-    )?)
+    Ok(serde_json::from_str(output.lines().next().unwrap_or_default())?)
 }
 
 fn wait_on(cluster: &Cluster, node: &str) -> Result<String> {
@@ -84,12 +82,7 @@ fn a_cluster_that_cannot_replicate_refuses_the_deploy_with_a_remedy() -> Result<
         let stderr = project(cluster, line, REPLICATED)?.refused(1)?;
         assert_has(stderr, "needs 3 managers, and the cluster has 1");
     }
-    for line in [
-        "replication ls",
-        "replication verify",
-        "promote",
-        "promote --force",
-    ] {
+    for line in ["replication ls", "replication verify", "promote", "promote --force"] {
         let stderr = ctl(cluster, &format!("volume {line} shop_data"))?.refused(1)?;
         assert_has(stderr, "replicated");
     }
@@ -98,9 +91,7 @@ fn a_cluster_that_cannot_replicate_refuses_the_deploy_with_a_remedy() -> Result<
     cluster.join(0, Role::Manager, &[])?;
     ctl(cluster, "cluster update --volumes warn")?.ok()?;
     let stderr = project(cluster, UP, REPLICATED)?.refused(1)?;
-    advice("run `swarmctl cluster update --volumes pin`")
-        .printed_in(&stderr)?
-        .run(cluster, 0)?;
+    advice("run `swarmctl cluster update --volumes pin`").printed_in(&stderr)?.run(cluster, 0)?;
     let _one_node = Nodes::play(cluster, &[1])?;
     let stderr = project(cluster, UP, REPLICATED)?.refused(1)?;
     assert_has(&stderr, "no second node can hold a copy");
@@ -116,10 +107,7 @@ fn a_cluster_that_cannot_replicate_refuses_the_deploy_with_a_remedy() -> Result<
 fn a_volume_stays_replicated_until_it_is_converted_or_removed() -> Result<()> {
     let (cluster, _nodes) = &mut with_database(&[])?;
     let listed = ctl(cluster, "volume ls --format {{.Node}}={{.Status}}")?;
-    assert_eq!(
-        (&*listed.out, &*listed.err),
-        ("n2=primary\nn3=standby\n", "")
-    );
+    assert_eq!((&*listed.out, &*listed.err), ("n2=primary\nn3=standby\n", ""));
     let inspect = "volume inspect shop_data --format {{.Replication.Standby.Data}}";
     assert_eq!(ctl(cluster, inspect)?.ok()?.trim(), "current");
 
@@ -136,11 +124,7 @@ fn a_volume_stays_replicated_until_it_is_converted_or_removed() -> Result<()> {
     let converted = project(cluster, UP, "x-replicated: false")?;
     assert_has(&converted.err, "becomes a local volume");
     converted.ok()?;
-    wait_output(
-        cluster,
-        "events --filter type=volume",
-        "it is now a local volume",
-    )?;
+    wait_output(cluster, "events --filter type=volume", "it is now a local volume")?;
     wait_output(cluster, "volume ls", "pinned")?;
     let converted = project(cluster, DEPLOY, REPLICATED)?;
     assert_has(&converted.err, "its tasks stop while its data is copied");
@@ -149,10 +133,7 @@ fn a_volume_stays_replicated_until_it_is_converted_or_removed() -> Result<()> {
 
     let stderr = ctl(cluster, "volume rm --node n3 shop_data")?.refused(1)?;
     assert_has(stderr, "can only be deleted together");
-    assert_has(
-        ctl(cluster, "volume rm shop_data")?.refused(1)?,
-        "uses the volume",
-    );
+    assert_has(ctl(cluster, "volume rm shop_data")?.refused(1)?, "uses the volume");
     // These nodes have no engine, so a deletion through one would fail.
     project(cluster, "compose -f FILE down -v", REPLICATED)?.ok()?;
     assert_eq!(ctl(cluster, "volume replication ls -q")?.ok()?.trim(), "");
@@ -172,10 +153,7 @@ fn moves_and_drains_exchange_the_roles_and_a_difference_is_a_problem() -> Result
     assert_has(&moved.err, "node n2 is the primary of shop_data");
     assert_eq!(moved.ok()?, "shop_data\n");
     wait_on(cluster, "n2")?;
-    assert_has(
-        ctl(cluster, "volume move shop_data n1")?.refused(1)?,
-        "cannot hold a copy",
-    );
+    assert_has(ctl(cluster, "volume move shop_data n1")?.refused(1)?, "cannot hold a copy");
 
     let drained = ctl(cluster, "node drain n2")?;
     assert!(!drained.err.contains("warning"), "{}", drained.err);
@@ -228,16 +206,9 @@ fn a_failover_is_predicted_and_reported_and_a_stale_copy_needs_force() -> Result
         scrape.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
         std::io::read_to_string(scrape)
     };
-    assert_has(
-        metrics()?,
-        "swarm_volume_current_copies{volume=\"shop_data\"} 2",
-    );
+    assert_has(metrics()?, "swarm_volume_current_copies{volume=\"shop_data\"} 2");
     let prediction = ctl(cluster, "cluster what-if")?.ok()?;
-    for part in [
-        "fails over to n3",
-        "moves to n3\n",
-        "continues on n2 with one copy",
-    ] {
+    for part in ["fails over to n3", "moves to n3\n", "continues on n2 with one copy"] {
         assert_has(&prediction, part);
     }
 
@@ -245,11 +216,7 @@ fn a_failover_is_predicted_and_reported_and_a_stale_copy_needs_force() -> Result
     nodes.set(|now| now.off = Some(n2));
     cluster.kill(1)?;
     wait_on(cluster, "n3")?;
-    wait_output(
-        cluster,
-        "events --filter action=failed-over",
-        "from n2 to n3",
-    )?;
+    wait_output(cluster, "events --filter action=failed-over", "from n2 to n3")?;
     for line in ["alert ls", "cluster status"] {
         wait_output(cluster, line, "one current copy, because node n2 is down")?;
     }
@@ -264,14 +231,8 @@ fn a_failover_is_predicted_and_reported_and_a_stale_copy_needs_force() -> Result
     // The progress comes from the primary, which may report before the standby.
     wait_output(cluster, "volume replication ls", "n2 (incomplete)")?;
     assert_has(ctl(cluster, "volume ls")?.ok()?, "standby (syncing 40%)");
-    assert_has(
-        metrics()?,
-        "swarm_volume_rebuild_percent{volume=\"shop_data\"} 40",
-    );
-    assert_has(
-        metrics()?,
-        "swarm_volume_current_copies{volume=\"shop_data\"} 1",
-    );
+    assert_has(metrics()?, "swarm_volume_rebuild_percent{volume=\"shop_data\"} 40");
+    assert_has(metrics()?, "swarm_volume_current_copies{volume=\"shop_data\"} 1");
     nodes.set(|now| now.rebuild = None);
     wait_status(cluster, "replicated")?;
     lose_primary_after_reboot_of_standby(cluster, nodes)
@@ -284,18 +245,12 @@ fn lose_primary_after_reboot_of_standby(cluster: &mut Cluster, nodes: &Nodes) ->
     cluster.kill(2)?;
     wait_status(cluster, "unavailable")?;
     let stderr = ctl(cluster, "node recover --yes --allow-empty n3")?.refused(1)?;
-    assert_has(
-        &stderr,
-        "no backup is restored over replicated volume shop_data",
-    );
+    assert_has(&stderr, "no backup is restored over replicated volume shop_data");
     let removal = ctl(cluster, "volume rm shop_data")?.refused(1)?;
     assert_has(removal, "use --force to delete both copies");
     ctl(cluster, "volume promote shop_data")?.refused(1)?;
     let unconfirmed = ctl(cluster, "volume promote --force shop_data")?.refused(1)?;
-    assert_has(
-        &unconfirmed,
-        "only the copy on node n3 has are lost for good",
-    );
+    assert_has(&unconfirmed, "only the copy on node n3 has are lost for good");
     assert_has(&unconfirmed, "nothing was changed");
     assert_eq!(wait_status(cluster, "unavailable")?["PrimaryNode"], "n3");
     advice("latest writes, run `swarmctl volume promote {volume} {node} --force`")

@@ -10,17 +10,14 @@ use crate::support::SOON;
 
 /// Returns flags with each name that a release stores as a plain label.
 fn reserved_since(release: Release) -> Vec<String> {
-    let newer = SETTINGS
-        .iter()
-        .filter(|row| row.level.number() > release.level);
+    let newer = SETTINGS.iter().filter(|row| row.level.number() > release.level);
     let mut flags: Vec<_> = newer
         .filter(|row| !row.key.ends_with(['.', ':']) && !row.key.contains(".backup."))
         .filter_map(|row| match row.carrier {
             Carrier::ContainerLabel => Some(format!("--container-label={}=x", row.key)),
-            Carrier::VolumeLabel => Some(format!(
-                "--mount=src={0},dst=/{0},volume-label={0}=x",
-                row.key
-            )),
+            Carrier::VolumeLabel => {
+                Some(format!("--mount=src={0},dst=/{0},volume-label={0}=x", row.key))
+            }
             _ => None,
         })
         .collect();
@@ -47,11 +44,7 @@ fn keeps_working(release: Release) -> Result<()> {
     cluster.form(1, 0)?;
     ctl(&cluster, "cluster update --feature-level=hold")?.ok()?;
     let flags = reserved_since(release).join(" ");
-    ctl(
-        &cluster,
-        &format!("service create --name=old {flags} busybox"),
-    )?
-    .ok()?;
+    ctl(&cluster, &format!("service create --name=old {flags} busybox"))?.ok()?;
     let tasks = |cluster: &Cluster| ctl(cluster, "service ps -q old")?.ok();
     let first = tasks(&cluster)?;
 

@@ -89,9 +89,7 @@ fn intact_state_is_replaced_only_by_force_and_is_kept_until_the_node_leaves() ->
     let file = backup(&cluster)?;
     write(&cluster, 0, "newer")?;
     cluster.stop(0)?;
-    let stderr = cluster
-        .swarmd(0, &["restore", "--detach", &file])?
-        .refused(1)?;
+    let stderr = cluster.swarmd(0, &["restore", "--detach", &file])?.refused(1)?;
     let resume = advice("hint: `swarmd run` continues with that state");
     resume.printed_in(&stderr)?.run(&mut cluster, 0)?;
     ensure!(configs(&cluster, 0)?.contains("newer"));
@@ -102,10 +100,7 @@ fn intact_state_is_replaced_only_by_force_and_is_kept_until_the_node_leaves() ->
     let kept = cluster.node(0).state_dir.join("state.replaced-1");
     ensure!(cluster.node(0).stdout_text().contains("state.replaced-1"));
     let mut recover = Command::new(Binaries::built()?.swarmd());
-    let shown = recover
-        .args(["recover", "--state-dir"])
-        .arg(&kept)
-        .output()?;
+    let shown = recover.args(["recover", "--state-dir"]).arg(&kept).output()?;
     ensure!(String::from_utf8(shown.stdout)?.contains("1 configs"));
     cluster.stop(0)?;
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
@@ -139,11 +134,7 @@ fn a_restore_on_a_worker_promotes_it_and_lists_the_changes_to_repeat() -> Result
     restore(&mut cluster, 1, &[&file])?;
     let (row, stderr) = (cluster.row(1, 1)?, cluster.node(1).stdout_text());
     ensure!(row.id == id && row.manager_status == "Leader", "{row:?}");
-    ensure!(
-        cluster
-            .ctl_ok(1, &["node", "inspect", "n2"])?
-            .contains("ssd")
-    );
+    ensure!(cluster.ctl_ok(1, &["node", "inspect", "n2"])?.contains("ssd"));
     let remove = advice("Remove each with `swarmctl node rm --force NODE`").printed_in(&stderr)?;
     remove.with(&["n3"]).run(&mut cluster, 1)?;
     let rotate =
@@ -166,13 +157,7 @@ fn a_restore_that_was_killed_can_be_repeated() -> Result<()> {
     let marker = dir.join("restore-in-progress");
     let mut interrupted = 0;
     // Kill the restore when the marker, the new log or the new certificate appears.
-    for step in [
-        "restore-in-progress",
-        "raft/member",
-        "certificates/swarm-root-ca.crt",
-    ]
-    .repeat(4)
-    {
+    for step in ["restore-in-progress", "raft/member", "certificates/swarm-root-ca.crt"].repeat(4) {
         cluster.kill(0)?;
         let aside = cluster.dir().join("aside");
         fs::rename(dir.join("raft"), &aside)?;

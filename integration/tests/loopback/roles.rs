@@ -31,11 +31,7 @@ fn every_node_is_promoted_and_demoted_in_a_ring_and_no_task_notices() -> anyhow:
     let mut workers = vec![3, 4];
     for _ in 0..5 {
         let leader = cluster.leader(managers[0])?;
-        let via = managers
-            .iter()
-            .copied()
-            .find(|&m| m != leader)
-            .unwrap_or(leader);
+        let via = managers.iter().copied().find(|&m| m != leader).unwrap_or(leader);
         let promoted = workers.remove(0);
         cluster.ctl_ok(via, &["node", "promote", &cluster.node(promoted).name])?;
         wait_role(&cluster, via, promoted, Role::Manager)?;

@@ -18,17 +18,11 @@ fn a_run_that_passes_its_deadline_fails_the_command_that_waits_for_it() -> Resul
     let cluster = cluster()?;
     let fails = |line: &str| {
         let stderr = run(&cluster, &format!("{line} -q --timeout=60s"))?.refused(1)?;
-        ensure!(
-            stderr.contains("exceeded its deadline of 500ms"),
-            "{stderr}"
-        );
+        ensure!(stderr.contains("exceeded its deadline of 500ms"), "{stderr}");
         Ok(())
     };
     for (name, flags) in [
-        (
-            "one",
-            "--mode=replicated-job --replicas=2 --max-concurrent=1",
-        ),
+        ("one", "--mode=replicated-job --replicas=2 --max-concurrent=1"),
         ("all", "--mode=global-job"),
         ("yearly", "--mode=replicated-job --schedule=@yearly"),
     ] {
@@ -50,14 +44,8 @@ fn an_update_that_continues_over_a_rejected_image_fails_and_leaves_the_old_tasks
     let update = "service update -q --timeout=60s --image=app:2 \
                   --container-label-add=sim.fail-prepare=absent web";
     let stderr = run(&cluster, update)?.refused(1)?;
-    ensure!(
-        stderr.contains("2 of 2 tasks keep the previous"),
-        "{stderr}"
-    );
+    ensure!(stderr.contains("2 of 2 tasks keep the previous"), "{stderr}");
     let tasks = cluster.list_tasks(0, "web")?;
-    ensure!(
-        tasks.iter().filter(|t| t.is_running()).count() == 2,
-        "{tasks:?}"
-    );
+    ensure!(tasks.iter().filter(|t| t.is_running()).count() == 2, "{tasks:?}");
     Ok(())
 }

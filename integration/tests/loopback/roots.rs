@@ -37,10 +37,7 @@ fn wait_rotation(cluster: &Cluster, via: usize, words: &[&str]) -> Result<()> {
 
 fn check_trusted_root(cluster: &Cluster, root: &str) -> Result<()> {
     for node in 0..cluster.nodes().len() {
-        ensure!(
-            file(cluster, node, "swarm-root-ca.crt")? == root,
-            "node {node}"
-        );
+        ensure!(file(cluster, node, "swarm-root-ca.crt")? == root, "node {node}");
     }
     Ok(())
 }
@@ -57,19 +54,13 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
     cluster.stop(away)?;
 
     cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
-    wait_rotation(
-        &cluster,
-        1,
-        &["4 of 5 nodes have a certificate", "n5 (", "is down"],
-    )?;
+    wait_rotation(&cluster, 1, &["4 of 5 nodes have a certificate", "n5 (", "is down"])?;
     cluster.ctl_ok(1, &["ca", "--abort", "--timeout=120s"])?;
     ensure!(root(&cluster, 0)? == first);
     cluster.ctl(1, &["ca", "--abort"])?.refused(1)?;
 
     cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
-    let stderr = cluster
-        .ctl(2, &["ca", "--rotate", "--timeout=1s"])?
-        .refused(3)?;
+    let stderr = cluster.ctl(2, &["ca", "--rotate", "--timeout=1s"])?.refused(3)?;
     ensure!(stderr.contains("n5 ("), "{stderr}");
     cluster.join(0, Role::Worker, &[])?;
     let leader = cluster.leader(0)?;
@@ -82,9 +73,7 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
     ensure!(second != first && processes(&cluster, "web") == before);
     check_trusted_root(&cluster, &second)?;
     let (late, seed) = (cluster.add(&[]), cluster.node(0).endpoint());
-    cluster
-        .swarmd(late, &["join", "--token", &token, &seed])?
-        .refused(1)?;
+    cluster.swarmd(late, &["join", "--token", &token, &seed])?.refused(1)?;
     cluster.join(0, Role::Worker, &[])?;
     if Docker::is_installed()? {
         for _ in 0..2 {
@@ -150,15 +139,9 @@ fn empty_cluster_with_roots() -> Result<Option<Cluster>> {
         return Ok(None);
     }
     let cluster = Cluster::loopback("sim")?;
-    let created = Command::new("sh")
-        .args(["-ec", GENERATE_ROOTS])
-        .current_dir(cluster.dir())
-        .output()?;
-    ensure!(
-        created.status.success(),
-        "{}",
-        String::from_utf8_lossy(&created.stderr)
-    );
+    let created =
+        Command::new("sh").args(["-ec", GENERATE_ROOTS]).current_dir(cluster.dir()).output()?;
+    ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
     Ok(Some(cluster))
 }
 
@@ -177,42 +160,20 @@ fn a_supplied_root_is_validated_before_rotation() -> Result<()> {
     let before = cluster.ctl_ok(0, &["cluster", "inspect"])?;
     for (flags, reason) in [
         ("--ca-cert=@rsa.pem", "needs its key"),
-        (
-            "--ca-cert=@rsa.pem --ca-key=@outer-key.pem",
-            "do not belong together",
-        ),
-        (
-            "--ca-cert=@rsa.pem --ca-key=@rsa.pem",
-            "unencrypted key in PEM",
-        ),
+        ("--ca-cert=@rsa.pem --ca-key=@outer-key.pem", "do not belong together"),
+        ("--ca-cert=@rsa.pem --ca-key=@rsa.pem", "unencrypted key in PEM"),
         ("--ca-cert=@config.json", "holds no certificate"),
-        (
-            "--ca-cert=@brief.pem --ca-key=@brief-key.pem",
-            "less than a year",
-        ),
-        (
-            "--ca-cert=@child.pem --ca-key=@child-key.pem",
-            "does not sign itself",
-        ),
-        (
-            "--ca-cert=@server.pem --ca-key=@server-key.pem",
-            "not a certificate authority's",
-        ),
+        ("--ca-cert=@brief.pem --ca-key=@brief-key.pem", "less than a year"),
+        ("--ca-cert=@child.pem --ca-key=@child-key.pem", "does not sign itself"),
+        ("--ca-cert=@server.pem --ca-key=@server-key.pem", "not a certificate authority's"),
         ("--cert-expiry=1s", "one hour"),
     ] {
         let stderr = rotate(&cluster, flags)?.refused(1)?;
-        ensure!(
-            stderr.contains(reason) && stderr.trim().lines().count() == 1,
-            "{flags}: {stderr}"
-        );
+        ensure!(stderr.contains(reason) && stderr.trim().lines().count() == 1, "{flags}: {stderr}");
     }
     ensure!(cluster.ctl_ok(0, &["cluster", "inspect"])? == before);
     for name in ["rsa", "outer"] {
-        rotate(
-            &cluster,
-            &format!("--ca-cert=@{name}.pem --ca-key=@{name}-key.pem"),
-        )?
-        .ok()?;
+        rotate(&cluster, &format!("--ca-cert=@{name}.pem --ca-key=@{name}-key.pem"))?.ok()?;
         let given = fs::read_to_string(cluster.dir().join(format!("{name}.pem")))?;
         check_trusted_root(&cluster, given.trim())?;
     }
@@ -228,9 +189,7 @@ impl Cfssl {
              -config config.json -tls-cert server.pem -tls-key server-key.pem"
         );
         let mut command = Command::new("cfssl");
-        command
-            .args(serve.split_whitespace())
-            .current_dir(cluster.dir());
+        command.args(serve.split_whitespace()).current_dir(cluster.dir());
         Ok(Self(command.stderr(Stdio::null()).spawn()?))
     }
 }
@@ -261,12 +220,7 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
 
     // A manager recovers a lost certificate even without the signing key.
     cluster.stop(0)?;
-    fs::remove_file(
-        cluster
-            .node(0)
-            .state_dir
-            .join("certificates/swarm-node.crt"),
-    )?;
+    fs::remove_file(cluster.node(0).state_dir.join("certificates/swarm-node.crt"))?;
     cluster.resume(0)?;
     let own = rotate(&cluster, "")?.ok()?;
     ensure!(own != outer && !cluster.ctl_ok(0, &["cluster", "inspect"])?.contains(&url));
@@ -289,14 +243,9 @@ fn docker_swarm_init_and_update_take_an_external_ca() -> Result<()> {
     docker.prints("docker info -f '{{.Swarm.LocalNodeState}}'", "inactive")?;
 
     let _serving = Cfssl::serve(&cluster, port)?;
-    cluster.wait("CFSSL to listen", SOON, |_| {
-        Ok(TcpStream::connect(("127.0.0.1", port)).ok())
-    })?;
+    cluster.wait("CFSSL to listen", SOON, |_| Ok(TcpStream::connect(("127.0.0.1", port)).ok()))?;
     let output = docker.ok(&init)?;
-    ensure!(
-        output.contains(&cluster.token(0, Role::Worker)?),
-        "{output}"
-    );
+    ensure!(output.contains(&cluster.token(0, Role::Worker)?), "{output}");
     cluster.join(0, Role::Worker, &[])?;
     let outer = fs::read_to_string(outer)?;
     check_trusted_root(&cluster, outer.trim())?;

@@ -26,9 +26,7 @@ fn a_route_that_keeps_failing_is_a_problem_until_it_recovers() -> Result<()> {
     let mut own = Cluster::loopback("process")?;
     own.form(2, 0)?;
     let (cluster, dir) = (&own, own.dir().display().to_string());
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     std::fs::create_dir_all(cluster.dir().join("www/cgi-bin"))?;
     std::fs::write(cluster.dir().join("www/cgi-bin/app"), APPLICATION)?;
     sh(cluster, "chmod +x www/cgi-bin/app")?;
@@ -45,12 +43,7 @@ fn a_route_that_keeps_failing_is_a_problem_until_it_recovers() -> Result<()> {
     // Sends a request, and returns the route's problem as each manager lists it.
     let problems = |cluster: &Cluster| -> Result<Vec<String>> {
         sh(cluster, &request)?;
-        let line = [
-            "alert",
-            "ls",
-            "--filter=kind=route-failing",
-            "--format=json",
-        ];
+        let line = ["alert", "ls", "--filter=kind=route-failing", "--format=json"];
         (0..2).map(|via| cluster.ctl_ok(via, &line)).collect()
     };
     let listed = cluster.wait("the problem", SLOW, |cluster| {

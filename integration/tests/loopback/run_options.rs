@@ -22,22 +22,11 @@ fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> Result<String> {
 fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
-    ctl(
-        &cluster,
-        "service create -d --name vpn --privileged --device /dev/net/tun a",
-    )?
-    .ok()?;
-    wait_explained(
-        &cluster,
-        "vpn.1",
-        "n1 runs swarmd without --allow privileged,devices",
-    )?;
+    ctl(&cluster, "service create -d --name vpn --privileged --device /dev/net/tun a")?.ok()?;
+    wait_explained(&cluster, "vpn.1", "n1 runs swarmd without --allow privileged,devices")?;
     cluster.join(0, Role::Worker, &["--allow=devices", "--allow=privileged"])?;
     assert_eq!(cluster.wait_running(0, "vpn", 1, SOON)?[0].node, "n2");
-    let misspelt = ctl(
-        &cluster,
-        "service update --container-label-add swarmd.run.pids=host vpn",
-    )?;
+    let misspelt = ctl(&cluster, "service update --container-label-add swarmd.run.pids=host vpn")?;
     assert_has(misspelt.refused(1)?, "there is no such option");
 
     let docker = cluster.docker(0);
@@ -46,10 +35,8 @@ fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently(
         cluster.wait("the update to be accepted", SOON, |_| {
             let (_, mut service) = docker.http("GET /services/vpn", "")?;
             edit(&mut service);
-            let request = format!(
-                "POST /services/vpn/update?version={}",
-                service["Version"]["Index"]
-            );
+            let request =
+                format!("POST /services/vpn/update?version={}", service["Version"]["Index"]);
             let (status, answer) = docker.http(&request, &service["Spec"].to_string())?;
             Ok((status == 200).then(|| answer["Warnings"].to_string()))
         })
@@ -107,19 +94,14 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     cluster.install(&new);
     let create = "service create -d --name db --shm-size 1g --constraint node.role==worker a";
     let stderr = ctl(&cluster, create)?.refused(1)?;
-    assert!(
-        stderr.contains("options needs feature level 3;"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("options needs feature level 3;"), "{stderr}");
     let hint = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
     assert_has(hint.printed_in(&stderr)?.run(&mut cluster, 0)?, "level 2");
     cluster.stop(0)?;
     cluster.resume(0)?;
     let container = json!({"Image": "a", "Labels": {"swarmd.run.shm-size": "1"}});
     let spec = json!({"Name": "db", "TaskTemplate": {"ContainerSpec": container}});
-    let (_, answer) = cluster
-        .docker(0)
-        .http("POST /services/create", &spec.to_string())?;
+    let (_, answer) = cluster.docker(0).http("POST /services/create", &spec.to_string())?;
     assert_has(answer.to_string(), "needs feature level 3");
 
     raise_level(&cluster, 0)?;
@@ -127,19 +109,9 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     wait_explained(&cluster, "db.1", "does not support run options")?;
     let mut update = Command::new(old.swarmctl());
     update.args(["service", "update", "-d", "--env-add=A=1", "db", "--socket"]);
-    assert!(
-        update
-            .arg(&cluster.node(0).socket)
-            .output()?
-            .status
-            .success()
-    );
+    assert!(update.arg(&cluster.node(0).socket).output()?.status.success());
     assert_has(
-        ctl(
-            &cluster,
-            "service inspect db -f {{.Spec.TaskTemplate.ContainerSpec.Labels}}",
-        )?
-        .ok()?,
+        ctl(&cluster, "service inspect db -f {{.Spec.TaskTemplate.ContainerSpec.Labels}}")?.ok()?,
         "swarmd.run.shm-size",
     );
     cluster.stop(1)?;

@@ -22,23 +22,13 @@ fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<Strin
 }
 
 fn shorten_update_monitor(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
-    let line = [
-        "service",
-        "update",
-        "--quiet",
-        "--timeout=30s",
-        "--update-monitor=200ms",
-        service,
-    ];
+    let line = ["service", "update", "--quiet", "--timeout=30s", "--update-monitor=200ms", service];
     cluster.ctl_ok(0, &line).map(drop)
 }
 
 fn by_node(tasks: &[TaskRow]) -> BTreeMap<String, usize> {
     let nodes: BTreeSet<_> = tasks.iter().map(|t| t.node.clone()).collect();
-    nodes
-        .into_iter()
-        .map(|n| (n.clone(), count_on(tasks, &n)))
-        .collect()
+    nodes.into_iter().map(|n| (n.clone(), count_on(tasks, &n))).collect()
 }
 
 #[test]
@@ -58,10 +48,7 @@ fn a_drained_node_keeps_a_start_first_task_until_its_replacement_runs() -> anyho
     cluster.ctl_ok(0, &line)?;
     let before = cluster.wait_running(0, SERVICE, 3, SOON)?;
     let worker = cluster.row(0, 1)?.hostname;
-    ensure!(
-        count_on(&before, &worker) == 1,
-        "one task a node: {before:?}"
-    );
+    ensure!(count_on(&before, &worker) == 1, "one task a node: {before:?}");
     cluster.ctl_ok(0, &["node", "update", "--availability", "drain", &worker])?;
     cluster.wait("the old process to end", SOON, |cluster| {
         let is_there = processes(cluster, SERVICE).iter().any(|p| p.node == worker);
@@ -112,14 +99,8 @@ fn a_rollback_restores_the_previous_spec() -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, SERVICE, 2)?;
     let fast = ["--update-monitor=200ms", "--rollback-monitor=200ms"];
-    let mut line = vec![
-        "service",
-        "update",
-        "--quiet",
-        "--timeout=30s",
-        "--env-add",
-        "COLOUR=blue",
-    ];
+    let mut line =
+        vec!["service", "update", "--quiet", "--timeout=30s", "--env-add", "COLOUR=blue"];
     line.extend(fast);
     line.push(SERVICE);
     cluster.ctl_ok(0, &line)?;
@@ -128,10 +109,7 @@ fn a_rollback_restores_the_previous_spec() -> anyhow::Result<()> {
         found.iter().map(|p| p.variable("COLOUR")).collect()
     };
     assert_eq!(colours(&cluster), [Some("blue".to_owned())].into());
-    cluster.ctl_ok(
-        0,
-        &["service", "rollback", "--quiet", "--timeout=60s", SERVICE],
-    )?;
+    cluster.ctl_ok(0, &["service", "rollback", "--quiet", "--timeout=60s", SERVICE])?;
     assert_eq!(colours(&cluster), [None].into());
     Ok(())
 }
@@ -141,12 +119,8 @@ fn jobs_run_their_completions_and_schedules_when_they_are_due() -> anyhow::Resul
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     let (done, ticks) = (cluster.dir().join("done"), cluster.dir().join("ticks"));
-    let lines = |path: &std::path::Path| {
-        std::fs::read_to_string(path)
-            .unwrap_or_default()
-            .lines()
-            .count()
-    };
+    let lines =
+        |path: &std::path::Path| std::fs::read_to_string(path).unwrap_or_default().lines().count();
     let script = |path: &std::path::Path| format!("echo x >> {}", path.display());
     let job = [
         "service",
@@ -192,13 +166,8 @@ fn jobs_run_their_completions_and_schedules_when_they_are_due() -> anyhow::Resul
     let listed = cluster.ctl_ok(0, &["service", "ls"])?;
     ensure!(listed.contains("next run in"), "{listed}");
     let shown = cluster.ctl_ok(0, &["service", "inspect", "--pretty", "cron"])?;
-    ensure!(
-        shown.contains("Cron: * * * * *") && shown.contains("NextExecution: "),
-        "{shown}"
-    );
-    cluster.wait("the schedule to be due", NEXT_MINUTE, |_| {
-        Ok((lines(&ticks) > 0).then_some(()))
-    })
+    ensure!(shown.contains("Cron: * * * * *") && shown.contains("NextExecution: "), "{shown}");
+    cluster.wait("the schedule to be due", NEXT_MINUTE, |_| Ok((lines(&ticks) > 0).then_some(())))
 }
 
 #[test]
@@ -207,16 +176,8 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
     cluster.form(1, 2)?;
     create(&cluster, "db", &["--replicas=1"])?;
     let db = cluster.wait_running(0, "db", 1, SOON)?[0].node.clone();
-    create(
-        &cluster,
-        "cache",
-        &["--replicas=3", "--affinity", "service==db"],
-    )?;
-    create(
-        &cluster,
-        "far",
-        &["--replicas=3", "--affinity", "service!=db"],
-    )?;
+    create(&cluster, "cache", &["--replicas=3", "--affinity", "service==db"])?;
+    create(&cluster, "far", &["--replicas=3", "--affinity", "service!=db"])?;
     let cache = cluster.wait_running(0, "cache", 3, SOON)?;
     assert_eq!(count_on(&cache, &db), 3, "{cache:?}");
     let far = cluster.wait_running(0, "far", 3, SOON)?;
@@ -226,13 +187,9 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
     cluster.wait("the reason", SOON, |cluster| {
         let output = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
         // "0 of 3 fit" alone would also match a new task that still waits for the allocator.
-        for words in [
-            "0 of 3 fit",
-            "the scheduler",
-            "affinity service==nothing",
-            "Refused by:",
-            "Nearest:",
-        ] {
+        for words in
+            ["0 of 3 fit", "the scheduler", "affinity service==nothing", "Refused by:", "Nearest:"]
+        {
             ensure!(output.contains(words), "{words} is missing: {output}");
         }
         Ok(Some(()))
@@ -253,10 +210,7 @@ fn a_service_waits_for_those_it_depends_on_and_says_so() -> anyhow::Result<()> {
     create(&cluster, SERVICE, &["--depends-on", "db"])?;
     cluster.wait("the reason", SOON, |cluster| {
         let tasks = cluster.list_tasks(0, SERVICE)?;
-        Ok(tasks
-            .iter()
-            .any(|t| t.error.contains("waits for service db"))
-            .then_some(()))
+        Ok(tasks.iter().any(|t| t.error.contains("waits for service db")).then_some(()))
     })?;
     let output = cluster.ctl_ok(0, &["task", "explain", "web.1"])?;
     ensure!(output.contains("another service"), "{output}");
@@ -268,9 +222,7 @@ fn a_service_waits_for_those_it_depends_on_and_says_so() -> anyhow::Result<()> {
 fn committed(cluster: &Cluster) -> anyhow::Result<u64> {
     let output = cluster.ctl_ok(0, &["cluster", "status", "--format", "json"])?;
     let status: serde_json::Value = serde_json::from_str(&output)?;
-    status["CommitIndex"]
-        .as_u64()
-        .with_context(|| output.clone())
+    status["CommitIndex"].as_u64().with_context(|| output.clone())
 }
 
 #[test]
@@ -281,28 +233,12 @@ fn a_dry_run_writes_nothing_and_its_version_guards_the_change() -> anyhow::Resul
     shorten_update_monitor(&cluster, SERVICE)?;
     let before = cluster.wait_running(0, SERVICE, 2, SOON)?;
     let written = committed(&cluster)?;
-    let line = [
-        "service",
-        "plan",
-        "--format",
-        "json",
-        "--image=other",
-        "--replicas=3",
-        SERVICE,
-    ];
+    let line = ["service", "plan", "--format", "json", "--image=other", "--replicas=3", SERVICE];
     let plan: serde_json::Value = serde_json::from_str(&cluster.ctl_ok(0, &line)?)?;
-    assert_eq!(
-        (&plan["TasksReplaced"], &plan["TasksCreated"]),
-        (&2.into(), &1.into())
-    );
+    assert_eq!((&plan["TasksReplaced"], &plan["TasksCreated"]), (&2.into(), &1.into()));
     let fields: Vec<_> = plan["Changes"].as_array().into_iter().flatten().collect();
-    let image = fields
-        .iter()
-        .find(|c| c["Field"] == "TaskTemplate.ContainerSpec.Image");
-    assert_eq!(
-        image.map(|c| (&c["Old"], &c["New"])),
-        Some((&"busybox".into(), &"other".into()))
-    );
+    let image = fields.iter().find(|c| c["Field"] == "TaskTemplate.ContainerSpec.Image");
+    assert_eq!(image.map(|c| (&c["Old"], &c["New"])), Some((&"busybox".into(), &"other".into())));
     let dry = [
         "service",
         "create",
@@ -314,37 +250,17 @@ fn a_dry_run_writes_nothing_and_its_version_guards_the_change() -> anyhow::Resul
         "busybox",
     ];
     let text = cluster.ctl_ok(0, &dry)?;
-    ensure!(
-        text.contains("would be created") && text.contains("Would wait:"),
-        "{text}"
-    );
-    assert_eq!(
-        committed(&cluster)?,
-        written,
-        "a rehearsal was written to the log"
-    );
-    assert_eq!(
-        ids(&before),
-        ids(&cluster.wait_running(0, SERVICE, 2, SOON)?)
-    );
+    ensure!(text.contains("would be created") && text.contains("Would wait:"), "{text}");
+    assert_eq!(committed(&cluster)?, written, "a rehearsal was written to the log");
+    assert_eq!(ids(&before), ids(&cluster.wait_running(0, SERVICE, 2, SOON)?));
 
     let version = plan["Version"]["Index"].to_string();
     let check = format!("--check-version={version}");
-    let change = [
-        "service",
-        "update",
-        "--quiet",
-        "--timeout=30s",
-        &check,
-        "--label-add=a=b",
-        SERVICE,
-    ];
+    let change =
+        ["service", "update", "--quiet", "--timeout=30s", &check, "--label-add=a=b", SERVICE];
     cluster.ctl_ok(0, &change)?;
     let refusal = cluster.ctl(0, &change)?.refused(1)?;
-    ensure!(
-        refusal.contains(&format!("changed since version {version}")),
-        "{refusal}"
-    );
+    ensure!(refusal.contains(&format!("changed since version {version}")), "{refusal}");
     Ok(())
 }
 
@@ -360,24 +276,13 @@ fn manual_rebalance_moves_tasks_to_a_new_node() -> anyhow::Result<()> {
     let plan = cluster.ctl_ok(0, &["cluster", "rebalance", "--plan"])?;
     let reason = format!("runs 3 of 6 tasks of web, {late}, joined ");
     ensure!(plan.contains(&reason), "{plan}");
-    assert_eq!(
-        ids(&before),
-        ids(&cluster.wait_running(0, SERVICE, 6, SOON)?)
-    );
+    assert_eq!(ids(&before), ids(&cluster.wait_running(0, SERVICE, 6, SOON)?));
 
     cluster.ctl_ok(0, &["cluster", "rebalance", "--timeout=60s"])?;
     let after = cluster.wait_running(0, SERVICE, 6, SOON)?;
-    assert_eq!(
-        by_node(&after).values().copied().collect::<Vec<_>>(),
-        [2, 2, 2],
-        "{after:?}"
-    );
+    assert_eq!(by_node(&after).values().copied().collect::<Vec<_>>(), [2, 2, 2], "{after:?}");
     assert_eq!(count_on(&after, &late), 2);
-    assert_eq!(
-        ids(&before).intersection(&ids(&after)).count(),
-        4,
-        "no more moved than had to"
-    );
+    assert_eq!(ids(&before).intersection(&ids(&after)).count(), 4, "no more moved than had to");
     wait_processes_match(&cluster, SERVICE, &after)?;
     let plan = cluster.ctl_ok(0, &["cluster", "rebalance", "--plan"])?;
     ensure!(plan.contains("nothing to move"), "{plan}");

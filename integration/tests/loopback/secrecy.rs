@@ -10,10 +10,7 @@ use crate::support::{SOON, processes, sleepers};
 
 /// Returns whether a file, or any file under a directory, contains `text`.
 pub(crate) fn contains_text(path: impl AsRef<Path>, text: &str) -> anyhow::Result<bool> {
-    let status = Command::new("grep")
-        .args(["-rqaF", text])
-        .arg(path.as_ref())
-        .status()?;
+    let status = Command::new("grep").args(["-rqaF", text]).arg(path.as_ref()).status()?;
     anyhow::ensure!(status.code() != Some(2), "cannot search");
     Ok(status.success())
 }
@@ -26,12 +23,7 @@ fn a_join_token_is_in_neither_arguments_nor_environment_however_it_came() -> any
     let file = cluster.dir().join("token").display().to_string();
     fs::write(&file, format!("\u{feff}\r\n{token} \r\n"))?;
     let joined = format!("--token={token}");
-    let variants: [&[&str]; 4] = [
-        &["--token", &token],
-        &[&joined],
-        &["--token-file", &file],
-        &[],
-    ];
+    let variants: [&[&str]; 4] = [&["--token", &token], &[&joined], &["--token-file", &file], &[]];
     for flags in variants {
         let node = cluster.add(flags);
         if flags.is_empty() {
@@ -67,17 +59,14 @@ fn the_environment_of_a_service_leaves_the_disks_of_workers_and_of_managers_that
         ],
     )?;
     let database = worker.join("worker/tasks.db");
-    cluster.wait("it to be stored", SOON, |_| {
-        Ok(contains_text(&database, "canary")?.then_some(()))
-    })?;
+    cluster
+        .wait("it to be stored", SOON, |_| Ok(contains_text(&database, "canary")?.then_some(())))?;
     cluster.ctl_ok(0, &["service", "rm", "db"])?;
     sleepers(&cluster, 0, "steady", 1)?;
     let before = processes(&cluster, "steady");
     cluster.wait("it to go, and the rest to stay", 2 * SOON, |_| {
-        Ok(
-            (!contains_text(&worker, "canary")? && contains_text(&database, "steady")?)
-                .then_some(()),
-        )
+        Ok((!contains_text(&worker, "canary")? && contains_text(&database, "steady")?)
+            .then_some(()))
     })?;
     cluster.stop(1)?;
     cluster.resume(1)?;

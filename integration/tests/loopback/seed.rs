@@ -44,10 +44,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
     sleepers(&cluster, 0, "helloworld", 10)?;
     let tasks = cluster.wait_running(1, "helloworld", 10, SOON)?;
     for node in cluster.nodes() {
-        assert!(
-            (3..=4).contains(&count_on(&tasks, &node.name)),
-            "not spread: {tasks:?}"
-        );
+        assert!((3..=4).contains(&count_on(&tasks, &node.name)), "not spread: {tasks:?}");
     }
     wait_processes_match(&cluster, "helloworld", &tasks)?;
 
@@ -72,18 +69,12 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
     cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(witness)? != dead).then_some(()))
     })?;
-    eprintln!(
-        "another leader after {:.2} s",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("another leader after {:.2} s", start.elapsed().as_secs_f64());
     let tasks = cluster.wait("ten tasks without the dead node", 3 * SOON, |cluster| {
         let tasks = cluster.wait_running(witness, "helloworld", 10, Duration::ZERO)?;
         Ok((count_on(&tasks, &dead_name) == 0).then_some(tasks))
     })?;
-    eprintln!(
-        "ten of ten again after {:.2} s",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("ten of ten again after {:.2} s", start.elapsed().as_secs_f64());
     wait_processes_match(&cluster, "helloworld", &tasks)?;
     let waited = secs_until_down(&cluster, &dead_name)?;
     ensure!(waited < DOWN_SECS_MAX, "it was awaited for {waited:.1} s");

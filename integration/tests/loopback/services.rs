@@ -21,24 +21,12 @@ fn a_service_is_created_scaled_updated_and_removed_through_any_manager() -> anyh
     assert_eq!(nodes.len(), 5, "one on each node: {five:?}");
     wait_processes_match(&cluster, SERVICE, &five)?;
 
-    cluster.ctl_ok(
-        follower,
-        &["service", "scale", "--quiet", "--timeout=30s", "web=8"],
-    )?;
+    cluster.ctl_ok(follower, &["service", "scale", "--quiet", "--timeout=30s", "web=8"])?;
     let eight = cluster.wait_running(follower, SERVICE, 8, SOON)?;
-    assert!(
-        ids(&five).is_subset(&ids(&eight)),
-        "scaling up replaced tasks"
-    );
-    cluster.ctl_ok(
-        follower,
-        &["service", "scale", "--quiet", "--timeout=30s", "web=4"],
-    )?;
+    assert!(ids(&five).is_subset(&ids(&eight)), "scaling up replaced tasks");
+    cluster.ctl_ok(follower, &["service", "scale", "--quiet", "--timeout=30s", "web=4"])?;
     let four = cluster.wait_running(follower, SERVICE, 4, SOON)?;
-    assert!(
-        ids(&four).is_subset(&ids(&eight)),
-        "scaling down replaced tasks"
-    );
+    assert!(ids(&four).is_subset(&ids(&eight)), "scaling down replaced tasks");
     wait_processes_match(&cluster, SERVICE, &four)?;
 
     let update = [
@@ -54,10 +42,7 @@ fn a_service_is_created_scaled_updated_and_removed_through_any_manager() -> anyh
     ];
     cluster.ctl_ok(follower, &update)?;
     let blue = cluster.wait_running(follower, SERVICE, 4, SOON)?;
-    assert!(
-        ids(&blue).is_disjoint(&ids(&four)),
-        "the update left old tasks"
-    );
+    assert!(ids(&blue).is_disjoint(&ids(&four)), "the update left old tasks");
     wait_processes_match(&cluster, SERVICE, &blue)?;
     for process in processes(&cluster, SERVICE) {
         assert_eq!(process.variable("COLOUR").as_deref(), Some("blue"));
@@ -92,12 +77,8 @@ fn logs_of_all_tasks_come_with_their_names() -> anyhow::Result<()> {
     cluster.ctl_ok(0, &line)?;
     let lines = cluster.wait("two lines of each task", SOON, |cluster| {
         let output = cluster.ctl(0, &["service", "logs", "talker"])?;
-        let lines: Vec<_> = output
-            .out
-            .lines()
-            .chain(output.err.lines())
-            .map(str::to_owned)
-            .collect();
+        let lines: Vec<_> =
+            output.out.lines().chain(output.err.lines()).map(str::to_owned).collect();
         Ok((lines.len() == 8).then_some(lines))
     })?;
     for slot in 1..=4 {
@@ -161,24 +142,12 @@ fn a_crashing_task_honors_the_restart_delay() -> anyhow::Result<()> {
     ];
     let begun = std::time::Instant::now();
     cluster.ctl_ok(0, &line)?;
-    let count = || {
-        std::fs::read_to_string(&starts)
-            .unwrap_or_default()
-            .lines()
-            .count()
-    };
+    let count = || std::fs::read_to_string(&starts).unwrap_or_default().lines().count();
     cluster.wait("four starts", SOON, |_| Ok((count() >= 4).then_some(())))?;
     // Four starts have three pauses between them.
-    assert!(
-        begun.elapsed() >= Duration::from_millis(1_400),
-        "after {:?}",
-        begun.elapsed()
-    );
+    assert!(begun.elapsed() >= Duration::from_millis(1_400), "after {:?}", begun.elapsed());
     cluster.wait("a task that says its exit code", SOON, |cluster| {
         let tasks = cluster.list_tasks(0, "flaky")?;
-        Ok(tasks
-            .iter()
-            .any(|t| t.state == "failed" && t.error.contains('3'))
-            .then_some(()))
+        Ok(tasks.iter().any(|t| t.state == "failed" && t.error.contains('3')).then_some(()))
     })
 }

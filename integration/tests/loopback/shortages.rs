@@ -19,13 +19,8 @@ use crate::support::{SOON, processes, sleepers};
 
 fn soft_limit(pid: i32) -> anyhow::Result<u32> {
     let limits = fs::read_to_string(format!("/proc/{pid}/limits"))?;
-    let values = limits
-        .lines()
-        .find_map(|line| line.strip_prefix("Max open files"));
-    Ok(values
-        .and_then(|v| v.split_whitespace().next())
-        .context("find the limit")?
-        .parse()?)
+    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    Ok(values.and_then(|v| v.split_whitespace().next()).context("find the limit")?.parse()?)
 }
 
 fn set_soft_limit(pid: i32, soft: u32) -> anyhow::Result<()> {
@@ -38,10 +33,7 @@ fn set_soft_limit(pid: i32, soft: u32) -> anyhow::Result<()> {
 async fn fill_a_log_file(channel: Channel) -> anyhow::Result<()> {
     for n in 0..18 {
         let spec = Some(api::ConfigSpec {
-            annotations: Some(api::Annotations {
-                name: format!("c{n}"),
-                ..Default::default()
-            }),
+            annotations: Some(api::Annotations { name: format!("c{n}"), ..Default::default() }),
             data: vec![7; 1_000_000].into(),
             ..Default::default()
         });
@@ -66,10 +58,7 @@ fn idle_connections_leave_descriptors_for_log_operators_and_nodes() -> anyhow::R
     let (runtime, mut idle) = (Runtime::new()?, Vec::new());
     let (dialer, addr) = (Dialer::root_download()?, cluster.node(node).endpoint());
     for _ in 0..170 {
-        idle.push((
-            runtime.block_on(dialer.connect(&addr))?,
-            TcpStream::connect(&metrics)?,
-        ));
+        idle.push((runtime.block_on(dialer.connect(&addr))?, TcpStream::connect(&metrics)?));
     }
     let channel = runtime.block_on(cluster.node(node).local_channel())?;
     runtime.block_on(fill_a_log_file(channel))?;
@@ -94,21 +83,10 @@ fn a_log_that_finds_no_descriptor_waits_for_one() -> anyhow::Result<()> {
     set_soft_limit(pid, 3)?;
     runtime.spawn(fill_a_log_file(channel));
     cluster.wait("the log to wait", 2 * SOON, |cluster| {
-        Ok(cluster
-            .node(0)
-            .logged()
-            .contains("cannot open its next file")
-            .then_some(()))
+        Ok(cluster.node(0).logged().contains("cannot open its next file").then_some(()))
     })?;
     set_soft_limit(pid, limit)?;
-    let create = [
-        "service",
-        "create",
-        "-d",
-        "--name=late",
-        "--replicas=0",
-        "busybox",
-    ];
+    let create = ["service", "create", "-d", "--name=late", "--replicas=0", "busybox"];
     cluster.wait("a write", SOON, |cluster| {
         // An attempt with an unknown outcome may have created the service.
         let done = cluster.ctl(0, &create)?;
@@ -127,10 +105,7 @@ fn machines_that_join_while_the_quorum_is_lost_get_in_once_each() -> anyhow::Res
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;
     let leader = cluster.leader(0)?;
-    let (token, seed) = (
-        cluster.token(0, Role::Worker)?,
-        cluster.node(leader).endpoint(),
-    );
+    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(leader).endpoint());
     // Send the same request twice, as a client does after a lost response.
     let request = api::IssueNodeCertificateRequest {
         csr: pki::Csr::generate()?.0.pem().into(),
@@ -169,23 +144,9 @@ fn stalled_log_readers_do_not_block_others() -> anyhow::Result<()> {
     const BYTES: usize = 8_000_000;
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(2, 0)?;
-    let script = format!(
-        "yes $(printf %08000d 0) | head -c {}; sleep 900",
-        BYTES + 50_000
-    );
-    let id = cluster.ctl_ok(
-        0,
-        &[
-            "service",
-            "create",
-            "-d",
-            "--name=loud",
-            "busybox",
-            "sh",
-            "-c",
-            &script,
-        ],
-    )?;
+    let script = format!("yes $(printf %08000d 0) | head -c {}; sleep 900", BYTES + 50_000);
+    let id = cluster
+        .ctl_ok(0, &["service", "create", "-d", "--name=loud", "busybox", "sh", "-c", &script])?;
     cluster.wait_running(0, "loud", 1, SOON)?;
     let follower = cluster.node(1 - cluster.leader(0)?);
     let request = api::SubscribeLogsRequest {
@@ -193,10 +154,7 @@ fn stalled_log_readers_do_not_block_others() -> anyhow::Result<()> {
             service_ids: vec![id.trim().to_owned()],
             ..Default::default()
         }),
-        options: Some(api::LogSubscriptionOptions {
-            follow: true,
-            ..Default::default()
-        }),
+        options: Some(api::LogSubscriptionOptions { follow: true, ..Default::default() }),
     };
     let read = async |bytes| {
         let mut client = LogsClient::new(follower.local_channel().await?);
@@ -204,12 +162,8 @@ fn stalled_log_readers_do_not_block_others() -> anyhow::Result<()> {
         let mut received = 0;
         while received < bytes {
             let batch = tokio::time::timeout(SOON, stream.message()).await??;
-            received += batch
-                .context("the end")?
-                .messages
-                .iter()
-                .map(|m| m.data.len())
-                .sum::<usize>();
+            received +=
+                batch.context("the end")?.messages.iter().map(|m| m.data.len()).sum::<usize>();
         }
         anyhow::Ok(stream)
     };

@@ -62,15 +62,9 @@ fn a_shutdown_is_announced_before_the_daemon_ends_and_a_restart_is_not() -> Resu
     let id = cluster.row(0, 1)?.id;
     cluster.wait("the tasks to run on the manager", SOON, |cluster| {
         let details = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &id])?;
-        ensure!(
-            details.contains("the machine is shutting down"),
-            "{details}"
-        );
+        ensure!(details.contains("the machine is shutting down"), "{details}");
         let tasks = cluster.wait_running(0, "web", 2, SOON)?;
-        Ok(tasks
-            .iter()
-            .all(|t| t.node == cluster.node(0).name)
-            .then_some(()))
+        Ok(tasks.iter().all(|t| t.node == cluster.node(0).name).then_some(()))
     })?;
     cluster.resume(1)?;
     cluster.wait("the node to be ready again", SOON, |cluster| {

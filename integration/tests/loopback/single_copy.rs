@@ -24,10 +24,7 @@ fn three_nodes() -> Result<Cluster> {
 fn deploy(cluster: &Cluster, line: &str, file: &str) -> Result<Output> {
     let path = cluster.dir().join("shop/compose.yaml");
     std::fs::create_dir_all(cluster.dir().join("shop"))?;
-    std::fs::write(
-        &path,
-        file.replace("QUICK", "update_config: {monitor: 1ms}"),
-    )?;
+    std::fs::write(&path, file.replace("QUICK", "update_config: {monitor: 1ms}"))?;
     ctl(cluster, &line.replace("FILE", &path.display().to_string()))
 }
 
@@ -119,9 +116,7 @@ fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<(
     assert_eq!(again.ok()?.matches("unchanged service").count(), 2);
     assert_eq!(running(cluster, &BOTH)?, before);
     let split = "has separate copies on nodes n1, n2, n3";
-    wait_alerts(cluster, |all| {
-        all.contains(split) && all.contains("/srv/db")
-    })?;
+    wait_alerts(cluster, |all| all.contains(split) && all.contains("/srv/db"))?;
 
     let chosen = format!("x-copies: one{UPLOADS}");
     let refusal = deploy(cluster, UP, &chosen)?.refused(1)?;

@@ -25,19 +25,13 @@ configs: {site: {content: welcome, name: site}}
 fn deploy(cluster: &Cluster, text: impl AsRef<[u8]>, flags: &str) -> Result<Output> {
     let file = cluster.dir().join("stack.yaml");
     std::fs::write(&file, text)?;
-    let line = format!(
-        "stack deploy -d --resolve-image never -c {} {flags}",
-        file.display()
-    );
+    let line = format!("stack deploy -d --resolve-image never -c {} {flags}", file.display());
     cluster.ctl(1, &line.split_whitespace().collect::<Vec<_>>())
 }
 
 fn everything(cluster: &Cluster) -> Result<String> {
     let list = |kind| ctl(cluster, &format!("{kind} ls -q"))?.ok();
-    ["service", "network", "secret", "config"]
-        .into_iter()
-        .map(list)
-        .collect()
+    ["service", "network", "secret", "config"].into_iter().map(list).collect()
 }
 
 #[test]
@@ -51,17 +45,9 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         (b, "ports: ['4700-4800:1/udp']", "4789/udp carries"),
         (b, "hostname: '{{ $$labels.a }}'", "no node can expand"),
         ("secrets: [key]", "depends_on: [b]", "for one another"),
-        (
-            "back: ",
-            "back: {ipam: {config: [{subnet: 10.0.0.0/32}]}}",
-            "network shop_back",
-        ),
+        ("back: ", "back: {ipam: {config: [{subnet: 10.0.0.0/32}]}}", "network shop_back"),
         ("first", "''", "secret shop_key: data"),
-        (
-            "welcome",
-            "'{{if 1}}', template_driver: golang",
-            "template in config site",
-        ),
+        ("welcome", "'{{if 1}}', template_driver: golang", "template in config site"),
         (
             "welcome",
             r#"'{{secret "absent"}}', template_driver: golang"#,
@@ -69,10 +55,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         ),
     ] {
         for flags in ["shop", "--dry-run shop"] {
-            assert_has(
-                deploy(&cluster, SHOP.replace(good, bad), flags)?.refused(1)?,
-                reason,
-            );
+            assert_has(deploy(&cluster, SHOP.replace(good, bad), flags)?.refused(1)?, reason);
         }
     }
     deploy(&cluster, SHOP, "--dry-run shop")?.ok()?;
@@ -95,10 +78,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         );
     }
     let output = deploy(&cluster, SHOP, "shop")?.ok()?;
-    assert_eq!(
-        output,
-        "unchanged service shop_a\nunchanged service shop_b\n"
-    );
+    assert_eq!(output, "unchanged service shop_a\nunchanged service shop_b\n");
     Ok(())
 }
 
@@ -117,20 +97,14 @@ fn redeploy_ignores_formatting_and_versions_changed_secrets() -> Result<()> {
     let same = format!("\u{feff}{}", same.replace('\n', "\r\n"));
     let utf16: Vec<_> = same.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let output = deploy(&cluster, utf16, "shop")?.ok()?;
-    assert_eq!(
-        output,
-        "unchanged service shop_a\nunchanged service shop_b\n"
-    );
+    assert_eq!(output, "unchanged service shop_a\nunchanged service shop_b\n");
 
     let second = SHOP.replace("first", "second");
     assert_has(
         deploy(&cluster, &second, "shop")?.ok()?,
         "created secret shop_key.v2\nupdated service shop_a",
     );
-    assert_has(
-        ctl(&cluster, "service inspect shop_a")?.ok()?,
-        "shop_key.v2",
-    );
+    assert_has(ctl(&cluster, "service inspect shop_a")?.ok()?, "shop_key.v2");
     assert!(!deploy(&cluster, &second, "shop")?.ok()?.contains("created"));
 
     // The port of a service that is pruned is free for its successor.

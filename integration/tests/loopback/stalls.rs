@@ -54,9 +54,7 @@ fn a_leader_reports_a_stalled_disk_and_steps_down_if_possible() -> anyhow::Resul
     cluster.ready(0)?;
 
     volume.freeze(true)?;
-    let stderr = cluster
-        .ctl(0, &["config", "create", "late", PAYLOAD])?
-        .refused(1)?;
+    let stderr = cluster.ctl(0, &["config", "create", "late", PAYLOAD])?.refused(1)?;
     ensure!(stderr.contains("disk of this manager hangs"), "{stderr}");
     let status = wait_status(&cluster, 0, "Disk:      stalled")?;
     ensure!(status.contains("Leader:    n1"), "{status}");
@@ -95,9 +93,7 @@ fn the_leader_reports_the_full_disk_of_a_follower() -> anyhow::Result<()> {
     ensure!(
         std::io::read_to_string(scrape)?.contains("swarm_manager_problem{kind=\"disk-full\"} 1")
     );
-    let stderr = cluster
-        .ctl(0, &["config", "create", "late", PAYLOAD])?
-        .refused(1)?;
+    let stderr = cluster.ctl(0, &["config", "create", "late", PAYLOAD])?.refused(1)?;
     ensure!(stderr.contains(problem), "{stderr}");
     ensure!(logged(&cluster, 1, "free some space on it")? == 1);
     disk.empty()?;

@@ -15,11 +15,7 @@ fn opens(release: Release, part: &str) -> Result<()> {
         .env("TMPDIR", loopback_dir())
         .output()?;
     let output = [done.stdout, done.stderr].concat();
-    ensure!(
-        done.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output)
-    );
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&output));
     Ok(())
 }
 
@@ -95,9 +91,7 @@ fn locked_managers_of_0_3_0_finish_the_rotation_of_their_root() -> Result<()> {
 
 #[test]
 fn a_site_of_0_3_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    let unshare = Command::new("unshare")
-        .args(["-rn", "ip", "link", "set", "lo", "up"])
-        .output();
+    let unshare = Command::new("unshare").args(["-rn", "ip", "link", "set", "lo", "up"]).output();
     let can_isolate = unshare.is_ok_and(|output| output.status.success());
     if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
         return Ok(());

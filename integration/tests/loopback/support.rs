@@ -73,10 +73,7 @@ pub(crate) fn processes(cluster: &Cluster, service: &str) -> Vec<TaskProcess> {
 /// Checks that no slot has two processes.
 pub(crate) fn check_unique_slots(processes: &[TaskProcess]) -> anyhow::Result<()> {
     let slots: BTreeSet<_> = processes.iter().map(|p| &p.slot).collect();
-    ensure!(
-        slots.len() == processes.len(),
-        "a slot runs twice: {processes:?}"
-    );
+    ensure!(slots.len() == processes.len(), "a slot runs twice: {processes:?}");
     Ok(())
 }
 
@@ -87,22 +84,12 @@ pub(crate) fn wait_processes_match(
     tasks: &[TaskRow],
 ) -> anyhow::Result<()> {
     let listed: BTreeSet<_> = tasks.iter().map(|t| (slot(t), t.node.clone())).collect();
-    cluster.wait(
-        "the processes to be those that are listed",
-        SOON,
-        |cluster| {
-            let found = processes(cluster, service);
-            let seen: BTreeSet<_> = found
-                .iter()
-                .map(|p| (p.slot.clone(), p.node.clone()))
-                .collect();
-            ensure!(
-                seen == listed && found.len() == tasks.len(),
-                "{found:?} instead of {listed:?}"
-            );
-            Ok(Some(()))
-        },
-    )
+    cluster.wait("the processes to be those that are listed", SOON, |cluster| {
+        let found = processes(cluster, service);
+        let seen: BTreeSet<_> = found.iter().map(|p| (p.slot.clone(), p.node.clone())).collect();
+        ensure!(seen == listed && found.len() == tasks.len(), "{found:?} instead of {listed:?}");
+        Ok(Some(()))
+    })
 }
 
 fn slot(task: &TaskRow) -> String {

@@ -15,9 +15,7 @@ const ROTATE: [&str; 3] = ["cluster", "unlock-key", "--rotate"];
 
 /// Extracts the only unlock key in `text`.
 fn key_in(text: &str) -> Result<&str> {
-    let mut keys = text
-        .split_whitespace()
-        .filter(|w| w.starts_with("SWMKEY-1-"));
+    let mut keys = text.split_whitespace().filter(|w| w.starts_with("SWMKEY-1-"));
     let key = keys.next().with_context(|| format!("no key in {text:?}"))?;
     ensure!(keys.next().is_none(), "two keys in {text:?}");
     Ok(key)
@@ -41,10 +39,7 @@ fn a_manager_that_dies_as_it_stores_a_new_key_opens_with_the_one_that_was_shown(
     for change in [LOCK, ROTATE, ROTATE] {
         let before = version()?;
         let mut command = cluster.ctl_command(0, &change);
-        let child = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let deadline = Instant::now() + SOON;
         while version()? == before {
             ensure!(Instant::now() < deadline, "the key is not stored");

@@ -58,10 +58,7 @@ fn a_service_keeps_both_reservations_of_one_kind() -> Result<()> {
     cluster.form(1, 0)?;
     let file = cluster.dir().join("stack.yml");
     std::fs::write(&file, TWICE)?;
-    let deploy = format!(
-        "stack deploy -d --resolve-image=never -c {} s",
-        file.display()
-    );
+    let deploy = format!("stack deploy -d --resolve-image=never -c {} s", file.display());
     ctl(&cluster, &deploy)?.ok()?;
     let values = |line: &str| -> Result<String> {
         ctl(&cluster, line)?.ok()?;

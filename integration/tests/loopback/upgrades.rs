@@ -32,9 +32,7 @@ fn keep_writing(swarmctl: &Path, sockets: &[PathBuf], end: &mpsc::Receiver<()>) 
         }
         let name = format!("c{n}");
         let mut command = Command::new(swarmctl);
-        command
-            .args(["config", "create", &name, PAYLOAD, "--socket"])
-            .arg(socket);
+        command.args(["config", "create", &name, PAYLOAD, "--socket"]).arg(socket);
         if command.output().is_ok_and(|done| done.status.success()) {
             written.push(name);
             (longest, last) = (longest.max(last.elapsed()), Instant::now());
@@ -64,10 +62,7 @@ fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
     sleepers(&cluster, 0, "web", 5)?;
     let before = processes(&cluster, "web");
     make_leader(&cluster, 0)?;
-    let sockets: Vec<_> = cluster.nodes()[..3]
-        .iter()
-        .map(|n| n.socket.clone())
-        .collect();
+    let sockets: Vec<_> = cluster.nodes()[..3].iter().map(|n| n.socket.clone()).collect();
     let ((running, end), swarmctl) = (mpsc::channel(), old.swarmctl());
     let writer = std::thread::spawn(move || keep_writing(&swarmctl, &sockets, &end));
 
@@ -95,11 +90,7 @@ fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
         Ok(nodes.iter().all(|n| n.status == "Ready").then_some(()))
     })?;
     sleepers(&cluster, 1, "after", 5)?;
-    ensure!(
-        processes(&cluster, "after")
-            .iter()
-            .any(|task| task.node == "n4")
-    );
+    ensure!(processes(&cluster, "after").iter().any(|task| task.node == "n4"));
     (0..3).try_for_each(|via| wait_status(&cluster, via, "as the leader's").map(drop))
 }
 
@@ -148,10 +139,7 @@ fn advice_about_holding_the_level_works(cluster: &mut Cluster, level: u32) -> an
 
 fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Result<()> {
     for (line, look) in [
-        (
-            "ca --rotate",
-            advice("is at {}; `swarmctl cluster status` shows"),
-        ),
+        ("ca --rotate", advice("is at {}; `swarmctl cluster status` shows")),
         (
             "service create -p 127.0.0.1:80:80 a",
             advice("level {level}; upgrade all managers, and see `swarmctl cluster status`"),
@@ -173,11 +161,7 @@ fn downgrade_works_before_the_rise(
     (old, new): (&Binaries, &Binaries),
 ) -> anyhow::Result<()> {
     cluster.install(new);
-    ctl(
-        cluster,
-        "cluster update --feature-level=hold --snapshot-interval=2",
-    )?
-    .ok()?;
+    ctl(cluster, "cluster update --feature-level=hold --snapshot-interval=2")?.ok()?;
     replace(cluster, 0, new)?;
     if release.level < NEWEST {
         advice_about_holding_the_level_works(cluster, release.level)?;
@@ -210,13 +194,8 @@ fn downgrade_is_refused_after_the_rise(
     cluster.install(new);
     let output = cluster.node(1).logged();
     let look = advice("the managers run (`swarmctl cluster status`)");
-    assert_has(
-        look.printed_in(&output)?.run(cluster, 0)?,
-        env!("CARGO_PKG_VERSION"),
-    );
-    advice("), then `swarmd run`")
-        .printed_in(&output)?
-        .run(cluster, 1)?;
+    assert_has(look.printed_in(&output)?.run(cluster, 0)?, env!("CARGO_PKG_VERSION"));
+    advice("), then `swarmd run`").printed_in(&output)?.run(cluster, 1)?;
     cluster.wait_voters(0, 2)?;
 
     cluster.stop(0)?;
@@ -288,10 +267,7 @@ fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -
     assert_has(early, "needs feature level 3");
     raise_level(&cluster, 0)?;
     shows(&cluster, volumes, "data,n2,unprotected")?;
-    assert_has(
-        ctl(&cluster, "cluster status")?.err,
-        "volume pinning is off",
-    );
+    assert_has(ctl(&cluster, "cluster status")?.err, "volume pinning is off");
     assert_eq!(cluster.wait_running(0, "db", 1, SOON)?[0].id, before[0].id);
 
     ctl(&cluster, "cluster update --volumes=pin")?.ok()?;

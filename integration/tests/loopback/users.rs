@@ -35,30 +35,22 @@ impl Site {
         let port = reserve_port()?;
         let address = port.local_addr()?.to_string();
         let audit = cluster.dir().join("audit").display().to_string();
-        let read_only = format!(
-            "unix://{}/read-only.sock,read-only",
-            cluster.dir().display()
-        );
+        let read_only = format!("unix://{}/read-only.sock,read-only", cluster.dir().display());
         let tcp = format!("tcp://{address}");
         let flags = ["--api", &tcp, "--api", &read_only, "--audit-log", &audit];
         cluster.join(0, Role::Manager, &flags)?;
         std::fs::write(cluster.dir().join("compose.yaml"), SHOP)?;
         let site = Self { cluster, address };
-        site.ok(
-            "root user add ci --role deployer --stack shop; root user add eye --role viewer
+        site.ok("root user add ci --role deployer --stack shop; root user add eye --role viewer
             root user add boss --role admin
-            root service create -d --name other --env PASSWORD=canary busybox",
-        )?;
+            root service create -d --name other --env PASSWORD=canary busybox")?;
         Ok(site)
     }
 
     /// In a script, `root` is the control socket, and `as USER` is a token.
     fn script(&self, script: &str) -> String {
         let command = self.cluster.ctl_command(1, &[]);
-        let (program, dir) = (
-            command.get_program().display(),
-            self.cluster.dir().display(),
-        );
+        let (program, dir) = (command.get_program().display(), self.cluster.dir().display());
         let (socket, address) = (self.cluster.node(1).socket.display(), &self.address);
         format!(
             "cd {dir}; export DOCKER_CONFIG={dir}/docker; unset DOCKER_HOST
@@ -84,8 +76,7 @@ impl Site {
 
     /// The follower learns of a credential a moment after the leader.
     pub(crate) fn eventually(&self, script: &str) -> Result<()> {
-        self.cluster
-            .wait(script, SOON, |_| Ok(self.ok(script).ok().map(drop)))
+        self.cluster.wait(script, SOON, |_| Ok(self.ok(script).ok().map(drop)))
     }
 }
 
@@ -94,31 +85,17 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
     let mut site = Site::new()?;
     site.ok("for u in ci eye boss; do root user token $u > $u.token; done")?;
     site.eventually("as boss user ls")?;
-    assert_eq!(
-        site.ok("as ci user whoami")?.trim(),
-        "ci (deployer of shop)"
-    );
+    assert_eq!(site.ok("as ci user whoami")?.trim(), "ci (deployer of shop)");
     site.refuses("as ci compose -p shop up -d", "--port 8080")?;
     site.ok("as boss stack grant shop --port 8080; as ci compose -p shop up -d")?;
     site.refuses("as ci compose -p blog up -d", "not in any of your stacks")?;
-    assert!(
-        site.ok("as ci compose -p shop up -d")?
-            .contains("unchanged")
-    );
+    assert!(site.ok("as ci compose -p shop up -d")?.contains("unchanged"));
 
-    assert!(
-        site.ok("as ci service inspect shop_web")?
-            .contains("canary")
-    );
-    let seen = site.ok(
-        "as ci service inspect other; as eye service inspect shop_web other
+    assert!(site.ok("as ci service inspect shop_web")?.contains("canary"));
+    let seen = site.ok("as ci service inspect other; as eye service inspect shop_web other
         as eye config inspect --pretty shop_site; as eye node ls; as eye cluster status
-        as eye service ps other; as eye alert ls; as eye volume ls; as eye route ls",
-    )?;
-    assert!(
-        !seen.contains("canary") && seen.contains("hidden"),
-        "{seen}"
-    );
+        as eye service ps other; as eye alert ls; as eye volume ls; as eye route ls")?;
+    assert!(!seen.contains("canary") && seen.contains("hidden"), "{seen}");
     site.refuses("as ci service rm other", "does not belong")?;
     site.refuses("as ci service logs other", "does not belong")?;
     site.refuses("as ci exec other true", "does not belong")?;
@@ -134,10 +111,7 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
     assert!(ended.contains("not valid"), "{ended}");
     site.refuses("as ci service ls", "not valid")?;
     let audit = site.ok("grep user:ci audit")?;
-    assert!(
-        audit.contains("Releases/Start") && audit.contains("refusal"),
-        "{audit}"
-    );
+    assert!(audit.contains("Releases/Start") && audit.contains("refusal"), "{audit}");
     site.ok("root user add ci --role deployer --stack shop; root user token ci > ci.token")?;
     site.eventually("as ci user whoami")?;
     site.ok("as ci compose -p shop down").map(drop)
@@ -159,14 +133,9 @@ fn docker_logs_in_with_a_certificate_and_gets_only_its_role() -> Result<()> {
     ))?;
     site.eventually("docker -c boss service inspect other | grep canary")?;
     site.ok("docker -c ci stack deploy --resolve-image never -c compose.yaml shop")?;
-    let seen = site.ok(
-        "docker -c eye service inspect shop_web other; docker -c eye info
-        docker -c ci service inspect other; docker -c eye config inspect --pretty shop_site",
-    )?;
-    assert!(
-        !seen.contains("canary") && !seen.contains("SWMTKN"),
-        "{seen}"
-    );
+    let seen = site.ok("docker -c eye service inspect shop_web other; docker -c eye info
+        docker -c ci service inspect other; docker -c eye config inspect --pretty shop_site")?;
+    assert!(!seen.contains("canary") && !seen.contains("SWMTKN"), "{seen}");
     site.refuses("docker -c ci service rm other", "does not belong")?;
     site.refuses("docker -c ci ps", "a deployer may not")?;
     site.refuses("docker -c ci swarm join-token worker", "a deployer may not")?;
@@ -174,8 +143,7 @@ fn docker_logs_in_with_a_certificate_and_gets_only_its_role() -> Result<()> {
     site.ok("docker -c ci stack rm shop")?;
     site.ok("docker -c eye events & pid=$!; sleep 1; root user rm eye; wait $pid || true")?;
     site.refuses("docker -c eye service ls", "not valid")?;
-    site.ok("grep user:ci audit | grep Control/CreateService")
-        .map(drop)
+    site.ok("grep user:ci audit | grep Control/CreateService").map(drop)
 }
 
 #[test]
@@ -195,12 +163,7 @@ fn a_node_that_runs_host_processes_gets_no_session_where_deployers_have_deployed
     // The deployer's command outlives the deployer.
     site.ok("root user rm ci")?;
     site.cluster.kill(node)?;
-    let before = site
-        .cluster
-        .node(node)
-        .logged()
-        .matches("not isolate")
-        .count();
+    let before = site.cluster.node(node).logged().matches("not isolate").count();
     site.cluster.start(node, &["run"])?;
     site.cluster.wait("another refusal", SOON, |cluster| {
         let now = cluster.node(node).logged().matches("not isolate").count();
@@ -222,10 +185,7 @@ fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> 
         root service create -d --name shop_web --label com.docker.stack.namespace=shop web:1"
     ))?;
     site.eventually("as ci image ls")?;
-    let push = format!(
-        "as ci image push --file {}",
-        archive(&site.cluster, &[b"second"])?
-    );
+    let push = format!("as ci image push --file {}", archive(&site.cluster, &[b"second"])?);
     let error = site.run(&push)?.refused(1)?;
     let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").printed_in(&error)?;
     adopt.with(&["shop"]).run(&mut site.cluster, 0)?;
@@ -249,17 +209,13 @@ fn a_deployer_cannot_replace_the_image_or_config_of_a_privileged_service() -> Re
         Ok(format!("{who} image push --file {file} shop-agent"))
     };
     site.ok(&push("root", b"first")?)?;
-    site.ok(&format!(
-        "root user token ci > ci.token; root {create}; {deploy}"
-    ))?;
+    site.ok(&format!("root user token ci > ci.token; root {create}; {deploy}"))?;
     site.eventually("as ci image ls")?;
     site.refuses(&push("as ci", b"second")?, "settings that are for admins")?;
     site.ok(&push("root", b"third")?)?;
     assert!(site.ok(deploy)?.contains("updated service"));
 
-    site.ok(&format!(
-        "as ci service rm shop_agent; as ci config rm shop_script; as ci {create}"
-    ))?;
+    site.ok(&format!("as ci service rm shop_agent; as ci config rm shop_script; as ci {create}"))?;
     site.refuses(deploy, "may come from a deployer")
 }
 
@@ -274,8 +230,7 @@ fn a_deployment_does_not_give_privileges_to_the_image_that_a_deployer_chose() ->
     )?;
     let deploy = "root stack deploy --detach --resolve-image changed -c agent.yaml shop";
     site.refuses(deploy, "may come from a deployer")?;
-    site.ok(&format!("root service rm shop_agent; {deploy}"))
-        .map(drop)
+    site.ok(&format!("root service rm shop_agent; {deploy}")).map(drop)
 }
 
 #[test]
@@ -294,9 +249,6 @@ fn a_deployers_unchanged_deployment_with_a_login_keeps_the_rollback_target() -> 
     deploy(1)?;
     assert!(deploy(2)?.contains("updated service"));
     assert!(deploy(2)?.contains("unchanged service"));
-    assert!(
-        site.ok("root service inspect shop_api")?
-            .contains("a.test/a:1")
-    );
+    assert!(site.ok("root service inspect shop_api")?.contains("a.test/a:1"));
     Ok(())
 }

@@ -28,17 +28,14 @@ impl Published {
         advice("needs the ingress\nhint: run `swarmctl ingress enable`")
             .printed_in(&output)?
             .run(&mut site.cluster, 0)?;
-        let url = publish
-            .with(&["console.internal"])
-            .run(&mut site.cluster, 0)?;
+        let url = publish.with(&["console.internal"]).run(&mut site.cluster, 0)?;
         assert_eq!(url.trim(), URL);
         let link = advice("to let a user log in, run `swarmctl user link NAME`");
         assert_has(link.with(&["eye"]).run(&mut site.cluster, 0)?, URL);
         site.eventually("root ingress ca > ca.pem")?;
         let entry = site.cluster.node(worker).address.clone();
         let this = Self { site, entry };
-        this.site
-            .eventually(&this.curl("", "/ | grep 'not logged in'"))?;
+        this.site.eventually(&this.curl("", "/ | grep 'not logged in'"))?;
         Ok(this)
     }
 
@@ -58,8 +55,7 @@ impl Published {
 
     /// Only the status. The first byte of the body ends the request, because streams have no end.
     fn status(&self, jar: &str, path: &str) -> Result<String> {
-        self.site
-            .ok(&self.curl(jar, &format!("'{path}' -No /dev/full || true")))
+        self.site.ok(&self.curl(jar, &format!("'{path}' -No /dev/full || true")))
     }
 
     fn post(&self, jar: &str, path: &str, form: &str) -> Result<String> {
@@ -97,31 +93,18 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     let site = &console.site;
     let (spent, answer) = console.log_in("boss")?;
     let cookie = answer.lines().find(|l| l.contains("__Host-swarm-console="));
-    assert_has(
-        cookie.context("no cookie")?,
-        "; Path=/; Secure; HttpOnly; SameSite=Strict",
-    );
+    assert_has(cookie.context("no cookie")?, "; Path=/; Secure; HttpOnly; SameSite=Strict");
     assert_has(console.get("boss", "/")?, "Cluster map");
     assert_has(console.post("other", "/login", &spent)?, "not logged in");
     assert_has(site.ok("root route ls")?, "console.internal");
 
     let form = console.scale_form("other")?;
-    for origin in [
-        "",
-        "https://app.internal:18443",
-        "http://console.internal:18443",
-    ] {
+    for origin in ["", "https://app.internal:18443", "http://console.internal:18443"] {
         let forged = format!("/service/scale -H 'Origin: {origin}' -d '{form}'");
-        assert_has(
-            site.ok(&console.curl("boss", &forged))?,
-            "wrong host or origin",
-        );
+        assert_has(site.ok(&console.curl("boss", &forged))?, "wrong host or origin");
     }
     assert_has(console.post("boss", "/service/scale", &form)?, " 303");
-    assert_has(
-        console.post("boss", "/service/scale", &form)?,
-        "out of date",
-    );
+    assert_has(console.post("boss", "/service/scale", &form)?, "out of date");
     site.refuses(
         "root service create -d --name thief --route console.internal/a:80 busybox",
         "belongs to the web console",
@@ -143,19 +126,11 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     console.log_in("ci")?;
     assert_has(console.post("ci", "/node/drain", "")?, " 403");
     // Either manager may have served a request.
-    let reasons = [
-        "link has been used",
-        "wrong host or origin",
-        "role deployer may not",
-    ];
-    site.cluster
-        .wait("the refusals to be logged", crate::support::SOON, |_| {
-            let audit = site.ok("cat first-audit audit")?;
-            Ok(reasons
-                .iter()
-                .all(|reason| audit.contains(reason))
-                .then_some(()))
-        })?;
+    let reasons = ["link has been used", "wrong host or origin", "role deployer may not"];
+    site.cluster.wait("the refusals to be logged", crate::support::SOON, |_| {
+        let audit = site.ok("cat first-audit audit")?;
+        Ok(reasons.iter().all(|reason| audit.contains(reason)).then_some(()))
+    })?;
     site.ok("root console unpublish; ! root user ls | grep session")?;
     site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
 }
@@ -209,10 +184,7 @@ fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> 
     site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep PASSWORD=canary")?;
     let restore = |form| console.post("ci", "/volume/restore", form);
     assert_has(restore("id=shop_data&slot=0")?, "choose a snapshot");
-    assert_has(
-        restore("id=shop_data&slot=0&snapshot=1234")?,
-        "no backup target",
-    );
+    assert_has(restore("id=shop_data&slot=0&snapshot=1234")?, "no backup target");
 
     // Either manager may have served a request.
     let audit = site.ok("cat first-audit audit")?;
@@ -253,10 +225,7 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
             };
             assert!(output.ends_with(status), "{user} {path}: {output}");
             if role == Role::Viewer {
-                assert!(
-                    console.status("nobody", &target)?.ends_with(" 403"),
-                    "{path}"
-                );
+                assert!(console.status("nobody", &target)?.ends_with(" 403"), "{path}");
             }
             if !allows {
                 let output = console.post(user, path, &console.scale_form("shop_web")?)?;
@@ -266,14 +235,8 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
     }
 
     let (form, other) = (console.scale_form("other")?, "service inspect other");
-    assert_has(
-        console.post("ci", "/service/scale", &form)?,
-        "does not belong",
-    );
-    assert_has(
-        console.post("ci", "/service/restart", &form)?,
-        "does not belong",
-    );
+    assert_has(console.post("ci", "/service/scale", &form)?, "does not belong");
+    assert_has(console.post("ci", "/service/restart", &form)?, "does not belong");
     let logs = format!("/logs/service?id={}", console.inspect(other, ".ID")?);
     assert_has(console.get("ci", &logs)?, "does not belong");
     assert_eq!(console.scale_form("other")?, form);
@@ -290,9 +253,7 @@ fn a_login_outlasts_a_manager_and_shows_the_loss_of_the_quorum() -> Result<()> {
     let mut console = Published::new()?;
     let third = (console.site.cluster).join(0, integration::Role::Manager, &[])?;
     console.site.cluster.wait_voters(0, 3)?;
-    console
-        .site
-        .eventually("root route ls | grep -E 'console +3'")?;
+    console.site.eventually("root route ls | grep -E 'console +3'")?;
     console.log_in("boss")?;
     console.site.cluster.kill(0)?;
     console.site.eventually("root service scale -d other=1")?;
@@ -306,8 +267,5 @@ fn a_login_outlasts_a_manager_and_shows_the_loss_of_the_quorum() -> Result<()> {
     // Only the second manager is left.
     let form = "id=none&version=1";
     assert_has(console.post("boss", "/service/promote", form)?, " 503");
-    console
-        .site
-        .ok("grep user:boss audit | grep Scaling/Promote")
-        .map(drop)
+    console.site.ok("grep user:boss audit | grep Scaling/Promote").map(drop)
 }

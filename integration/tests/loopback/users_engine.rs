@@ -48,9 +48,7 @@ fn every_caller_gets_the_routes_of_the_table_and_no_others() -> Result<()> {
     for request in REQUESTS.split([';', '\n']) {
         let (method, target) = request.trim().split_once(' ').context("no path")?;
         let path = target.split('?').next().unwrap_or_default();
-        let route = Route::parse(&method.parse::<hyper::Method>()?, path)?
-            .0
-            .name();
+        let route = Route::parse(&method.parse::<hyper::Method>()?, path)?.0.name();
         walked.insert(route);
         for (user, caller) in [
             ("", EngineCaller::ReadOnlySocket),
@@ -62,26 +60,15 @@ fn every_caller_gets_the_routes_of_the_table_and_no_others() -> Result<()> {
             let body = if method == "POST" { "-d '['" } else { "" };
             let output = site.ok(&format!("{call} -X {method} {body} -w ' %{{http_code}}'"))?;
             let is_refused = decide_engine(route, caller).is_none();
-            assert_eq!(
-                output.ends_with(" 403"),
-                is_refused,
-                "{user} {request}: {output}"
-            );
+            assert_eq!(output.ends_with(" 403"), is_refused, "{user} {request}: {output}");
             // The second is `canary` in Base64.
             let has_value = output.contains("canary") || output.contains("Y2FuYXJ5");
             let is_confined = matches!(user, "eye" | "ci");
             assert!(!(is_confined && has_value), "{user} {request}: {output}");
-            assert!(
-                user == "boss" || !output.contains("SWMTKN"),
-                "{user} {request}"
-            );
+            assert!(user == "boss" || !output.contains("SWMTKN"), "{user} {request}");
             if route == "Events" {
                 assert!(output.contains("other"), "{user}: {output}");
-                assert_eq!(
-                    output.contains("secret"),
-                    !user.is_empty(),
-                    "{user}: {output}"
-                );
+                assert_eq!(output.contains("secret"), !user.is_empty(), "{user}: {output}");
             }
         }
     }
@@ -111,10 +98,7 @@ fn a_manager_that_has_missed_a_removal_gives_the_user_no_engine() -> Result<()> 
     // It still knows the user, and shows what it knew before the removal.
     site.eventually(&format!("{} -f", curl(&site, "boss", "/info")))?;
     let output = site.ok(&engine)?;
-    assert!(
-        output.contains("cannot reach a leader to confirm"),
-        "{output}"
-    );
+    assert!(output.contains("cannot reach a leader to confirm"), "{output}");
     let events = site.run(&curl(&site, "boss", "/events"))?;
     const CURL_TIMED_OUT: i32 = 28;
     assert_ne!(events.code, CURL_TIMED_OUT, "the connection stays open");

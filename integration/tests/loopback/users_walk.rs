@@ -35,10 +35,7 @@ async fn shows(
         .body(Full::new(Bytes::from(message)))?;
     let answer = sender.send_request(request).await?;
     let status = answer.headers().get("grpc-status");
-    assert!(
-        status.is_none_or(|code| code != "16"),
-        "{method}: {answer:?}"
-    );
+    assert!(status.is_none_or(|code| code != "16"), "{method}: {answer:?}");
     let mut seen = format!("{:?}", answer.headers()).into_bytes();
     let mut body = answer.into_body();
     // Some streams never end, and begin with what they know.
@@ -58,17 +55,12 @@ async fn walk(
     marker: &[u8],
 ) -> Result<Vec<&'static str>> {
     let pinned = pki::users::pinned_by(token).context("a token")?;
-    let stream = Box::pin(manager_client::https::dial(
-        ("127.0.0.1".to_owned(), port),
-        pinned,
-    ))
-    .await?;
+    let stream =
+        Box::pin(manager_client::https::dial(("127.0.0.1".to_owned(), port), pinned)).await?;
     let (mut sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let mut found = Vec::new();
-    let rows = policy::TABLE
-        .iter()
-        .filter(|row| row.allows(CallerKind::User(role)));
+    let rows = policy::TABLE.iter().filter(|row| row.allows(CallerKind::User(role)));
     for row in rows {
         for id in ids {
             if shows(&mut sender, token, row.method, id, marker).await? {
@@ -87,10 +79,7 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form_with(1, 0, &["--api", &format!("tcp://{address}")])?;
     let root = |line: &str| -> Result<String> {
-        Ok(cluster
-            .ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?
-            .trim()
-            .to_owned())
+        Ok(cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?.trim().to_owned())
     };
     let file = cluster.dir().join("value");
     std::fs::write(&file, MARKER)?;
@@ -108,20 +97,10 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
         ("ci --role=deployer --stack=shop", Role::Deployer, false),
         ("boss --role=admin", Role::Viewer, true),
     ] {
-        let token = root(&format!(
-            "user token {}",
-            root(&format!("user add {user}"))?
-        ))?;
+        let token = root(&format!("user token {}", root(&format!("user add {user}"))?))?;
         let found = runtime.block_on(Box::pin(walk(address.port(), &token, rows, &ids, MARKER)))?;
         // The admin proves that these requests do reach the values.
-        assert!(
-            if is_shown {
-                found.len() >= 8
-            } else {
-                found.is_empty()
-            },
-            "{user}: {found:?}"
-        );
+        assert!(if is_shown { found.len() >= 8 } else { found.is_empty() }, "{user}: {found:?}");
     }
     Ok(())
 }
@@ -129,13 +108,11 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
 #[test]
 fn a_registry_login_reaches_neither_a_deployer_nor_a_different_registry() -> Result<()> {
     let site = Site::new()?;
-    site.ok(
-        r#"mkdir docker; for u in ci boss; do root user token $u > $u.token; done
+    site.ok(r#"mkdir docker; for u in ci boss; do root user token $u > $u.token; done
         echo '{"auths":{"a.test":{"username":"u","password":"p"}}}' > docker/config.json
         root service create -q --name shop_api --label com.docker.stack.namespace=shop \
             --with-registry-auth --no-resolve-image a.test/api:1
-        rm docker/config.json"#,
-    )?;
+        rm docker/config.json"#)?;
     site.eventually("as boss user whoami")?;
     let service = site.ok("root service inspect --format '{{.ID}}' shop_api")?;
     let port = site.address.parse::<std::net::SocketAddr>()?.port();
@@ -143,13 +120,7 @@ fn a_registry_login_reaches_neither_a_deployer_nor_a_different_registry() -> Res
     let shown_to = |user: &str| {
         let token = site.ok(&format!("cat {user}.token"))?;
         let ids = ["", service.trim()];
-        runtime.block_on(Box::pin(walk(
-            port,
-            token.trim(),
-            Role::Viewer,
-            &ids,
-            LOGIN,
-        )))
+        runtime.block_on(Box::pin(walk(port, token.trim(), Role::Viewer, &ids, LOGIN)))
     };
     // Two updates, so that the previous spec is the deployer's too.
     let is_kept_with = |image: &str| -> Result<bool> {

@@ -88,10 +88,7 @@ fn failing_webhooks_back_off_and_are_problems_on_every_manager_until_they_work()
             let ls = ["alert", "ls", "--filter=kind=webhook-failing"];
             let listed =
                 cluster.ctl_ok(follower, &[&ls[..], &["--format={{.Object}}"]].concat())?;
-            ensure!(
-                listed.split_whitespace().eq(expected.split(' ')),
-                "{listed}"
-            );
+            ensure!(listed.split_whitespace().eq(expected.split(' ')), "{listed}");
             Ok(Some(()))
         })
     };

@@ -48,16 +48,10 @@ fn every_slot_has_its_first_address_after_drain_update_and_power_cuts() -> anyho
     service(&cluster, 0, "helloworld", &flags, &["sh", "-c", SERVER])?;
     let first = addresses(&cluster, 0)?;
 
-    cluster.ctl_ok(
-        0,
-        &["node", "update", "--availability=drain", "--wait", "n3"],
-    )?;
+    cluster.ctl_ok(0, &["node", "update", "--availability=drain", "--wait", "n3"])?;
     assert_eq!(addresses(&cluster, 0)?, first, "after a drain");
     cluster.ctl_ok(0, &["node", "update", "--availability=active", "n3"])?;
-    cluster.ctl_ok(
-        0,
-        &["service", "update", "--quiet", "--force", "helloworld"],
-    )?;
+    cluster.ctl_ok(0, &["service", "update", "--quiet", "--force", "helloworld"])?;
     assert_eq!(addresses(&cluster, 2)?, first, "after an update");
 
     let leader = cluster.leader(0)?;
@@ -76,10 +70,6 @@ fn every_slot_has_its_first_address_after_drain_update_and_power_cuts() -> anyho
         let runs = |node: &usize| in_task(cluster, *node, "helloworld", "true").is_ok();
         Ok((0..3).find(runs))
     })?;
-    assert_eq!(
-        addresses(&cluster, client_node)?,
-        first,
-        "after all restarted"
-    );
+    assert_eq!(addresses(&cluster, client_node)?, first, "after all restarted");
     Ok(())
 }

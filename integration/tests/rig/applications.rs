@@ -74,10 +74,7 @@ fn compare(project: &str, steps: &[Step]) -> Result<()> {
     let image = cluster.dir().join("image.tar").display().to_string();
     succeed(Command::new(apps().join("image.sh")).arg(&image))?;
     for host in 1..=3 {
-        cluster
-            .rig()?
-            .docker(host, &["import", &image, IMAGE])?
-            .ok()?;
+        cluster.rig()?.docker(host, &["import", &image, IMAGE])?.ok()?;
     }
     let docker = |args: &[&str]| {
         let mut command = Command::new("docker-compose-5");
@@ -115,8 +112,7 @@ fn run(
                 // Other nodes open the port shortly after the task becomes healthy.
                 wait_for("the port", Duration::from_secs(60), || {
                     let connect = format!(": < /dev/tcp/{address}/{PORT}");
-                    rig.client(&["timeout", "2", "bash", "-c", &connect])
-                        .map(Some)
+                    rig.client(&["timeout", "2", "bash", "-c", &connect]).map(Some)
                 })?;
                 let url = format!("http://{address}:{PORT}{path}");
                 let body = rig.client(&["curl", "-sS", "-m", "90", &url])?;

@@ -49,10 +49,8 @@ fn on_two_hosts(scenario: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()>
         return Ok(());
     };
     let (manager, worker) = (cluster.docker(0), cluster.docker(1));
-    manager.ok(
-        "docker network create -d overlay --attachable --subnet 10.9.0.0/24 front
-         docker network create -d overlay closed",
-    )?;
+    manager.ok("docker network create -d overlay --attachable --subnet 10.9.0.0/24 front
+         docker network create -d overlay closed")?;
     cluster.ctl_ok(0, &["network", "create", "--attachable", "back"])?;
     let flags = [
         "--update-monitor=10ms",
@@ -133,9 +131,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     let (manager, worker) = (cluster.docker(0), cluster.docker(1));
     let engine = cluster.rig()?.engine(2)?;
     manager.eventually("docker node update --availability drain n2", "n2")?;
-    worker.ok(&format!(
-        "docker run -d --name gone --network front --network-alias db {SERVER}"
-    ))?;
+    worker.ok(&format!("docker run -d --name gone --network front --network-alias db {SERVER}"))?;
     cluster.kill(1)?;
     // Run this in the background, because the engine waits a long time for the network driver.
     let _removal = engine.spawn("docker rm -f gone")?;

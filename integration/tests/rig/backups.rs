@@ -155,10 +155,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     import_postgres(&cluster, 3)?;
     cluster.form(1, 1)?;
     let keys = S3Server::CREDENTIALS.join("\n");
-    let add = format!(
-        "backup target add offsite {} --credentials-file",
-        s3.location
-    );
+    let add = format!("backup target add offsite {} --credentials-file", s3.location);
     let wrong = file(&cluster, "wrong", &format!("{keys}x"))?;
     let refused = ctl(&cluster, 0, &format!("{add} {wrong}"))?.refused(1)?;
     assert_has(refused, "cannot open the repository");
@@ -176,10 +173,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     assert_has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");
     ctl(&cluster, 0, &format!("{restore} --abandon n2"))?.ok()?;
     assert!(transactions(&cluster, 1)? >= before);
-    assert_eq!(
-        exec(&cluster, 1, "shop_db", &["stat", "-c%u:%a", "/data"])?,
-        "999:700"
-    );
+    assert_eq!(exec(&cluster, 1, "shop_db", &["stat", "-c%u:%a", "/data"])?, "999:700");
 
     let before = back_up_under_load(&cluster, 1)?;
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
@@ -202,11 +196,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     cluster.ready(new)?;
     cluster
         .wait("the new node to report its volumes", SLOW, |cluster| {
-            let done = ctl(
-                cluster,
-                new,
-                "volume restore shop_data --node n3 --abandon n1",
-            )?;
+            let done = ctl(cluster, new, "volume restore shop_data --node n3 --abandon n1")?;
             match done.err.contains("does not report") {
                 true => Ok(None),
                 false => Ok(Some(done)),
@@ -242,16 +232,7 @@ fn app(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
 /// Runs a script in a new container on the worker, with the volume mounted at `/v`.
 fn in_volume(cluster: &Cluster, volume: &str, script: &str) -> Result<String> {
     let mount = format!("--volume={volume}:/v");
-    let run = [
-        "run",
-        "--rm",
-        "--network=none",
-        &mount,
-        IMAGE,
-        "sh",
-        "-c",
-        script,
-    ];
+    let run = ["run", "--rm", "--network=none", &mount, IMAGE, "sh", "-c", script];
     Ok(cluster.rig()?.docker(2, &run)?.ok()?.trim().to_owned())
 }
 
@@ -282,10 +263,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
          {password} -r | cut -c1-64); restic --no-cache -r {}/store/volumes/shop_files ls latest",
         cluster.dir().display()
     );
-    assert_has(
-        cluster.rig()?.on(1, &["sh", "-c", &by_hand])?,
-        "/_data/-a \"b\"",
-    );
+    assert_has(cluster.rig()?.on(1, &["sh", "-c", &by_hand])?, "/_data/-a \"b\"");
 
     // A download that fails stops no task, and leaves nothing behind.
     let packs = cluster.dir().join("store/volumes/shop_files/data");
@@ -296,18 +274,8 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     assert_eq!(cluster.rig()?.containers(2, "shop_app")?, running);
 
     // A restore does not replace data that an unmanaged container uses.
-    let run = [
-        "run",
-        "-d",
-        "--name=other",
-        "--network=none",
-        "-vshop_files:/v",
-        IMAGE,
-    ];
-    cluster
-        .rig()?
-        .docker(2, &[&run[..], &["sleep", "900"]].concat())?
-        .ok()?;
+    let run = ["run", "-d", "--name=other", "--network=none", "-vshop_files:/v", IMAGE];
+    cluster.rig()?.docker(2, &[&run[..], &["sleep", "900"]].concat())?.ok()?;
     assert_has(ctl(cluster, 0, &restore)?.refused(1)?, "uses the volume");
     cluster.rig()?.docker(2, &["rm", "-f", "other"])?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "three");
@@ -316,10 +284,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     ctl(cluster, 0, &restore)?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "one");
     let previous = volumes(cluster)?.pop().context("no volume")?;
-    assert_has(
-        ctl(cluster, 0, "backup ps")?.ok()?,
-        &format!("previous data in {previous}"),
-    );
+    assert_has(ctl(cluster, 0, "backup ps")?.ok()?, &format!("previous data in {previous}"));
     assert_eq!(in_volume(cluster, &previous, "cat /v/*")?, "three");
 
     // A pruned volume is not backed up as empty, and its task waits for the restore.
@@ -327,15 +292,10 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     cluster.wait("the volume to be pruned", SLOW, |cluster| {
         let rig = cluster.rig()?;
         rig.docker(2, &["container", "prune", "-f"])?.ok()?;
-        rig.docker(2, &["volume", "rm", "shop_files"])?
-            .ok()
-            .map(Some)
+        rig.docker(2, &["volume", "rm", "shop_files"])?.ok().map(Some)
     })?;
     ctl(cluster, 0, "service scale -d shop_app=1")?.ok()?;
-    assert_has(
-        ctl(cluster, 0, "volume backup shop_files")?.refused(1)?,
-        "does not exist",
-    );
+    assert_has(ctl(cluster, 0, "volume backup shop_files")?.refused(1)?, "does not exist");
     ctl(cluster, 0, "volume restore shop_files")?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "two");
     Ok(())
@@ -348,13 +308,7 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
         return Ok(());
     };
     let cluster = &cluster;
-    let update = [
-        "backup",
-        "target",
-        "update",
-        "disk",
-        "--cluster-state=false",
-    ];
+    let update = ["backup", "target", "update", "disk", "--cluster-state=false"];
     cluster.ctl_ok(0, &[&update[..], &["--cron=*/15 * * * * *"]].concat())?;
     wait_listed(cluster, 0, "volume ls", "never (failed)")?;
     let warning = "the dump command in service shop_app exited with code 1: cat: can't open";
@@ -368,19 +322,13 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
     cluster.ctl_ok(0, &[&update[..], &["--cron=@yearly"]].concat())?;
     cluster.wait("the last backup to end", SLOW, |cluster| {
         let states = cluster.ctl_ok(0, &["backup", "ps", "--format={{.State}}"])?;
-        Ok(states
-            .lines()
-            .all(|s| s == "done" || s == "failed")
-            .then_some(()))
+        Ok(states.lines().all(|s| s == "done" || s == "failed").then_some(()))
     })?;
     let refused = ctl(cluster, 0, "volume restore shop_dumped")?.refused(1)?;
     assert_has(refused, "holds the output of a command");
     ctl(cluster, 0, "volume restore shop_dumped --as sql")?.ok()?;
     assert_eq!(in_volume(cluster, "sql", "cat /v/dump")?, "rows");
-    assert_has(
-        ctl(cluster, 0, "backup target rm disk")?.refused(1)?,
-        "service shop_app",
-    );
+    assert_has(ctl(cluster, 0, "backup target rm disk")?.refused(1)?, "service shop_app");
     Ok(())
 }
 
@@ -392,11 +340,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     };
     app(&cluster, 2, "echo one > /files/f")?;
     let container = cluster.rig()?.containers(2, "shop_app")?.pop();
-    let inspect = [
-        "inspect",
-        "--format={{.Id}}",
-        &container.context("no container")?,
-    ];
+    let inspect = ["inspect", "--format={{.Id}}", &container.context("no container")?];
     let id = cluster.rig()?.docker(2, &inspect)?.ok()?.trim().to_owned();
 
     // Recreate the state that a daemon leaves if it dies while containers are paused.
@@ -406,10 +350,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     std::fs::create_dir_all(&journals)?;
     let journal = journals.join(operation.trim());
     std::fs::write(journal.with_extension("lock"), "")?;
-    std::fs::write(
-        journal.with_extension("json"),
-        format!(r#"{{"paused": ["{id}"]}}"#),
-    )?;
+    std::fs::write(journal.with_extension("json"), format!(r#"{{"paused": ["{id}"]}}"#))?;
     let _or_it_was_paused = cluster.rig()?.docker(2, &["pause", &id])?;
     cluster.resume(1)?;
     app(&cluster, 2, "true")?;
@@ -427,27 +368,12 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
 
     // An unmanaged container blocks the last phase of the restore until both daemons are killed.
     app(&cluster, 2, "echo two > /files/f")?;
-    let run = [
-        "run",
-        "-d",
-        "--name=other",
-        "--network=none",
-        "-vshop_files:/v",
-        IMAGE,
-    ];
-    cluster
-        .rig()?
-        .docker(2, &[&run[..], &["sleep", "900"]].concat())?
-        .ok()?;
+    let run = ["run", "-d", "--name=other", "--network=none", "-vshop_files:/v", IMAGE];
+    cluster.rig()?.docker(2, &[&run[..], &["sleep", "900"]].concat())?.ok()?;
     ctl(&cluster, 0, "volume restore -d shop_files")?.ok()?;
     wait_listed(&cluster, 0, states, "restore=swapping")?;
     cluster.kill(1)?;
-    wait_listed(
-        &cluster,
-        0,
-        "service ps --no-trunc shop_app",
-        "is being restored",
-    )?;
+    wait_listed(&cluster, 0, "service ps --no-trunc shop_app", "is being restored")?;
     cluster.kill(0)?;
     cluster.rig()?.docker(2, &["rm", "-f", "other"])?.ok()?;
     cluster.resume(0)?;

@@ -122,9 +122,7 @@ fn play(cluster: &Cluster, flags: &[&str], changes: usize) -> Result<()> {
     });
     let mut ansible = Command::new(programs.join("ansible-playbook"));
     ansible.args(["-ilocalhost,", "-clocal", &format!("-e{variables}")]);
-    ansible
-        .arg(package.join("tests/rig/clients.yml"))
-        .args(flags);
+    ansible.arg(package.join("tests/rig/clients.yml")).args(flags);
     ansible.env("HOME", cluster.dir()).env("LC_ALL", "C.UTF-8");
     ansible.env("ANSIBLE_REMOTE_TMP", cluster.dir());
     let text = output(ansible.env("ANSIBLE_PIPELINING", "1"))?;

@@ -49,30 +49,18 @@ fn containers_of_other_nodes_behave_like_local_ones() -> Result<()> {
         let id = view.ok("docker ps -qf name=far")?;
         view.prints(&format!("docker {verb} {id}"), &id)?;
         view.eventually(&format!("docker ps -qf name=far | grep -vc {id}"), "1")?;
-        view.eventually(
-            &format!("docker inspect -f '{{{{.State.Status}}}}' {id}"),
-            "exited",
-        )?;
+        view.eventually(&format!("docker inspect -f '{{{{.State.Status}}}}' {id}"), "exited")?;
     }
     let seen = events.wait_for("exitCode=137")?;
-    ensure!(
-        seen.contains("container start") && !seen.contains("near"),
-        "{seen}"
-    );
+    ensure!(seen.contains("container start") && !seen.contains("near"), "{seen}");
 
     // A client must be able to tell an interrupted stream from a complete one.
     let cut = view.spawn("docker exec far.1 sh -c 'echo begun; sleep 900'")?;
     cut.wait_for("begun")?;
     cluster.kill(2)?;
     cut.wait_for("cut off")?;
-    view.eventually(
-        "docker ps -f status=dead --format '{{.Status}}'",
-        "Node down",
-    )?;
-    view.prints(
-        "docker inspect -f '{{.Node.Error}}' far.1",
-        "node n3 is down",
-    )?;
+    view.eventually("docker ps -f status=dead --format '{{.Status}}'", "Node down")?;
+    view.prints("docker inspect -f '{{.Node.Error}}' far.1", "node n3 is down")?;
     view.refuses("docker top far.1", "node n3 is down")
 }
 
@@ -126,13 +114,8 @@ fn check_no_connection_leak(cluster: &Cluster, view: &Docker) -> Result<()> {
         }
         stalled.push(stall(view)?);
     }
-    commands
-        .iter()
-        .try_for_each(|c| c.wait_for("up").map(drop))?;
-    ensure!(
-        open()? >= before + 2 * CLIENTS,
-        "the count sees no connections"
-    );
+    commands.iter().try_for_each(|c| c.wait_for("up").map(drop))?;
+    ensure!(open()? >= before + 2 * CLIENTS, "the count sees no connections");
     view.prints("docker exec far.1 echo free", "free")?;
     // The engine keeps a container locked until an upload has ended.
     let mut upload = UnixStream::connect(&view.0)?;
@@ -152,9 +135,7 @@ fn check_no_connection_leak(cluster: &Cluster, view: &Docker) -> Result<()> {
 fn stall(view: &Docker) -> Result<UnixStream> {
     let command = r#"{"AttachStdout": true, "Cmd": ["head", "-c", "50000000", "/dev/zero"]}"#;
     let (_, created) = view.http("POST /containers/far.1/exec", command)?;
-    let id = created["Id"]
-        .as_str()
-        .with_context(|| created.to_string())?;
+    let id = created["Id"].as_str().with_context(|| created.to_string())?;
     let mut stream = UnixStream::connect(&view.0)?;
     stream.set_read_timeout(Some(SOON))?;
     write!(

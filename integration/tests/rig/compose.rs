@@ -54,15 +54,9 @@ fn a_project_runs_on_another_node_with_its_files_and_keeps_its_data() -> anyhow:
     for (page, rows) in [("one", "x"), ("two", "xx")] {
         write("site/index.html", page)?;
         compose("up -d --pull never --wait-timeout 120")?;
-        assert_eq!(
-            cluster.rig()?.client(&["wget", "-T", "10", "-qO-", &url])?,
-            page
-        );
+        assert_eq!(cluster.rig()?.client(&["wget", "-T", "10", "-qO-", &url])?, page);
         let seen = cluster.ctl_ok(0, &["exec", "shop_web", "sh", "-c", CHECK])?;
-        assert_eq!(
-            seen,
-            format!("{{{{.Name}}}}\n{rows}0\nread-only\n1\n1\n{page}")
-        );
+        assert_eq!(seen, format!("{{{{.Name}}}}\n{rows}0\nread-only\n1\n1\n{page}"));
     }
     compose("down")?;
     assert!(cluster.list_services(0)?.is_empty());
@@ -113,10 +107,7 @@ fn a_writable_directory_is_seeded_once_and_outlives_the_volumes_of_its_project()
     assert_eq!(volumes()?.lines().count(), 3);
     compose("down -v")?;
     let left = volumes()?;
-    assert!(
-        left.starts_with("wiki_pages-") && left.lines().count() == 1,
-        "{left}"
-    );
+    assert!(left.starts_with("wiki_pages-") && left.lines().count() == 1, "{left}");
     up()?;
     assert_eq!(inside("cat '/pages/-a page'")?, "first\nedited\n");
 

@@ -15,21 +15,14 @@ const SLOW_SERVER: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; 
     exec httpd -f -p 80 -h /www";
 
 /// A health check that keeps requests away until the server listens.
-const HEALTH_CHECK: [&str; 3] = [
-    "--health-cmd=netstat -ltn | grep -q ':80 '",
-    "--health-interval=1s",
-    "--health-retries=30",
-];
+const HEALTH_CHECK: [&str; 3] =
+    ["--health-cmd=netstat -ltn | grep -q ':80 '", "--health-interval=1s", "--health-retries=30"];
 
 /// Outlasts the 100,000 requests on a busy machine. A replaced client would lose its results.
 const IDLE: &str = "exec sleep 3600";
 
 fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow::Result<()> {
-    let common = [
-        "--detach",
-        "--network=name=front,alias=any",
-        "--update-monitor=100ms",
-    ];
+    let common = ["--detach", "--network=name=front,alias=any", "--update-monitor=100ms"];
     create(cluster, name, &[&common, flags].concat(), command)
 }
 
@@ -37,23 +30,15 @@ fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow
 fn resolve(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String> {
     let ask = format!("nslookup -type=a {name} | grep -o '10[.].*' | sort");
     cluster.wait(&format!("{name} to be known"), SOON, |cluster| {
-        let (one, other) = (
-            in_task(cluster, 0, "client", &ask)?,
-            in_task(cluster, 1, "client", &ask)?,
-        );
-        ensure!(
-            one == other && one.lines().count() == count,
-            "{one:?} {other:?}"
-        );
+        let (one, other) =
+            (in_task(cluster, 0, "client", &ask)?, in_task(cluster, 1, "client", &ask)?);
+        ensure!(one == other && one.lines().count() == count, "{one:?} {other:?}");
         Ok(Some(one))
     })
 }
 
 fn check_dns_is_consistent(cluster: &Cluster) -> anyhow::Result<()> {
-    let (tasks, service) = (
-        resolve(cluster, "tasks.web", 2)?,
-        resolve(cluster, "web", 1)?,
-    );
+    let (tasks, service) = (resolve(cluster, "tasks.web", 2)?, resolve(cluster, "web", 1)?);
     ensure!(!tasks.contains(&service), "the host name hides the service");
     let log = resolve(cluster, "log.1", 1)?;
     assert_eq!(resolve(cluster, "collector-1", 1)?, log);
@@ -70,12 +55,7 @@ fn check_dns_is_consistent(cluster: &Cluster) -> anyhow::Result<()> {
 fn wait_for_datagrams(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
     cluster.wait(&format!("datagrams at {service}"), SOON, |cluster| {
         ensure!(cluster.rig()?.containers(1, service)?.len() == 1);
-        let count = in_task(
-            cluster,
-            0,
-            service,
-            "awk '/^Udp: [0-9]/ {print $3}' /proc/net/snmp",
-        )?;
+        let count = in_task(cluster, 0, service, "awk '/^Udp: [0-9]/ {print $3}' /proc/net/snmp")?;
         Ok((count.trim().parse::<u32>()? > 2).then_some(()))
     })
 }
@@ -90,15 +70,7 @@ fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
     in_task(cluster, 0, "client", &send)?;
     for (service, order) in [("log", "stop-first"), ("outer", "start-first")] {
         wait_for_datagrams(cluster, service)?;
-        let update = [
-            "service",
-            "update",
-            "--quiet",
-            "--force",
-            "--update-order",
-            order,
-            service,
-        ];
+        let update = ["service", "update", "--quiet", "--force", "--update-order", order, service];
         cluster.ctl_ok(0, &update)?;
         wait_for_datagrams(cluster, service)?;
     }
@@ -148,10 +120,7 @@ fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.wait("one task to be left", SOON, |cluster| {
         Ok((cluster.rig()?.containers(1, "web")?.len() == 1).then_some(()))
     })?;
-    assert_eq!(
-        in_task(cluster, 0, "client", "sort -u /tmp/answers")?,
-        "served\n"
-    );
+    assert_eq!(in_task(cluster, 0, "client", "sort -u /tmp/answers")?, "served\n");
     Ok(())
 }
 
@@ -232,9 +201,7 @@ fn unanswered_connection_attempts_follow_a_task_that_is_replaced() -> anyhow::Re
     ))?;
     wait_for("open connections", "netstat -tn | grep ESTABLISHED", 2)?;
     drop_new_connections(&cluster)?;
-    client(&format!(
-        "{each} wget -qO- http://$to/ >>/tmp/answers 2>&1 </dev/null & done"
-    ))?;
+    client(&format!("{each} wget -qO- http://$to/ >>/tmp/answers 2>&1 </dev/null & done"))?;
     wait_for("unanswered attempts", "netstat -tn | grep SYN_SENT", 4)?;
 
     cluster.ctl_ok(0, &["service", "update", "--detach", "--force", "web"])?;
@@ -251,11 +218,7 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
         return Ok(());
     };
     cluster.ctl_ok(0, &["network", "create", "front"])?;
-    let web = [
-        "--replicas=3",
-        "--publish=8080:80",
-        "--constraint=node.hostname==n1",
-    ];
+    let web = ["--replicas=3", "--publish=8080:80", "--constraint=node.hostname==n1"];
     start(&cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
     start(&cluster, "client", &["--mode=global"], IDLE)?;
     resolve(&cluster, "tasks.web", 3)?;
@@ -350,12 +313,7 @@ fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result
     let web = ["--replicas=2", "--hostname=web", "--publish=8080:80"];
     start(&cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
     let pinned = "--constraint=node.hostname==n1";
-    start(
-        &cluster,
-        "log",
-        &[pinned, "--hostname=collector-{{.Task.Slot}}"],
-        IDLE,
-    )?;
+    start(&cluster, "log", &[pinned, "--hostname=collector-{{.Task.Slot}}"], IDLE)?;
     start(&cluster, "outer", &[pinned, "--publish=5514:514/udp"], IDLE)?;
     start(&cluster, "client", &["--mode=global"], IDLE)?;
     resolve(&cluster, "tasks.any", 6)?;
@@ -382,10 +340,7 @@ fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
             "node drain n3",
             "node update --availability=active n3",
         ] {
-            eprintln!(
-                "{}: {change}",
-                in_task(cluster, 0, "client", "date +%T")?.trim()
-            );
+            eprintln!("{}: {change}", in_task(cluster, 0, "client", "date +%T")?.trim());
             cluster.ctl_ok(0, &change.split(' ').collect::<Vec<_>>())?;
         }
     }
@@ -421,10 +376,7 @@ fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
 /// Collects the nodes' warnings and container events, which may explain a failed request.
 fn diagnostics(cluster: &Cluster) -> anyhow::Result<String> {
     let events = "events --since=10m --until=0s --filter=event=start --filter=event=kill";
-    let format = [
-        "--format",
-        "{{.Time}} {{.Action}} {{.Actor.Attributes.name}}",
-    ];
+    let format = ["--format", "{{.Time}} {{.Action}} {{.Actor.Attributes.name}}"];
     let events: Vec<_> = events.split(' ').chain(format).collect();
     let mut lines = Vec::new();
     for (index, node) in cluster.nodes().iter().enumerate() {
@@ -463,10 +415,7 @@ fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()>
         for node in 0..2 {
             answers.push(in_task(cluster, node, "client", "cat /tmp/answers")?);
         }
-        let counts: Vec<_> = answers
-            .iter()
-            .map(|a| a.matches("served").count())
-            .collect();
+        let counts: Vec<_> = answers.iter().map(|a| a.matches("served").count()).collect();
         let lines = answers.iter().flat_map(|answers| answers.lines());
         let failed: Vec<_> = lines.filter(|line| *line != "served").collect();
         eprintln!("round {round}: served outside, on n1, on n2: {counts:?}");

@@ -56,11 +56,7 @@ impl Story {
         let console = Console::start(&mut cluster.ctl_command(0, &["console"]))?;
         let browser = Browser::start(&cluster)?;
         browser.log_in(&console.link)?;
-        Ok(Some(Self {
-            browser,
-            console,
-            cluster,
-        }))
+        Ok(Some(Self { browser, console, cluster }))
     }
 
     fn open(&self, path: &str) -> Result<&Browser> {
@@ -108,10 +104,7 @@ impl Story {
         browser.click("header a", "Shell")?;
         browser.shows("Connected")?;
         // The output is larger than what the console sends without an acknowledgement.
-        browser.press(
-            TERMINAL,
-            "seq 100000; echo kept > /data/x; echo $((6*7))ok\n",
-        )?;
+        browser.press(TERMINAL, "seq 100000; echo kept > /data/x; echo $((6*7))ok\n")?;
         browser.shows("42ok")?;
         browser.press(TERMINAL, "exit 3\n")?;
         browser.shows("The shell exited with code 3")?;
@@ -167,12 +160,7 @@ fn a_user_controls_an_application_in_a_browser() -> Result<()> {
     story.restore_a_snapshot()?;
     story.recover_the_node()?;
     let audit = std::fs::read_to_string(story.cluster.dir().join("audit"))?;
-    for entry in [
-        "Releases/Rollback",
-        "Exec/Run",
-        "restore slot=1",
-        "NodeLoss/Recover",
-    ] {
+    for entry in ["Releases/Rollback", "Exec/Run", "restore slot=1", "NodeLoss/Recover"] {
         assert_has(&audit, entry);
     }
     Ok(())

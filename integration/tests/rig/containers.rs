@@ -14,10 +14,7 @@ fn containers_are_created_scaled_updated_drained_and_removed() -> anyhow::Result
     assert_eq!(nodes.len(), 5, "one on each node: {five:?}");
     wait_containers_match(&cluster, "web", &five)?;
 
-    cluster.ctl_ok(
-        1,
-        &["service", "scale", "--quiet", "--timeout=60s", "web=8"],
-    )?;
+    cluster.ctl_ok(1, &["service", "scale", "--quiet", "--timeout=60s", "web=8"])?;
     let eight = cluster.wait_running(1, "web", 8, SOON)?;
     cluster.ctl_ok(2, &["node", "update", "--availability", "drain", "n5"])?;
     let moved = cluster.wait("the drained node's tasks to move", SOON, |cluster| {
@@ -27,10 +24,7 @@ fn containers_are_created_scaled_updated_drained_and_removed() -> anyhow::Result
     assert!(count_on(&eight, "n5") > 0);
     wait_containers_match(&cluster, "web", &moved)?;
 
-    cluster.ctl_ok(
-        2,
-        &["service", "scale", "--quiet", "--timeout=60s", "web=3"],
-    )?;
+    cluster.ctl_ok(2, &["service", "scale", "--quiet", "--timeout=60s", "web=3"])?;
     let update = [
         "service",
         "update",
@@ -95,17 +89,12 @@ fn the_task_error_names_a_missing_image_or_command() -> anyhow::Result<()> {
         return Ok(());
     };
     let create = |name: &str, image: &str, command: &str| {
-        let line = [
-            "service", "create", "--detach", "--name", name, image, command,
-        ];
+        let line = ["service", "create", "--detach", "--name", name, image, command];
         cluster.ctl_ok(0, &line)
     };
     create("noimage", "no.such.registry.invalid/thing:1", "x")?;
     create("nocommand", IMAGE, "/no/such/program")?;
-    for (service, word) in [
-        ("noimage", "no.such.registry.invalid"),
-        ("nocommand", "/no/such/"),
-    ] {
+    for (service, word) in [("noimage", "no.such.registry.invalid"), ("nocommand", "/no/such/")] {
         cluster.wait(&format!("the reason of {service}"), SOON, |cluster| {
             let tasks = cluster.list_tasks(0, service)?;
             Ok(tasks.iter().any(|t| t.error.contains(word)).then_some(()))

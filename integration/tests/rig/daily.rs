@@ -49,38 +49,22 @@ fn a_script_sees_no_difference_from_docker_compose_over_ssh_and_with_a_token() -
     let audit = format!("{dir}/audit");
     cluster.rig()?.client(&[SSHD, "keys", &dir])?;
     cluster.rig()?.on(1, &[SSHD, "serve", &dir])?;
-    cluster.form_with(
-        1,
-        0,
-        &["--api", "tcp://0.0.0.0:2376", "--audit-log", &audit],
-    )?;
+    cluster.form_with(1, 0, &["--api", "tcp://0.0.0.0:2376", "--audit-log", &audit])?;
     cluster.join(0, Role::Worker, &[])?;
     let (rig, command) = (cluster.rig()?, cluster.ctl_command(0, &[]));
     let (program, manager) = (command.get_program().display().to_string(), rig.address(1));
     rig.on(1, &["ln", "-s", &program, "/usr/bin/swarmctl"])?;
-    cluster.ctl_ok(
-        0,
-        &["user", "add", "ci", "--role=deployer", "--stack=daily"],
-    )?;
-    fs::write(
-        format!("{dir}/token"),
-        cluster.ctl_ok(0, &["user", "token", "ci"])?,
-    )?;
+    cluster.ctl_ok(0, &["user", "add", "ci", "--role=deployer", "--stack=daily"])?;
+    fs::write(format!("{dir}/token"), cluster.ctl_ok(0, &["user", "token", "ci"])?)?;
     let url = format!("ssh://root@{manager}{}", cluster.node(0).socket.display());
-    rig.client(&[
-        SSHD, "client", &dir, &program, "context", "create", "lab", &url,
-    ])?;
+    rig.client(&[SSHD, "client", &dir, &program, "context", "create", "lab", &url])?;
 
     let reference = transcript(&cluster, "docker", ("", "docker-compose-5"))?;
     ensure!(reference[1].ends_with("\nstarted\nexit 0"), "{reference:?}");
     let token = format!("SWARMCTL_TOKEN_FILE={dir}/token");
     let mut differences = Vec::new();
     for (name, variable, compose) in [
-        (
-            "deployer",
-            &*token,
-            format!("{program} --host https://{manager} compose"),
-        ),
+        ("deployer", &*token, format!("{program} --host https://{manager} compose")),
         ("admin", "", format!("{program} --context lab compose")),
     ] {
         let ours = transcript(&cluster, name, (variable, &compose))?;
@@ -93,18 +77,9 @@ fn a_script_sees_no_difference_from_docker_compose_over_ssh_and_with_a_token() -
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
     let logged = fs::read_to_string(audit)?;
-    for part in [
-        " attach",
-        " PUT archive",
-        "path=%2Fdata",
-        "stopped=1000ms",
-        "daily_web-run-",
-    ] {
+    for part in [" attach", " PUT archive", "path=%2Fdata", "stopped=1000ms", "daily_web-run-"] {
         let mut lines = logged.lines();
-        assert!(
-            lines.any(|line| line.contains("user:ci") && line.contains(part)),
-            "{part}"
-        );
+        assert!(lines.any(|line| line.contains("user:ci") && line.contains(part)), "{part}");
     }
     Ok(())
 }
@@ -193,8 +168,7 @@ volumes: {db: {x-exclusive: true}, cache: {x-pin: false}, edge: {x-copies: per-n
     let shop = Shop::up(cluster, &format!("{BASE}{services}"))?;
     let claims = || shop.cluster.ctl_ok(0, &["volume", "ls"]);
     for service in ["db", "cache", "edge"] {
-        shop.run(&format!("exec {service}"), "echo real >/data/mark")?
-            .ok()?;
+        shop.run(&format!("exec {service}"), "echo real >/data/mark")?.ok()?;
     }
     let before = claims()?;
     let refusal = shop.run("run db true", "")?.refused(1)?;
@@ -202,17 +176,13 @@ volumes: {db: {x-exclusive: true}, cache: {x-pin: false}, edge: {x-copies: per-n
     // A detached command fills the node, so that the scheduler would choose the other one next.
     for line in ["-v db:/data:ro db", "cache", "edge"] {
         shop.run(&format!("run -d {line} sleep 900"), "")?.ok()?;
-        assert_eq!(
-            shop.run(&format!("run {line} cat /data/mark"), "")?.ok()?,
-            "real\n"
-        );
+        assert_eq!(shop.run(&format!("run {line} cat /data/mark"), "")?.ok()?, "real\n");
     }
     let pinned = |text: &str| text.matches("pinned").count();
     assert_eq!(pinned(&claims()?), pinned(&before));
     shop.run("stop", "")?.ok()?;
     for service in ["db", "cache", "edge"] {
-        shop.run(&format!("run {service}"), "echo later >>/data/mark")?
-            .ok()?;
+        shop.run(&format!("run {service}"), "echo later >>/data/mark")?.ok()?;
     }
     shop.run("start db edge", "")?.ok()?;
     for service in ["db", "edge"] {
@@ -285,14 +255,11 @@ fn the_deploy_after_a_pull_uses_the_new_image_and_a_stop_loses_no_data() -> Resu
         cluster.rig()?.on(1, &["sh", "-c", &script])
     };
     publish(&cluster, 1)?;
-    cluster
-        .rig()?
-        .on(1, &["python3", "-c", include_str!("versions.py")])?;
+    cluster.rig()?.on(1, &["python3", "-c", include_str!("versions.py")])?;
     let shop = Shop::up(cluster, "services: {app: {image: 'localhost:5000/app'}}")?;
     let deploy = |version: u32| -> Result<String> {
         shop.run("up -d", "")?.ok()?;
-        shop.run(&format!("exec app /busybox ls /version-{version}"), "")?
-            .ok()
+        shop.run(&format!("exec app /busybox ls /version-{version}"), "")?.ok()
     };
     publish(&shop.cluster, 2)?;
     deploy(1)?;
@@ -301,27 +268,15 @@ fn the_deploy_after_a_pull_uses_the_new_image_and_a_stop_loses_no_data() -> Resu
     deploy(2)?;
     publish(&shop.cluster, 3)?;
     deploy(2)?;
-    fs::write(
-        &shop.file,
-        "name: shop\nservices: {app: {image: 'localhost:5000/app:9'}}",
-    )?;
+    fs::write(&shop.file, "name: shop\nservices: {app: {image: 'localhost:5000/app:9'}}")?;
     shop.run("pull", "")?.refused(1)?;
     shop.run("pull --ignore-pull-failures", "")?.ok()?;
 
-    let flags = [
-        "--label=com.docker.stack.namespace=old",
-        "--mount=dst=/data",
-    ];
+    let flags = ["--label=com.docker.stack.namespace=old", "--mount=dst=/data"];
     crate::support::service(&shop.cluster, 0, "old_db", &flags, &["sleep", "900"])?;
     for verb in ["stop", "restart"] {
-        let refusal = shop
-            .cluster
-            .ctl(0, &["compose", "-p", "old", verb])?
-            .refused(1)?;
-        assert!(
-            refusal.contains("would lose its data in /data"),
-            "{refusal}"
-        );
+        let refusal = shop.cluster.ctl(0, &["compose", "-p", "old", verb])?.refused(1)?;
+        assert!(refusal.contains("would lose its data in /data"), "{refusal}");
     }
     Ok(())
 }

@@ -50,12 +50,7 @@ impl<'a> Deployment<'a> {
     fn new(cluster: &'a Cluster, orchestrator: Orchestrator, name: &str) -> anyhow::Result<Self> {
         let dir = cluster.dir().join(format!("{orchestrator:?}")).join(name);
         project::write_sources(&dir)?;
-        Ok(Self {
-            cluster,
-            orchestrator,
-            project: name.to_owned(),
-            dir,
-        })
+        Ok(Self { cluster, orchestrator, project: name.to_owned(), dir })
     }
 
     fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<String> {
@@ -91,16 +86,8 @@ impl<'a> Deployment<'a> {
             Orchestrator::DockerCompose => (COMPOSE_HOST..=COMPOSE_HOST, '-', 2),
             Orchestrator::Swarmd => (1..=NODES, '.', 1),
         };
-        let label = format!(
-            "--filter=label=test.service={}-{}",
-            self.project, service.name
-        );
-        let list = [
-            "ps",
-            &label,
-            "--filter=status=running",
-            "--format={{.Names}}",
-        ];
+        let label = format!("--filter=label=test.service={}-{}", self.project, service.name);
+        let list = ["ps", &label, "--filter=status=running", "--format={{.Names}}"];
         let mut replicas = Vec::new();
         for host in hosts {
             for name in self.docker(host, &list)?.lines() {
@@ -127,10 +114,7 @@ impl<'a> Deployment<'a> {
         self.cluster.wait(&what, SETTLE_TIMEOUT, |_| {
             let replicas = self.replicas(service)?;
             let is_stale = crashed.is_some_and(|crashed| replicas.contains(crashed));
-            ensure!(
-                !is_stale && replicas.len() == service.replicas,
-                "{replicas:?}"
-            );
+            ensure!(!is_stale && replicas.len() == service.replicas, "{replicas:?}");
             Ok(Some(replicas))
         })
     }
@@ -149,10 +133,7 @@ impl<'a> Deployment<'a> {
     fn drain(&self, project: &Project, service: &Service) -> anyhow::Result<()> {
         let host = self.settled(service, None)?[0].host;
         let node = &self.cluster.node(host - 1).name;
-        let set = |to| {
-            self.cluster
-                .ctl(0, &["node", "update", "--availability", to, node])
-        };
+        let set = |to| self.cluster.ctl(0, &["node", "update", "--availability", to, node]);
         // A drain may be refused.
         if set("drain")?.code != 0 {
             return Ok(());
@@ -212,10 +193,7 @@ fn read_script(service: &Service) -> String {
 }
 
 fn ensure_nothing_is_lost(theirs: &Readable, ours: &Readable) -> anyhow::Result<()> {
-    ensure!(
-        !theirs.is_empty(),
-        "Docker Compose's containers read nothing"
-    );
+    ensure!(!theirs.is_empty(), "Docker Compose's containers read nothing");
     let missing = theirs.iter().filter_map(|(key, expected)| {
         let found = ours.get(key).cloned().unwrap_or_default();
         let lost: Vec<_> = expected.difference(&found).collect();

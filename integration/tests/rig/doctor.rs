@@ -25,20 +25,11 @@ fn drop_input(cluster: &Cluster, rule: &str) -> Result<()> {
 
 fn finds_closed_port_and_small_mtu(cluster: &Cluster, severity: &str) -> Result<()> {
     drop_input(cluster, "udp dport 4789 drop;")?;
-    wait_findings(
-        cluster,
-        &[&format!("{severity}: n1: no answer from n2 at 4789/udp")],
-    )?;
+    wait_findings(cluster, &[&format!("{severity}: n1: no answer from n2 at 4789/udp")])?;
     drop_input(cluster, "udp dport 4789 ip length > 1400 drop;")?;
-    wait_findings(
-        cluster,
-        &["n1: small packets reach n2, but those of 1500 bytes"],
-    )?;
+    wait_findings(cluster, &["n1: small packets reach n2, but those of 1500 bytes"])?;
     drop_input(cluster, "")?;
-    wait_findings(
-        cluster,
-        &["ports         ok", "mtu           ok", "network       ok"],
-    )
+    wait_findings(cluster, &["ports         ok", "mtu           ok", "network       ok"])
 }
 
 #[test]

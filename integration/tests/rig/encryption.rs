@@ -60,9 +60,7 @@ fn is_visible(cluster: &Cluster, fetch: impl Fn() -> Result<String>) -> Result<b
          echo $!; for i in $(seq 300); do grep -q listening {file}.log && break; sleep 0.1; done"
     );
     let pid = rig.client(&["sh", "-c", &format!("rm -f {file}.log; {start}")])?;
-    cluster.wait("the payload", SOON, |_| {
-        Ok(fetch()?.contains(PAYLOAD).then_some(()))
-    })?;
+    cluster.wait("the payload", SOON, |_| Ok(fetch()?.contains(PAYLOAD).then_some(())))?;
     let stop = format!("sleep 1; kill {pid}");
     rig.client(&["sh", "-c", &stop])?;
     let captured = std::fs::read(file.to_string())?;
@@ -72,55 +70,25 @@ fn is_visible(cluster: &Cluster, fetch: impl Fn() -> Result<String>) -> Result<b
 
 /// Whether cleartext VXLAN from the client, which is not a node, reaches a task on host 2.
 fn accepts_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bool> {
-    let pings = || {
-        in_task(
-            cluster,
-            1,
-            service,
-            "grep ^Icmp: /proc/net/snmp | cut -d' ' -f2",
-        )
-    };
+    let pings = || in_task(cluster, 1, service, "grep ^Icmp: /proc/net/snmp | cut -d' ' -f2");
     let shown = ctl(cluster, &format!("network inspect {network}"))?;
-    let vni = shown
-        .split("vxlanid_list")
-        .nth(1)
-        .and_then(|rest| rest.split('"').nth(2));
+    let vni = shown.split("vxlanid_list").nth(1).and_then(|rest| rest.split('"').nth(2));
     let shown = in_task(cluster, 1, service, "ip -4 -o addr show dev eth0")?;
-    let target = shown
-        .split_whitespace()
-        .nth(3)
-        .and_then(|a| a.split('/').next());
+    let target = shown.split_whitespace().nth(3).and_then(|a| a.split('/').next());
     let (vni, target) = vni.zip(target).context("no VNI or no address")?;
     let source = format!("{}.200", target.rsplit_once('.').context("no address")?.0);
     let (before, rig) = (pings()?, cluster.rig()?);
     let host = rig.address(2);
-    rig.client(&[
-        "python3",
-        "-c",
-        PING_IN_CLEARTEXT,
-        &host,
-        vni,
-        &source,
-        target,
-    ])?;
+    rig.client(&["python3", "-c", PING_IN_CLEARTEXT, &host, vni, &source, target])?;
     Ok(pings()? != before)
 }
 
 fn get(cluster: &Cluster, from: &str, name: &str) -> Result<String> {
-    in_task(
-        cluster,
-        0,
-        from,
-        &format!("timeout 20 wget -qO- http://{name}/"),
-    )
+    in_task(cluster, 0, from, &format!("timeout 20 wget -qO- http://{name}/"))
 }
 
 fn keys(cluster: &Cluster, host: usize, what: &str) -> Result<String> {
-    sh(
-        cluster,
-        host,
-        &format!("ip netns exec swarmd-wg wg show swarmd-wg {what}"),
-    )
+    sh(cluster, host, &format!("ip netns exec swarmd-wg wg show swarmd-wg {what}"))
 }
 
 fn drop_input(cluster: &Cluster, host: usize, rule: &str) -> Result<()> {
@@ -141,13 +109,7 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     let file = "services:\n  idle:\n    image: busybox\n    networks: [safe]\n    \
                 deploy: {replicas: 0}\nnetworks:\n  safe:\n    driver_opts: {encrypted: ''}\n";
     std::fs::write(&stack, file)?;
-    ctl(
-        &cluster,
-        &format!(
-            "stack deploy --resolve-image=never -c {} s",
-            stack.display()
-        ),
-    )?;
+    ctl(&cluster, &format!("stack deploy --resolve-image=never -c {} s", stack.display()))?;
     ctl(&cluster, "network create open")?;
     serve(&cluster, "secret", "n2", "--network=s_safe")?;
     serve(&cluster, "public", "n2", "--network=open")?;
@@ -179,11 +141,7 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     ctl(&cluster, "service rm client")?;
     cluster.stop(0)?;
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
-    ensure!(
-        sh(&cluster, 1, "ip netns; ss -Hlun sport = 4790")?
-            .trim()
-            .is_empty()
-    );
+    ensure!(sh(&cluster, 1, "ip netns; ss -Hlun sport = 4790")?.trim().is_empty());
     Ok(())
 }
 
@@ -210,10 +168,7 @@ fn encryption_is_not_reported_as_on_while_a_node_may_send_cleartext() -> Result<
     cluster.resume(1)?;
     cluster.kill(1)?;
     wait_output(&cluster, "node ls", "Down")?;
-    let (partly, doubt) = (
-        turn_on(&cluster)?,
-        "containers on n2 may still send cleartext",
-    );
+    let (partly, doubt) = (turn_on(&cluster)?, "containers on n2 may still send cleartext");
     ensure!(partly.contains(doubt), "{partly}");
     wait_output(&cluster, "cluster status", doubt)?;
     wait_output(&cluster, "node ls", "Unconfirmed")?;
@@ -254,12 +209,7 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
         return Ok(());
     };
     ctl(&cluster, "network create front")?;
-    serve(
-        &cluster,
-        "web",
-        "n2",
-        "--network=front -p=8080:80 -p=8007:7",
-    )?;
+    serve(&cluster, "web", "n2", "--network=front -p=8080:80 -p=8007:7")?;
     serve(&cluster, "client", "n1", "--network=front")?;
     let entry = cluster.rig()?.address(1);
     let through_mesh = |cluster: &Cluster| {
@@ -268,9 +218,7 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
     };
     ensure!(is_visible(&cluster, || through_mesh(&cluster))?);
     let [outside, own] = ["outside", "own"].map(|name| cluster.dir().join(name));
-    [&outside, &own]
-        .into_iter()
-        .try_for_each(std::fs::create_dir)?;
+    [&outside, &own].into_iter().try_for_each(std::fs::create_dir)?;
     let (outside, own) = (outside.display().to_string(), own.display().to_string());
     let from_outside = chatter(&outside, "busybox nc", &format!("{entry} 8007"));
     cluster.rig()?.client(&["sh", "-c", &from_outside])?;
@@ -284,17 +232,11 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
 
     // Encryption stays pending while the port is blocked, and then starts automatically.
     drop_input(&cluster, 2, "udp dport 4790 drop;")?;
-    let stderr = cluster
-        .ctl(0, &["cluster", "update", "--encrypt-traffic"])?
-        .refused(3)?;
+    let stderr = cluster.ctl(0, &["cluster", "update", "--encrypt-traffic"])?.refused(3)?;
     ensure!(stderr.contains("open 4790/udp"), "{stderr}");
     wait_output(&cluster, "node ls", "traffic is not encrypted yet")?;
     drop_input(&cluster, 2, "")?;
-    wait_output(
-        &cluster,
-        "doctor",
-        "encrypts all networks and the routing mesh",
-    )?;
+    wait_output(&cluster, "doctor", "encrypts all networks and the routing mesh")?;
     ensure!(!is_visible(&cluster, || through_mesh(&cluster))?);
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
     ensure!(!accepts_cleartext(&cluster, "front", "web")?);
@@ -327,10 +269,7 @@ fn every_line_came_back(cluster: &Cluster, outside: &str, own: &str) -> Result<(
             sh(cluster, 1, &format!("cd {own}; {CHECK_CHATTER}")),
         ];
         let failures = results.map(|result| result.err().map(|error| error.to_string()));
-        ensure!(
-            failures == [None, None, None],
-            "task, outside, own: {failures:?}"
-        );
+        ensure!(failures == [None, None, None], "task, outside, own: {failures:?}");
         Ok(Some(()))
     })
 }
@@ -393,23 +332,13 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     let nat = "table ip test_nat { chain out { type nat hook postrouting priority 0; \
                udp sport 5001 snat to 198.18.0.2:40000; }; }";
     cluster.rig()?.on(2, &["nft", nat])?;
-    drop_input(
-        &cluster,
-        2,
-        "iifname eth0 meta l4proto udp ct state new drop;",
-    )?;
+    drop_input(&cluster, 2, "iifname eth0 meta l4proto udp ct state new drop;")?;
     let first = cluster.add(&[]);
     let init = ["init", "--encrypt-traffic", "--data-path-port=5000"];
     let wrong = [&init[..], &["--data-path-addr=198.18.0.77"]].concat();
     let stderr = cluster.swarmd(first, &wrong)?.refused(1)?;
-    ensure!(
-        stderr.contains("not an address of this machine"),
-        "{stderr}"
-    );
-    cluster.start(
-        first,
-        &[&init[..], &["--data-path-addr=198.18.0.101"]].concat(),
-    )?;
+    ensure!(stderr.contains("not an address of this machine"), "{stderr}");
+    cluster.start(first, &[&init[..], &["--data-path-addr=198.18.0.101"]].concat())?;
     cluster.ready(first)?;
     cluster.join(first, Role::Worker, &[])?;
     let tool = sh(&cluster, 3, "command -v wg")?;
@@ -422,11 +351,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     serve(&cluster, "client", "n1", "--network=front")?;
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
     ensure!(keys(&cluster, 1, "endpoints")?.contains("198.18.0.2:40000"));
-    wait_output(
-        &cluster,
-        "node ls --format {{.DataPathAddr}}",
-        "198.18.0.101",
-    )?;
+    wait_output(&cluster, "node ls --format {{.DataPathAddr}}", "198.18.0.101")?;
     ctl(&cluster, "cluster rotate-traffic-keys")?;
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
 
@@ -434,11 +359,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
                  --constraint=node.hostname==n3 busybox sleep 900";
     ctl(&cluster, waits)?;
     wait_output(&cluster, "node ls", "install wireguard-tools")?;
-    wait_output(
-        &cluster,
-        "task explain waits.1",
-        "cannot encrypt traffic, which needs",
-    )?;
+    wait_output(&cluster, "task explain waits.1", "cannot encrypt traffic, which needs")?;
     sh(&cluster, 3, &format!("umount {}", tool.trim()))?;
     cluster.wait_running(0, "waits", 1, 2 * SOON)?;
 
@@ -466,10 +387,9 @@ fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgrad
     serve(&cluster, "public", "n2", "--network=open")?;
     serve(&cluster, "client", "n1", "--network=open --network=safe")?;
     ensure!(is_visible(&cluster, || get(&cluster, "client", "public"))?);
-    for (name, network, reason) in [
-        ("secret", "--network=safe", "cannot encrypt traffic"),
-        ("six", "--network=dual", "IPv6"),
-    ] {
+    for (name, network, reason) in
+        [("secret", "--network=safe", "cannot encrypt traffic"), ("six", "--network=dual", "IPv6")]
+    {
         let create = "service create -d --no-resolve-image --stop-signal=KILL \
                       --constraint=node.hostname==n2";
         let rest = [network, "--name", name, "busybox", "sh", "-c", SERVER];

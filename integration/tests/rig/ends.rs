@@ -40,9 +40,7 @@ fn container(cluster: &Cluster, service: &str, old: &str) -> anyhow::Result<Stri
 
 fn task(cluster: &Cluster, service: &str, container: &str) -> anyhow::Result<TaskRow> {
     let mut tasks = cluster.list_tasks(0, service)?.into_iter();
-    tasks
-        .find(|task| container.ends_with(&task.id))
-        .context("find its task")
+    tasks.find(|task| container.ends_with(&task.id)).context("find its task")
 }
 
 #[test]
@@ -58,14 +56,9 @@ fn a_slot_has_one_container_when_others_stop_prune_and_start_them() -> anyhow::R
     // On a slow machine, the replacement may already be running.
     cluster.wait("the next task to be prepared", SOON, |cluster| {
         let mut tasks = cluster.list_tasks(0, "db")?.into_iter();
-        let next = tasks
-            .find(|task| !first.ends_with(&task.id))
-            .context("find it")?;
+        let next = tasks.find(|task| !first.ends_with(&task.id)).context("find it")?;
         ensure!(["ready", "running"].contains(&next.state.as_str()));
-        cluster
-            .rig()?
-            .docker(1, &["rm", &format!("db.1.{}", next.id)])
-            .map(Some)
+        cluster.rig()?.docker(1, &["rm", &format!("db.1.{}", next.id)]).map(Some)
     })?;
     let second = container(&cluster, "db", &first)?;
     assert_eq!(cluster.list_tasks(0, "db")?.len(), 2, "no attempt is lost");
@@ -95,20 +88,11 @@ fn an_unhealthy_container_that_exits_with_0_has_failed() -> anyhow::Result<()> {
     let unhealthy = container(&cluster, "web", "")?;
     docker(
         &cluster,
-        &[
-            "exec",
-            &unhealthy,
-            "sh",
-            "-c",
-            "echo no disk >/tmp/x; mv /tmp/x /tmp/bad",
-        ],
+        &["exec", &unhealthy, "sh", "-c", "echo no disk >/tmp/x; mv /tmp/x /tmp/bad"],
     )?;
     container(&cluster, "web", &unhealthy)?;
     let error = task(&cluster, "web", &unhealthy)?.error;
-    ensure!(
-        error.contains("its health check failed: no disk"),
-        "{error}"
-    );
+    ensure!(error.contains("its health check failed: no disk"), "{error}");
     cluster.ctl_ok(0, &["service", "rm", "web"]).map(drop)
 }
 
@@ -119,11 +103,7 @@ fn a_job_interrupted_by_an_engine_restart_is_not_complete() -> anyhow::Result<()
         return Ok(());
     };
     create(&cluster, "db", &["--restart-delay=3s"])?;
-    create(
-        &cluster,
-        "job",
-        &["--mode=replicated-job", "--restart-max-attempts=1"],
-    )?;
+    create(&cluster, "job", &["--mode=replicated-job", "--restart-max-attempts=1"])?;
     container(&cluster, "db", "")?;
 
     // Interrupt the job more often than it may fail: first with the daemon running, then with the
@@ -141,10 +121,7 @@ fn a_job_interrupted_by_an_engine_restart_is_not_complete() -> anyhow::Result<()
         }
         container(&cluster, "job", &interrupted)?;
         let ended = task(&cluster, "job", &interrupted)?;
-        ensure!(
-            ended.state == "shutdown" && ended.error.contains("restart"),
-            "{ended:?}"
-        );
+        ensure!(ended.state == "shutdown" && ended.error.contains("restart"), "{ended:?}");
     }
     container(&cluster, "db", "").map(drop)
 }

@@ -15,10 +15,8 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     };
     let node = cluster.add(&[]);
     let (ours, reader) = (cluster.docker(node), Docker(cluster.dir().join("ro.sock")));
-    let sockets = [
-        format!("--api={}", ours.0.display()),
-        format!("--api={},read-only", reader.0.display()),
-    ];
+    let sockets =
+        [format!("--api={}", ours.0.display()), format!("--api={},read-only", reader.0.display())];
     cluster.start(node, &["run", "--standby", &sockets[0], &sockets[1]])?;
     ours.eventually("docker info -f '{{.Swarm.LocalNodeState}}'", "inactive")?;
     commands_agree(&cluster, &ours)?;
@@ -30,18 +28,9 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     ))?;
     let ping = "docker exec $(docker ps -qf name=db) ping -c1 tasks.db >/dev/null";
     ours.eventually(ping, "")?;
-    ours.prints(
-        "docker network ls -f name=back --format '{{.Name}}'",
-        "back",
-    )?;
-    ours.refuses(
-        "docker run --network back busybox true",
-        "network back not manually attachable",
-    )?;
-    reader.prints(
-        "docker network ls -qf scope=local; docker info -f '{{.Containers}}'",
-        "0",
-    )?;
+    ours.prints("docker network ls -f name=back --format '{{.Name}}'", "back")?;
+    ours.refuses("docker run --network back busybox true", "network back not manually attachable")?;
+    reader.prints("docker network ls -qf scope=local; docker info -f '{{.Containers}}'", "0")?;
     reader.refuses("docker network inspect bridge", "not found")?;
     check_engine_passthrough(&ours)?;
     raw_and_long_urls_reach_the_engine(&ours)?;
@@ -55,9 +44,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
 fn commands_agree(cluster: &Cluster, ours: &Docker) -> Result<()> {
     let rig = cluster.rig()?;
     let lines = include_str!("engine_api_commands.txt").lines();
-    let lines: Vec<_> = lines
-        .filter(|l| !l.is_empty() && !l.starts_with('#'))
-        .collect();
+    let lines: Vec<_> = lines.filter(|l| !l.is_empty() && !l.starts_with('#')).collect();
     let run = |docker: &Docker, address: String| -> Result<Vec<Output>> {
         let one = |line| docker.sh(&format!("ADDRESS={address} QUICK='{QUICK}'; {line}"));
         lines.iter().map(one).collect()
@@ -67,16 +54,10 @@ fn commands_agree(cluster: &Cluster, ours: &Docker) -> Result<()> {
         let theirs = scope.spawn(|| run(&stock, address));
         (run(ours, rig.address(1)), theirs.join())
     });
-    let pairs = theirs
-        .map_err(|_| anyhow!("a panic"))??
-        .into_iter()
-        .zip(ours?);
-    let differing = lines
-        .iter()
-        .zip(pairs)
-        .filter_map(|(line, (theirs, ours))| {
-            Some(format!("{line}\n{}\n", difference(&theirs, &ours)?))
-        });
+    let pairs = theirs.map_err(|_| anyhow!("a panic"))??.into_iter().zip(ours?);
+    let differing = lines.iter().zip(pairs).filter_map(|(line, (theirs, ours))| {
+        Some(format!("{line}\n{}\n", difference(&theirs, &ours)?))
+    });
     let report: String = differing.collect();
     ensure!(report.is_empty(), "{report}");
     Ok(())
@@ -98,16 +79,8 @@ fn difference(theirs: &Output, ours: &Output) -> Option<String> {
 
 /// Splits a text into words, and masks those that have the length of an ID.
 fn without_ids(text: &str) -> impl Iterator<Item = &str> {
-    let words = text
-        .split(|c: char| !c.is_ascii_alphanumeric())
-        .filter(|w| !w.is_empty());
-    words.map(|word| {
-        if [12, 25, 64].contains(&word.len()) {
-            "ID"
-        } else {
-            word
-        }
-    })
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|w| !w.is_empty());
+    words.map(|word| if [12, 25, 64].contains(&word.len()) { "ID" } else { word })
 }
 
 fn raw_and_long_urls_reach_the_engine(docker: &Docker) -> Result<()> {
@@ -128,21 +101,12 @@ fn raw_and_long_urls_reach_the_engine(docker: &Docker) -> Result<()> {
 
 fn check_engine_passthrough(docker: &Docker) -> Result<()> {
     let events = docker.spawn("docker events --since 1")?;
-    docker.prints(
-        "head -c 5000000 /dev/zero | docker run -i --rm busybox wc -c",
-        "5000000",
-    )?;
+    docker.prints("head -c 5000000 /dev/zero | docker run -i --rm busybox wc -c", "5000000")?;
     let done =
         docker.sh("docker exec $(docker ps -qf name=db) sh -c 'echo a; echo b >&2; exit 5'")?;
-    ensure!(
-        (done.code, &*done.out, &*done.err) == (5, "a\n", "b\n"),
-        "{done:?}"
-    );
+    ensure!((done.code, &*done.out, &*done.err) == (5, "a\n", "b\n"), "{done:?}");
     docker.ok("printf 'FROM busybox\nENV A=1' | DOCKER_BUILDKIT=0 docker build -t built -")?;
-    docker.prints(
-        "docker save built | docker load",
-        "Loaded image: built:latest",
-    )?;
+    docker.prints("docker save built | docker load", "Loaded image: built:latest")?;
     docker.ok("docker volume create data; echo a | docker config create late -")?;
     events.wait_for("volume create data")?;
     events.wait_for("name=late").map(drop)
@@ -153,19 +117,13 @@ fn check_no_connection_leak(cluster: &Cluster, docker: &Docker) -> Result<()> {
     let pid = std::fs::read_to_string(cluster.node(0).state_dir.join("lock"))?;
     let pid = pid.trim();
     let open = || -> Result<usize> {
-        Ok(cluster
-            .rig()?
-            .on(1, &["ls", &format!("/proc/{pid}/fd")])?
-            .lines()
-            .count())
+        Ok(cluster.rig()?.on(1, &["ls", &format!("/proc/{pid}/fd")])?.lines().count())
     };
     let before = open()?;
     for _ in 0..CLIENTS {
         let silent = "docker exec $(docker ps -qf name=db) sh -c 'echo begun; sleep 900'";
         docker.spawn(silent)?.wait_for("begun")?;
-        docker
-            .spawn("docker events --since 1")?
-            .wait_for("volume")?;
+        docker.spawn("docker events --since 1")?.wait_for("volume")?;
     }
     cluster.wait("their connections to close", SOON, |_| {
         Ok((open()? < before + CLIENTS).then_some(()))

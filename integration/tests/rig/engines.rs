@@ -59,10 +59,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     wait_for_engine_error(&cluster, SOON)?;
     let log = cluster.node(NODE).log_tail(20);
     ensure!(log.contains("waits for its executor"), "{log}");
-    ensure!(
-        cluster.node(NODE).stdout_text().is_empty(),
-        "it is not ready"
-    );
+    ensure!(cluster.node(NODE).stdout_text().is_empty(), "it is not ready");
     // Its tasks move to the node that has an engine.
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;
@@ -73,20 +70,14 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     cluster.ready(NODE)?;
     wait_until_ready(&cluster)?;
     // The node accepts tasks again, and runs no duplicates of the old ones.
-    cluster.ctl_ok(
-        0,
-        &["service", "scale", "--quiet", "--timeout=60s", "web=6"],
-    )?;
+    cluster.ctl_ok(0, &["service", "scale", "--quiet", "--timeout=60s", "web=6"])?;
     let tasks = cluster.wait_running(0, "web", 6, SOON)?;
     ensure!(count_on(&tasks, "n2") == 2, "{tasks:?}");
     wait_containers_match(&cluster, "web", &tasks)?;
     // Leaving also needs the engine, to remove the containers.
     cluster.stop(NODE)?;
     let output = cluster.swarmd(NODE, &["leave"])?.ok()?;
-    ensure!(
-        output.contains("tasks were stopped and removed"),
-        "{output}"
-    );
+    ensure!(output.contains("tasks were stopped and removed"), "{output}");
     ensure!(containers(&cluster)?.is_empty());
     Ok(())
 }
@@ -111,10 +102,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
     wait_containers_match(&cluster, "web", &after)?;
     let kept = before.iter().filter(|task| !died.contains(&task.id));
     for task in kept {
-        ensure!(
-            after.iter().any(|t| t.id == task.id),
-            "{task:?} was replaced"
-        );
+        ensure!(after.iter().any(|t| t.id == task.id), "{task:?} was replaced");
     }
 
     // With live restore, the containers keep running and the node adopts them.

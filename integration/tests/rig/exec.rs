@@ -16,16 +16,7 @@ fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
     sleepers(&cluster, 0, "web", 2)?;
     for task in ["web", "web.1", "web.2"] {
         let script = "echo $WHO $(id -u) $(pwd); echo no >&2; exit 5";
-        let line = [
-            "exec",
-            "-e=WHO=me",
-            "-u=7",
-            "-w=/tmp",
-            task,
-            "sh",
-            "-c",
-            script,
-        ];
+        let line = ["exec", "-e=WHO=me", "-u=7", "-w=/tmp", task, "sh", "-c", script];
         let done = cluster.ctl(0, &line)?;
         let output = (done.code, done.out.as_str(), done.err.as_str());
         ensure!(output == (5, "me 7 /tmp\n", "no\n"), "{task}: {done:?}");
@@ -43,17 +34,8 @@ fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
         ensure!(counted.stdout == b"1000000\n", "{task}: {counted:?}");
     }
     // TTY output may look like the engine's stream multiplexing frames.
-    let binary = [
-        "exec",
-        "-t",
-        "web.2",
-        "printf",
-        r"\001\001\001\001\001\177\177\177end",
-    ];
-    ensure!(
-        cluster.ctl_ok(0, &binary)?.ends_with("end"),
-        "output is lost"
-    );
+    let binary = ["exec", "-t", "web.2", "printf", r"\001\001\001\001\001\177\177\177end"];
+    ensure!(cluster.ctl_ok(0, &binary)?.ends_with("end"), "output is lost");
     let missing = cluster.ctl(0, &["exec", "web", "no-such-program"])?;
     ensure!(missing.code == 126 || missing.code == 127, "{missing:?}");
 
@@ -70,19 +52,13 @@ fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
         let mut command = cluster.ctl_command(0, &["exec", task, "sleep", "777"]);
         command.spawn()
     });
-    cluster.wait(
-        "both commands",
-        SOON,
-        |c| Ok((count(c)? == 2).then_some(())),
-    )?;
+    cluster.wait("both commands", SOON, |c| Ok((count(c)? == 2).then_some(())))?;
     for sleep in sleeps {
         let mut sleep = sleep?;
         sleep.kill()?;
         sleep.wait()?;
     }
-    cluster.wait("the commands to end", SOON, |c| {
-        Ok((count(c)? == 0).then_some(()))
-    })
+    cluster.wait("the commands to end", SOON, |c| Ok((count(c)? == 0).then_some(())))
 }
 
 #[test]

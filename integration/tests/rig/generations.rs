@@ -32,15 +32,11 @@ fn on_copy(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
 
 /// Waits until `db` runs on a host, and has started this often on the data there.
 fn wait_starts(cluster: &Cluster, host: usize, starts: usize) -> Result<()> {
-    cluster.wait(
-        &format!("{starts} starts on host {host}"),
-        SLOW,
-        |cluster| {
-            let rows = exec(cluster, host, "db", &["cat", "/data/rows"])?;
-            ensure!(rows.lines().count() == starts, "{rows}");
-            Ok(Some(()))
-        },
-    )
+    cluster.wait(&format!("{starts} starts on host {host}"), SLOW, |cluster| {
+        let rows = exec(cluster, host, "db", &["cat", "/data/rows"])?;
+        ensure!(rows.lines().count() == starts, "{rows}");
+        Ok(Some(()))
+    })
 }
 
 /// Waits until a command's warnings contain `part`, and returns them.
@@ -131,13 +127,7 @@ fn a_forced_cluster_follows_a_lost_move_and_old_copies_can_be_pinned_and_removed
     database(&cluster, MOUNT, &COUNTS_STARTS)?;
     let (state, old) = (cluster.node(0).state_dir.clone(), cluster.dir().join("old"));
     cluster.stop(0)?;
-    ensure!(
-        Command::new("cp")
-            .arg("-a")
-            .args([&state, &old])
-            .status()?
-            .success()
-    );
+    ensure!(Command::new("cp").arg("-a").args([&state, &old]).status()?.success());
     cluster.resume(0)?;
     wait_listed(&cluster, 0, "node ls --format {{.Status}}", "Ready\nReady")?;
     ctl(&cluster, 0, "volume move data n1")?.ok()?;
@@ -207,19 +197,12 @@ fn backups_of_an_empty_copy_neither_displace_the_data_nor_replace_it() -> Result
     wait_listed(&cluster, 0, snapshots, "9B/current")?;
 
     on_copy(&cluster, 2, "rm /data/f")?;
-    wait_warning(
-        &cluster,
-        "backup status",
-        "the volume is empty, but snapshot",
-    )?;
+    wait_warning(&cluster, "backup status", "the volume is empty, but snapshot")?;
 
     ctl(&cluster, 0, "volume pin --allow-empty data n1")?.ok()?;
     wait_listed(&cluster, 0, snapshots, "0B/current")?;
     cluster.wait("the retention of the empty copy", SLOW, |cluster| {
-        Ok(ctl(cluster, 0, "backup status")?
-            .err
-            .is_empty()
-            .then_some(()))
+        Ok(ctl(cluster, 0, "backup status")?.err.is_empty().then_some(()))
     })?;
     assert_has(ctl(&cluster, 0, snapshots)?.ok()?, "9B/earlier copy");
     cluster.wait("a restore between two backups", SLOW, |cluster| {

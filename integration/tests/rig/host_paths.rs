@@ -62,11 +62,7 @@ fn wait_rows(cluster: &Cluster, host: usize, rows: usize) -> Result<()> {
     let script = format!("[ $(cat /data/rows /log | wc -l) = {} ]", 2 * rows);
     exec(cluster, host, "shop_db", &["sh", "-c", &script])?;
     exec(cluster, host, "shop_reader", &["cat", "/export/file"])?;
-    let owners = sh(
-        cluster,
-        host,
-        "stat -L -c %u:%g /run/srv/db /run/srv/db.log",
-    )?;
+    let owners = sh(cluster, host, "stat -L -c %u:%g /run/srv/db /run/srv/db.log")?;
     ensure!(owners.trim() == "7:8\n7:8", "{owners}");
     Ok(())
 }
@@ -98,9 +94,7 @@ fn follow(cluster: &Cluster, text: &str, (from, to): (&str, &str), more: &str) -
     let command = text.split_once(&format!("swarmctl {from}"));
     let rest = command.and_then(|(_, rest)| rest.split_once(to));
     let (rest, _) = rest.ok_or_else(|| anyhow::anyhow!("no hint in: {text}"))?;
-    ctl(cluster, 0, &format!("{from}{rest}{more}"))?
-        .ok()
-        .map(drop)
+    ctl(cluster, 0, &format!("{from}{rest}{more}"))?.ok().map(drop)
 }
 
 #[test]
@@ -162,10 +156,7 @@ fn paths_move_together_and_never_overwrite_what_the_destination_has() -> Result<
     let create = format!("{create} --constraint node.hostname==n1 --stop-signal SIGKILL");
     ctl(&cluster, 0, &format!("{create} busybox:latest sleep 900"))?.ok()?;
     let drained = ctl(&cluster, 0, "node drain n1")?;
-    assert_has(
-        &drained.err,
-        "bind mount \"/run/srv/real\" behind on node n1",
-    );
+    assert_has(&drained.err, "bind mount \"/run/srv/real\" behind on node n1");
     let back = ctl(&cluster, 0, "volume move /run/srv/db.log n2")?;
     assert_has(&back.err, "/run/.swarmd/");
     back.ok()?;
@@ -185,22 +176,13 @@ fn a_directory_and_a_file_are_restored_in_place_and_after_the_loss_of_their_node
     std::fs::create_dir(&target)?;
     let add = format!("backup target add disk {}", target.display());
     ctl(&cluster, 0, &add)?.ok()?;
-    for what in [
-        "--live /run/srv/db",
-        "--live /run/srv/db.log",
-        "/run/srv/db/export",
-    ] {
+    for what in ["--live /run/srv/db", "--live /run/srv/db.log", "/run/srv/db/export"] {
         ctl(&cluster, 0, &format!("volume backup {what}"))?.ok()?;
     }
     sh(&cluster, 2, "echo later > /run/srv/db.log")?;
     let restored = ctl(&cluster, 0, "volume restore /run/srv/db.log")?;
     assert_has(&restored.err, "/run/.swarmd/");
-    exec(
-        &cluster,
-        2,
-        "shop_db",
-        &["sh", "-c", "[ $(wc -l < /log) = 3 ]"],
-    )?;
+    exec(&cluster, 2, "shop_db", &["sh", "-c", "[ $(wc -l < /log) = 3 ]"])?;
     sh(&cluster, 2, "grep later /run/.swarmd/*/_data")?;
 
     cluster.cut_power(1)?;
@@ -216,11 +198,7 @@ fn the_user_selects_among_copies_on_several_nodes() -> Result<()> {
         return Ok(());
     };
     fill(&cluster, 2)?;
-    sh(
-        &cluster,
-        1,
-        "mkdir -p /run/srv/db; echo stale > /run/srv/db/rows",
-    )?;
+    sh(&cluster, 1, "mkdir -p /run/srv/db; echo stale > /run/srv/db/rows")?;
     let alone = SHOP.replace(r#", "/run/srv/db.log:/log""#, "");
     let alone = alone.replace("/db/export", "/db").replace("/db/a/b", "/db");
     let refused = up(&cluster, &alone)?.refused(1)?;

@@ -17,27 +17,18 @@ const BLOCK_VXLAN: &str = "add table ip wall { chain way_in { type filter hook i
 const METRICS: &str = "127.0.0.1:9100";
 
 fn network_state(cluster: &Cluster, node: usize) -> anyhow::Result<String> {
-    cluster
-        .rig()?
-        .on(node + 1, &["sh", "-c", LIST_NETWORK_STATE])
+    cluster.rig()?.on(node + 1, &["sh", "-c", LIST_NETWORK_STATE])
 }
 
 /// Waits until a node's problem appears in `node ls`, `cluster status` and `task explain`.
 fn wait_reported(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow::Result<()> {
     let node = cluster.node(node);
     let prefix = format!("node {}: ", node.name);
-    for line in [
-        &["node", "ls"][..],
-        &["cluster", "status"],
-        &["task", "explain", task],
-    ] {
+    for line in [&["node", "ls"][..], &["cluster", "status"], &["task", "explain", task]] {
         cluster.wait(&format!("{line:?} to tell"), 3 * SOON, |cluster| {
             let output = cluster.ctl(0, line)?;
             let mut lines = output.out.lines().chain(output.err.lines());
-            ensure!(
-                lines.any(|l| l.contains(&prefix) && l.contains(words)),
-                "{output:?}"
-            );
+            ensure!(lines.any(|l| l.contains(&prefix) && l.contains(words)), "{output:?}");
             Ok(Some(()))
         })?;
     }
@@ -54,40 +45,25 @@ fn network_problems_are_reported_and_leaving_cleans_up_the_host() -> anyhow::Res
     let before = [network_state(&cluster, 0)?, network_state(&cluster, 1)?];
     cluster.rig()?.on(2, &["nft", BLOCK_VXLAN])?;
     // Only this host sees the mount.
-    cluster
-        .rig()?
-        .on(4, &["sh", "-c", "mount --bind /dev/null $(command -v nft)"])?;
+    cluster.rig()?.on(4, &["sh", "-c", "mount --bind /dev/null $(command -v nft)"])?;
     cluster.form_with(1, 0, &["--metrics-addr", METRICS])?;
     for _ in 0..3 {
         cluster.join(0, Role::Worker, &[])?;
     }
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     for n in [1, 2, 4] {
-        let (on, port) = (
-            format!("--constraint=node.hostname==n{n}"),
-            format!("--publish=808{n}:80"),
-        );
+        let (on, port) =
+            (format!("--constraint=node.hostname==n{n}"), format!("--publish=808{n}:80"));
         let flags = ["--detach", "--network=front", &on, &port];
         create(&cluster, &format!("web{n}"), &flags, SERVER)?;
     }
-    wait_reported(
-        &cluster,
-        3,
-        "web4.1",
-        "install nftables, then restart swarmd",
-    )?;
+    wait_reported(&cluster, 3, "web4.1", "install nftables, then restart swarmd")?;
     // The third host is reachable, so the report does not list it.
-    let closed = format!(
-        "no answer from {} at UDP port 4789",
-        cluster.node(1).address
-    );
+    let closed = format!("no answer from {} at UDP port 4789", cluster.node(1).address);
     wait_reported(&cluster, 0, "web1.1", &closed)?;
-    let metrics = cluster
-        .rig()?
-        .on(1, &["wget", "-qO-", &format!("http://{METRICS}/metrics")])?;
-    let count = metrics
-        .lines()
-        .find_map(|l| l.strip_prefix("swarm_manager_nodes_network_trouble "));
+    let metrics = cluster.rig()?.on(1, &["wget", "-qO-", &format!("http://{METRICS}/metrics")])?;
+    let count =
+        metrics.lines().find_map(|l| l.strip_prefix("swarm_manager_nodes_network_trouble "));
     ensure!(matches!(count, Some("2" | "3" | "4")), "{metrics}");
 
     cluster.rig()?.on(2, &["nft", "delete table ip wall"])?;

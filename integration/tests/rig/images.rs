@@ -54,11 +54,7 @@ fn up(cluster: &Cluster, buildkit: &str, version: &str, flags: &[&str]) -> Resul
     command.env("DOCKER_CONFIG", cluster.dir().join("docker"));
     let done = command.env("VERSION", version).output()?;
     let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
-    ensure!(
-        done.status.success(),
-        "{stderr}\n{}",
-        cluster.node(1).log_tail(20)
-    );
+    ensure!(done.status.success(), "{stderr}\n{}", cluster.node(1).log_tail(20));
     Ok(stderr)
 }
 
@@ -150,10 +146,7 @@ fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> 
     fs::write(&config, r#"{"credHelpers": {"localhost:5000": "test"}}"#)?;
     let manager = cluster.add(&["--registry-config", &config.display().to_string()]);
     let path = format!("{}:{}", dir.display(), std::env::var("PATH")?);
-    cluster
-        .node_mut(manager)
-        .environment
-        .push(("PATH".into(), path));
+    cluster.node_mut(manager).environment.push(("PATH".into(), path));
     cluster.start(manager, &["init"])?;
     cluster.ready(manager)?;
     cluster.join(manager, Role::Worker, &[])?;
@@ -161,19 +154,14 @@ fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> 
     let ctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>());
 
     set_token("word")?;
-    ctl(
-        "service create -d --name=app --replicas=0 --stop-signal=KILL \
+    ctl("service create -d --name=app --replicas=0 --stop-signal=KILL \
          --constraint=node.role==worker --mount=type=bind,src=/bin/busybox,dst=/sleep \
-         localhost:5000/app /sleep 1000",
-    )?
+         localhost:5000/app /sleep 1000")?
     .ok()?;
     set_token("expired")?;
     ctl("cluster update --keep-images")?.ok()?;
     cluster.wait("the pull to be denied", LIMIT, |_| {
-        Ok(ctl("image ls")?
-            .err
-            .contains("could not be pulled")
-            .then_some(()))
+        Ok(ctl("image ls")?.err.contains("could not be pulled").then_some(()))
     })?;
     set_token("word")?;
     cluster.wait("the copy", LIMIT, |_| {

@@ -106,10 +106,8 @@ fn check_import(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> 
     ensure!(again.matches("differs").count() == 1, "{again}");
 
     ours.prints("docker node inspect self -f '{{.Spec.Labels.rack}}'", "7")?;
-    ours.ok(
-        "docker service create -d --no-resolve-image --name reader --secret unused \
-        --restart-condition none busybox od -An -tx1 /run/secrets/unused",
-    )?;
+    ours.ok("docker service create -d --no-resolve-image --name reader --secret unused \
+        --restart-condition none busybox od -An -tx1 /run/secrets/unused")?;
     ours.eventually("docker service logs --raw reader", "61 00 ff 0a")?;
     let own = import(cluster, ours, &[])?.refused(1)?;
     ensure!(own.contains("belongs to this cluster"), "{own}");

@@ -44,11 +44,7 @@ fn deploy(cluster: &Cluster, routes: &str) -> Result<()> {
          deploy: {{replicas: 2, update_config: {{monitor: 1s}}}}\n    x-routes: {routes}\n"
     );
     let compose = file(cluster, "compose.yaml", &compose)?;
-    ctl(
-        cluster,
-        0,
-        &format!("stack deploy -q --resolve-image=never -c {compose} shop"),
-    )?;
+    ctl(cluster, 0, &format!("stack deploy -q --resolve-image=never -c {compose} shop"))?;
     cluster.wait_running(0, "shop_web", 2, SLOW).map(drop)
 }
 
@@ -64,9 +60,7 @@ fn wait_listed(cluster: &Cluster, via: usize, part: &str) -> Result<()> {
 /// Returns a host's proxy processes, each as `PID UID`.
 fn proxies(cluster: &Cluster, host: usize) -> Result<Vec<String>> {
     let listed = cluster.rig()?.on(host, &["ps", "-eo", "pid=,uid=,comm="])?;
-    let lines = listed
-        .lines()
-        .filter_map(|line| line.trim().strip_suffix("swarmd-proxy"));
+    let lines = listed.lines().filter_map(|line| line.trim().strip_suffix("swarmd-proxy"));
     Ok(lines.map(|line| line.trim().to_owned()).collect())
 }
 
@@ -160,9 +154,7 @@ fn served(cluster: &Cluster) -> Result<String> {
     wait_listed(cluster, 0, "local CA")?;
     let ca = file(cluster, "ca.pem", &ctl(cluster, 0, "ingress ca")?)?;
     for host in [1, 2] {
-        cluster.wait("an answer", SLOW, |c| {
-            fetch(c, "shop.internal", host, &ca).map(Some)
-        })?;
+        cluster.wait("an answer", SLOW, |c| fetch(c, "shop.internal", host, &ca).map(Some))?;
     }
     Ok(ca)
 }
@@ -184,8 +176,6 @@ fn fetch(cluster: &Cluster, name: &str, host: usize, ca: &str) -> Result<String>
     let output =
         rig.client(&[&curl[..], &["--cacert", ca, "--resolve", &resolve, &url]].concat())?;
     let certificates = output.strip_prefix("0\n2 ").context(output.clone())?;
-    let serial = certificates
-        .lines()
-        .find(|line| line.starts_with("Serial Number"));
+    let serial = certificates.lines().find(|line| line.starts_with("Serial Number"));
     Ok(serial.context("no serial number")?.to_owned())
 }

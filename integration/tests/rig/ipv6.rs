@@ -37,9 +37,7 @@ pub(crate) fn add_ipv6(cluster: &Cluster, hosts: usize) -> Result<()> {
 pub(crate) fn form_without_ipv4(cluster: &mut Cluster, hosts: usize) -> Result<()> {
     add_ipv6(cluster, hosts)?;
     for host in 1..=hosts {
-        cluster
-            .rig()?
-            .on(host, &["ip", "-4", "addr", "flush", "dev", "eth0"])?;
+        cluster.rig()?.on(host, &["ip", "-4", "addr", "flush", "dev", "eth0"])?;
         let node = cluster.add(&[]);
         cluster.node_mut(node).address = format!("[{PREFIX}{host}]");
     }
@@ -80,10 +78,7 @@ fn names_and_virtual_ips_have_ipv6(cluster: &Cluster) -> Result<()> {
         let service = service.split_whitespace().last().unwrap_or_default();
         let url = format!("http://[{service}]/cgi-bin/who");
         both_answer(cluster, "[fd00:5::", || inside(&repeat_request(&url)))?;
-        for task in addresses("tasks.web")?
-            .lines()
-            .filter_map(|l| l.rsplit(' ').next())
-        {
+        for task in addresses("tasks.web")?.lines().filter_map(|l| l.rsplit(' ').next()) {
             assert_has(inside(&format!("nslookup {task}"))?, "name = web.");
             let large = format!("timeout 20 wget -qO- 'http://[{task}]/large' | wc -l");
             assert_eq!(inside(&large)?.trim(), "50000");
@@ -97,9 +92,7 @@ fn ports_are_open_to_ipv6_clients(cluster: &Cluster, hosts: usize) -> Result<()>
     for host in 1..=hosts {
         let url = format!("http://[{PREFIX}{host}]:8080");
         let ask = repeat_request(&format!("{url}/cgi-bin/who"));
-        both_answer(cluster, &format!("[{PREFIX}{CLIENT}]"), || {
-            rig.client(&["sh", "-c", &ask])
-        })?;
+        both_answer(cluster, &format!("[{PREFIX}{CLIENT}]"), || rig.client(&["sh", "-c", &ask]))?;
         let large = format!("for i in 1 2 3 4; do curl -sSm 20 '{url}/large'; done | wc -l");
         assert_eq!(rig.client(&["sh", "-c", &large])?.trim(), "200000");
         // Nodes and tasks are clients too.
@@ -112,20 +105,10 @@ fn ports_are_open_to_ipv6_clients(cluster: &Cluster, hosts: usize) -> Result<()>
 
 /// Runs `web` on the first two hosts, and checks it from inside and outside.
 fn serves_over_ipv6(cluster: &Cluster, hosts: usize) -> Result<()> {
-    ctl(
-        cluster,
-        0,
-        "network create --ipv6 --attachable --subnet fd00:5::/64 dual",
-    )?
-    .ok()?;
+    ctl(cluster, 0, "network create --ipv6 --attachable --subnet fd00:5::/64 dual")?.ok()?;
     let flags = "--mode=global --constraint=node.hostname!=n3 --network=dual --publish=8080:80";
     let server = format!("mkdir -p /www; seq 50000 >/www/large; {WHOAMI_SERVER}");
-    create(
-        cluster,
-        "web",
-        &flags.split(' ').collect::<Vec<_>>(),
-        &server,
-    )?;
+    create(cluster, "web", &flags.split(' ').collect::<Vec<_>>(), &server)?;
     names_and_virtual_ips_have_ipv6(cluster)?;
     ports_are_open_to_ipv6_clients(cluster, hosts)
 }
@@ -141,27 +124,15 @@ fn a_dual_stack_network_serves_ipv6_on_nodes_that_meet_over_ipv4() -> Result<()>
     add_ipv6(&cluster, 3)?;
     cluster.form(1, 2)?;
     serves_over_ipv6(&cluster, 3)?;
-    let taken = ctl(
-        &cluster,
-        0,
-        "network create --ipv6 --subnet fd00:5::/48 other",
-    )?;
-    assert_has(
-        taken.refused(1)?,
-        "overlaps with fd00:5::/64 of network dual",
-    );
+    let taken = ctl(&cluster, 0, "network create --ipv6 --subnet fd00:5::/48 other")?;
+    assert_has(taken.refused(1)?, "overlaps with fd00:5::/64 of network dual");
     let own = format!("docker run --rm --network dual {IMAGE} ip -6 addr show dev eth0");
     assert_has(cluster.docker(1).ok(&own)?, "inet6 fd00:5::");
 
     // A task can connect to external hosts, which can reach only its published port.
     let (rig, client) = (cluster.rig()?, format!("{PREFIX}{CLIENT}"));
     in_task(&cluster, 0, "web", &format!("ping -c1 -W5 {client}"))?;
-    let uplink = in_task(
-        &cluster,
-        0,
-        "web",
-        "ip -6 addr show dev gw6 | grep -o 'fd53[^/]*'",
-    )?;
+    let uplink = in_task(&cluster, 0, "web", "ip -6 addr show dev gw6 | grep -o 'fd53[^/]*'")?;
     let (uplink, via) = (uplink.trim(), format!("{PREFIX}1"));
     rig.client(&["ip", "-6", "route", "add", uplink, "via", &via])?;
     let direct = format!("http://[{uplink}]/cgi-bin/who");
@@ -205,9 +176,7 @@ fn nodes_without_ipv4_carry_networks_and_the_mesh_with_and_without_encryption() 
     cluster.rig()?.on(3, &["nft", closed])?;
     cluster.wait("the closed port to be reported", SOON * 3, |cluster| {
         let node = cluster.ctl_ok(0, &["node", "inspect", "n1"])?;
-        Ok(node
-            .contains(&format!("no answer from {PREFIX}3 "))
-            .then_some(()))
+        Ok(node.contains(&format!("no answer from {PREFIX}3 ")).then_some(()))
     })?;
     ctl(&cluster, 0, "cluster update --encrypt-traffic")?.ok()?;
     names_and_virtual_ips_have_ipv6(&cluster)?;
@@ -222,31 +191,15 @@ fn nodes_of_different_ip_versions_say_so_and_send_each_other_nothing() -> Result
     };
     add_ipv6(&cluster, 2)?;
     cluster.form(1, 0)?;
-    cluster.join(
-        0,
-        Role::Worker,
-        &["--data-path-addr", &format!("{PREFIX}2")],
-    )?;
+    cluster.join(0, Role::Worker, &["--data-path-addr", &format!("{PREFIX}2")])?;
     ctl(&cluster, 0, "network create front")?.ok()?;
-    create(
-        &cluster,
-        "web",
-        &["--mode=global", "--network=front"],
-        WHOAMI_SERVER,
-    )?;
+    create(&cluster, "web", &["--mode=global", "--network=front"], WHOAMI_SERVER)?;
     cluster.wait("the difference to be reported", SOON * 2, |cluster| {
         let stderr = ctl(cluster, 0, "node ls")?.err;
-        Ok(stderr
-            .contains("--data-path-addr of one IP version")
-            .then_some(()))
+        Ok(stderr.contains("--data-path-addr of one IP version").then_some(()))
     })?;
     for node in 0..2 {
-        in_task(
-            &cluster,
-            node,
-            "web",
-            &repeat_request("http://web/cgi-bin/who"),
-        )?;
+        in_task(&cluster, node, "web", &repeat_request("http://web/cgi-bin/who"))?;
     }
     Ok(())
 }

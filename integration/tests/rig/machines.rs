@@ -13,18 +13,11 @@ fn a_node_follows_its_machines_address_and_does_not_replace_a_missing_engine() -
     };
     let swarmd = Binaries::built()?.swarmd().display().to_string();
     let mut cluster = Cluster::on_rig_with(rig, Binaries::built()?, "sim")?;
-    cluster.form_with(
-        2,
-        0,
-        &["--listen-addr", "0.0.0.0:2377", "--advertise-addr", "eth0"],
-    )?;
+    cluster.form_with(2, 0, &["--listen-addr", "0.0.0.0:2377", "--advertise-addr", "eth0"])?;
     let rig = cluster.rig()?;
     let (old, new) = (rig.address(2), rig.address(102));
     for (verb, addr) in [("del", &old), ("add", &new)] {
-        rig.on(
-            2,
-            &["ip", "addr", verb, &format!("{addr}/24"), "dev", "eth0"],
-        )?;
+        rig.on(2, &["ip", "addr", verb, &format!("{addr}/24"), "dev", "eth0"])?;
     }
     // With two managers nothing is recorded unless they reach each other again.
     cluster.wait("the new address to be recorded", 2 * SOON, |cluster| {

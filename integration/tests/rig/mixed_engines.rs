@@ -53,10 +53,7 @@ fn containers_on_docker_28_know_their_names_and_networks() -> Result<()> {
         let inspect = format!("docker network inspect -f '{fields}' {name}");
         worker.prints(&inspect, "front swarm overlay 1")?;
     }
-    worker.prints(
-        "docker network ls -f name=front --format '{{.Name}}'",
-        "front",
-    )?;
+    worker.prints("docker network ls -f name=front --format '{{.Name}}'", "front")?;
     for name in ["front", "open"] {
         worker.refuses(&format!("docker network create {name}"), "already exists")?;
     }
@@ -78,9 +75,7 @@ fn containers_on_docker_28_know_their_names_and_networks() -> Result<()> {
     let sysctl = "--sysctl net.ipv4.conf.eth0.log_martians=1";
     let moved = format!("DOCKER_API_VERSION=1.47 {run} {sysctl} busybox {MARTIANS}");
     worker.prints(&moved, "1")?;
-    worker
-        .ok("DOCKER_API_VERSION=1.51 docker network ls")
-        .map(drop)
+    worker.ok("DOCKER_API_VERSION=1.51 docker network ls").map(drop)
 }
 
 #[test]
@@ -107,11 +102,9 @@ fn the_cluster_view_spans_image_stores_and_versions() -> Result<()> {
     let old = "DOCKER_API_VERSION=1.41 docker run --rm -e constraint:node==n2 busybox echo up";
     view.eventually(old, "up")?;
 
-    view.ok(
-        "docker service create -d --name sick --no-resolve-image --restart-condition none \
+    view.ok("docker service create -d --name sick --no-resolve-image --restart-condition none \
          --stop-signal KILL --health-cmd 'echo $((41+1))x; exit 1' --health-interval 100ms \
-         busybox sleep 99",
-    )?;
+         busybox sleep 99")?;
     let error = "docker inspect --type task -f '{{.Status.Err}}' $(docker service ps -q sick)";
     view.eventually(error, "its health check failed: 42x")?;
     reader.prints(error, "its health check failed")?;

@@ -185,10 +185,7 @@ fn a_database_under_load_moves_without_losing_an_acknowledged_commit() -> Result
     };
     let (cluster, mut acknowledged) = (&cluster, 0);
     exec(cluster, 2, "shop_db", &["pgbench", "-iq"])?;
-    for (from, line) in [
-        (2, "volume move shop_data n3"),
-        (3, "node drain --move-volumes n3"),
-    ] {
+    for (from, line) in [(2, "volume move shop_data n3"), (3, "node drain --move-volumes n3")] {
         let log = cluster.dir().join(format!("pgbench-{from}"));
         let load = format!(
             "pgbench -n -c2 -R50 -T300 -Upostgres -h{} postgres >{} 2>&1 </dev/null &",
@@ -229,11 +226,7 @@ fn a_move_continues_under_a_new_leader_in_each_phase() -> Result<()> {
         cluster.kill(0)?;
         release(&cluster, from)?;
         cluster.resume(0)?;
-        assert_eq!(
-            wait_state(&cluster, &["done", "failed"])?,
-            "done",
-            "{phase}"
-        );
+        assert_eq!(wait_state(&cluster, &["done", "failed"])?, "done", "{phase}");
         check_data(&cluster, 5 - from, &listing)?;
         settle(&cluster)?;
     }
@@ -247,12 +240,9 @@ fn a_move_that_fails_in_any_phase_leaves_the_task_where_it_was() -> Result<()> {
         return Ok(());
     };
     // The node whose daemon is killed; without one, the move is canceled.
-    for (phase, victim) in [
-        ("running", Some(2)),
-        ("stopping", Some(1)),
-        ("swapping", None),
-        ("swapping", Some(2)),
-    ] {
+    for (phase, victim) in
+        [("running", Some(2)), ("stopping", Some(1)), ("swapping", None), ("swapping", Some(2))]
+    {
         let id = hold_in(&cluster, 2, phase)?;
         match victim {
             Some(node) => cluster.kill(node)?,
@@ -260,11 +250,7 @@ fn a_move_that_fails_in_any_phase_leaves_the_task_where_it_was() -> Result<()> {
         }
         release(&cluster, 2)?;
         victim.map(|node| cluster.resume(node)).transpose()?;
-        assert_eq!(
-            wait_state(&cluster, &["done", "failed"])?,
-            "failed",
-            "{phase}"
-        );
+        assert_eq!(wait_state(&cluster, &["done", "failed"])?, "failed", "{phase}");
         settle(&cluster)?;
         check_data(&cluster, 2, &listing)?;
         cluster.wait("the partial copy to be removed", SLOW, |cluster| {
@@ -299,25 +285,13 @@ fn a_rejected_move_names_the_cause_and_stops_no_task() -> Result<()> {
     refused(line, "node n3: rsync has version")?;
     set_program(cluster, 3, "rsync", REAL_RSYNC)?;
 
-    let other = [
-        "run",
-        "-d",
-        "--name=other",
-        "--network=none",
-        "-vshop_logs:/v",
-        IMAGE,
-    ];
-    rig.docker(2, &[&other[..], &["sleep", "900"]].concat())?
-        .ok()?;
+    let other = ["run", "-d", "--name=other", "--network=none", "-vshop_logs:/v", IMAGE];
+    rig.docker(2, &[&other[..], &["sleep", "900"]].concat())?.ok()?;
     refused(line, "writes to volume \"shop_logs\"")?;
     rig.docker(2, &["rm", "-f", "other"])?.ok()?;
 
     app(cluster, 2, "dd if=/dev/urandom of=/files/big bs=1M count=8")?;
-    sh(
-        cluster,
-        3,
-        "mount -t tmpfs -o size=4m none /var/lib/docker/volumes",
-    )?;
+    sh(cluster, 3, "mount -t tmpfs -o size=4m none /var/lib/docker/volumes")?;
     refused(line, "not enough disk space")?;
     assert_eq!(rig.containers(2, "shop_app")?, running);
     check_data(cluster, 2, &listing)?;
@@ -325,9 +299,7 @@ fn a_rejected_move_names_the_cause_and_stops_no_task() -> Result<()> {
     ctl(cluster, 0, "service scale -q shop_app=0")?.ok()?;
     cluster.wait("the volume to be pruned", SLOW, |_| {
         rig.docker(2, &["container", "prune", "-f"])?.ok()?;
-        rig.docker(2, &["volume", "rm", "shop_logs"])?
-            .ok()
-            .map(Some)
+        rig.docker(2, &["volume", "rm", "shop_logs"])?.ok().map(Some)
     })?;
     refused(line, "volume \"shop_logs\" does not exist")?;
     wait_listed(cluster, 0, "volume ls", "missing")

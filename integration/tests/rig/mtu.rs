@@ -43,11 +43,7 @@ impl Site {
         let Some(cluster) = empty_cluster(2)? else {
             return Ok(None);
         };
-        let mut site = Self {
-            cluster,
-            links,
-            has_ipv4,
-        };
+        let mut site = Self { cluster, links, has_ipv4 };
         site.set_links(links)?;
         if has_ipv4 {
             add_ipv6(&site.cluster, 2)?;
@@ -66,8 +62,7 @@ impl Site {
             self.outside(&format!("ip link set p{host} mtu {mtu}"))?;
         }
         self.links = links;
-        self.outside("ip link set br0 mtu 1500 gso_max_segs 1")
-            .map(drop)
+        self.outside("ip link set br0 mtu 1500 gso_max_segs 1").map(drop)
     }
 
     fn ctl(&self, line: &str) -> Result<String> {
@@ -278,11 +273,7 @@ fn transfers_arrive_on_mixed_links_and_after_the_links_have_shrunk() -> Result<(
         return Ok(());
     };
     site.deploy()?;
-    assert_none(&[
-        site.tcp_failures()?,
-        site.outbound_failures()?,
-        site.udp_failures(false)?,
-    ]);
+    assert_none(&[site.tcp_failures()?, site.outbound_failures()?, site.udp_failures(false)?]);
     site.encrypt_everything()?;
     assert_none(&[site.tcp_failures()?]);
     let narrow = "n1: small packets reach n2, but those of 1500 bytes are lost";
@@ -308,10 +299,6 @@ fn transfers_arrive_between_nodes_that_have_only_ipv6() -> Result<()> {
         return Ok(());
     };
     site.deploy()?;
-    assert_none(&[
-        site.tcp_failures()?,
-        site.udp_failures(false)?,
-        site.mesh_udp_failures()?,
-    ]);
+    assert_none(&[site.tcp_failures()?, site.udp_failures(false)?, site.mesh_udp_failures()?]);
     Ok(())
 }

@@ -35,11 +35,7 @@ fn a_partitioned_leader_is_replaced_and_catches_up() -> anyhow::Result<()> {
     cluster.rig()?.heal()?;
     cluster.wait("the cut-off manager to follow", SOON, |cluster| {
         let row = cluster.row(witness, cut)?;
-        let names: Vec<_> = cluster
-            .list_services(cut)?
-            .into_iter()
-            .map(|s| s.name)
-            .collect();
+        let names: Vec<_> = cluster.list_services(cut)?.into_iter().map(|s| s.name).collect();
         let follows = row.status == "Ready" && row.manager_status == "Reachable";
         Ok((follows && names == ["after", "before"]).then_some(()))
     })?;

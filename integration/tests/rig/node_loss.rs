@@ -101,9 +101,7 @@ fn read(cluster: &Cluster, host: usize) -> Result<String> {
 
 /// Repeats a command until it succeeds, because a scheduled backup may be in its way.
 fn eventually(cluster: &Cluster, via: usize, line: &str) -> Result<String> {
-    cluster.wait(line, SLOW, |cluster| {
-        ctl(cluster, via, line)?.ok().map(Some)
-    })
+    cluster.wait(line, SLOW, |cluster| ctl(cluster, via, line)?.ok().map(Some))
 }
 
 fn lose_n2(cluster: &mut Cluster) -> Result<()> {
@@ -206,17 +204,10 @@ fn a_group_that_a_returning_node_finds_split_is_joined_with_its_newer_data() -> 
     assert_has(ctl(&cluster, 0, "volume ls")?.err, "node recover n2`");
     cluster.power_on(1)?;
     let quote = "`swarmctl volume ls` shows whether a task still waits";
-    let list = advice(
-        "`swarmctl volume ls` shows whether a task still waits",
-        quote,
-    )?;
+    let list = advice("`swarmctl volume ls` shows whether a task still waits", quote)?;
     let join = cluster.wait("the hint", SLOW, |cluster| {
         let listed = ctl(cluster, 0, &list)?.err;
-        advice(
-            "together with `swarmctl volume move {volume} {to}`",
-            &listed,
-        )
-        .map(Some)
+        advice("together with `swarmctl volume move {volume} {to}`", &listed).map(Some)
     })?;
     eventually(&cluster, 0, &join)?;
     let host = if join.ends_with("n1") { 1 } else { 2 };
@@ -239,9 +230,7 @@ fn in_project(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
     let line = format!("{line} --wait-timeout=180");
     let mut command = cluster.ctl_command(node, &line.split(' ').collect::<Vec<_>>());
     command.current_dir(cluster.dir().join("shop"));
-    command
-        .env("DOCKER_HOST", engine)
-        .env("DOCKER_BUILDKIT", "0");
+    command.env("DOCKER_HOST", engine).env("DOCKER_BUILDKIT", "0");
     let done = command.output()?;
     let messages = String::from_utf8(done.stderr)?;
     ensure!(done.status.success(), "{messages}");

@@ -75,14 +75,7 @@ fn names_work_before_health_checks_pass_and_across_bridges() -> Result<()> {
 
 fn wait_page(cluster: &Cluster, expected: &str) -> Result<()> {
     cluster.wait("the port to answer", 2 * SOON, |cluster| {
-        let get = [
-            "timeout",
-            "3",
-            "busybox",
-            "wget",
-            "-qO-",
-            "http://198.18.0.1:8090/",
-        ];
+        let get = ["timeout", "3", "busybox", "wget", "-qO-", "http://198.18.0.1:8090/"];
         let page = cluster.rig()?.client(&get)?;
         ensure!(page == expected, "{page}");
         Ok(Some(()))

@@ -33,8 +33,7 @@ pub(crate) fn in_task(
     let (rig, host) = (cluster.rig()?, node + 1);
     let container = rig.containers(host, service)?.pop();
     let container = container.with_context(|| format!("no task of {service} on host {host}"))?;
-    rig.docker(host, &["exec", &container, "sh", "-c", command])?
-        .ok()
+    rig.docker(host, &["exec", &container, "sh", "-c", command])?.ok()
 }
 
 /// Returns the host names of all tasks that respond at `name` to the client on `node`.
@@ -51,9 +50,7 @@ fn backends(cluster: &Cluster, node: usize, name: &str) -> anyhow::Result<BTreeS
 fn address(cluster: &Cluster, node: usize, service: &str) -> anyhow::Result<String> {
     let shown = in_task(cluster, node, service, "ip -4 -o addr show dev eth0")?;
     let address = shown.split_whitespace().nth(3);
-    Ok(address
-        .with_context(|| format!("no address in {shown}"))?
-        .to_owned())
+    Ok(address.with_context(|| format!("no address in {shown}"))?.to_owned())
 }
 
 #[test]
@@ -64,18 +61,9 @@ fn service_discovery_works_on_every_host_through_failures() -> anyhow::Result<()
     };
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     cluster.ctl_ok(0, &["network", "create", "back", "--internal"])?;
-    let both = [
-        "--replicas=3",
-        "--network=front",
-        "--network=name=back,alias=www",
-    ];
+    let both = ["--replicas=3", "--network=front", "--network=name=back,alias=www"];
     create(&cluster, "web", &both, SERVER)?;
-    create(
-        &cluster,
-        "client",
-        &["--mode=global", "--network=back"],
-        "exec sleep 900",
-    )?;
+    create(&cluster, "client", &["--mode=global", "--network=back"], "exec sleep 900")?;
     let all_tasks = backends(&cluster, 0, "web")?;
     assert_eq!(all_tasks.len(), 3, "{all_tasks:?}");
     for node in [1, 2] {
@@ -179,10 +167,7 @@ fn check_source_port_reuse(cluster: &Cluster) -> anyhow::Result<()> {
     let mut line = vec!["python3", "-c", FROM_ONE_PORT, "9090"];
     line.extend(cluster.nodes().iter().map(|node| node.address.as_str()));
     let output = rig.client(&line)?;
-    ensure!(
-        output.matches(&rig.client_address()).count() == 3,
-        "{output}"
-    );
+    ensure!(output.matches(&rig.client_address()).count() == 3, "{output}");
     Ok(())
 }
 
@@ -217,10 +202,7 @@ fn check_only_vip_traffic_is_tracked(cluster: &Cluster) -> anyhow::Result<()> {
         assert_eq!(ask(&[&virtual_ip, &task])?, 2);
         ask(&[&task, &virtual_ip])?;
     }
-    let has_it = |node: &usize| {
-        rig.containers(node + 1, "api")
-            .is_ok_and(|all| all.len() == 1)
-    };
+    let has_it = |node: &usize| rig.containers(node + 1, "api").is_ok_and(|all| all.len() == 1);
     let node = (0..3).find(has_it).context("no task of api")?;
     let itself = "printf 'GET /cgi-bin/who HTTP/1.0\\r\\n\\r\\n' | nc -w 10 api 80";
     let output = in_task(cluster, node, "api", itself)?;
@@ -236,11 +218,7 @@ fn the_routing_mesh_serves_on_every_host_and_keeps_the_client_ip() -> anyhow::Re
     create(
         &cluster,
         "web",
-        &[
-            "--replicas=2",
-            "--publish=8080:80",
-            "--publish=127.0.0.1:8081:80",
-        ],
+        &["--replicas=2", "--publish=8080:80", "--publish=127.0.0.1:8081:80"],
         WHOAMI_SERVER,
     )?;
     cluster.ctl_ok(0, &["network", "create", "back"])?;
@@ -257,21 +235,11 @@ fn the_routing_mesh_serves_on_every_host_and_keeps_the_client_ip() -> anyhow::Re
 
     // Hosts can reach the port on themselves and on each other, wherever the tasks run.
     let at = |node: usize| cluster.node(node).address.clone();
-    for (from, to) in [
-        (0, "localhost".to_owned()),
-        (0, at(0)),
-        (1, at(0)),
-        (0, at(1)),
-    ] {
+    for (from, to) in [(0, "localhost".to_owned()), (0, at(0)), (1, at(0)), (0, at(1))] {
         let url = format!("http://{to}:8080/cgi-bin/who");
         for _ in 0..REQUESTS {
-            let output = cluster
-                .rig()?
-                .on(from + 1, &["wget", "-T2", "-qO-", &url])?;
-            ensure!(
-                all_tasks.iter().any(|who| output.trim().ends_with(who)),
-                "{output}"
-            );
+            let output = cluster.rig()?.on(from + 1, &["wget", "-T2", "-qO-", &url])?;
+            ensure!(all_tasks.iter().any(|who| output.trim().ends_with(who)), "{output}");
         }
     }
 
@@ -290,10 +258,7 @@ fn the_routing_mesh_serves_on_every_host_and_keeps_the_client_ip() -> anyhow::Re
     cluster.wait("only living tasks to be asked", SOON, |cluster| {
         Ok((published_backends(cluster, 0, 8080)?.len() == 2).then_some(()))
     })?;
-    cluster.ctl_ok(
-        0,
-        &["service", "update", "--quiet", "--publish-rm=80", "web"],
-    )?;
+    cluster.ctl_ok(0, &["service", "update", "--quiet", "--publish-rm=80", "web"])?;
     cluster.wait("the port to be closed", SOON, |cluster| {
         Ok(published_backends(cluster, 1, 8080).is_err().then_some(()))
     })
@@ -332,19 +297,10 @@ fn a_published_dns_server_leaves_the_resolver_of_the_machine_alone() -> anyhow::
     let ports = ["--publish=53:80/udp", "--publish=53:80"];
     create(&cluster, "dns", &ports, WHOAMI_SERVER)?;
     published_backends(&cluster, 0, 53)?;
-    assert_eq!(
-        rig.on(1, &["python3", "-c", UDP_CLIENT, "127.0.0.53"])?,
-        "machine\n"
-    );
+    assert_eq!(rig.on(1, &["python3", "-c", UDP_CLIENT, "127.0.0.53"])?, "machine\n");
 
     // The report names the lowest shadowed port, so this also shows that 53 is not shadowed.
-    let add = [
-        "service",
-        "update",
-        "-q",
-        "--publish-add=5353:81/udp",
-        "dns",
-    ];
+    let add = ["service", "update", "-q", "--publish-add=5353:81/udp", "dns"];
     cluster.ctl_ok(0, &add)?;
     cluster.wait("the hidden program to be reported", SOON, |cluster| {
         let node = cluster.ctl_ok(0, &["node", "inspect", "n1"])?;

@@ -14,10 +14,7 @@ fn wait_rescheduled(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result
         let tasks = cluster.wait_running(via, "web", 10, Duration::ZERO)?;
         Ok((count_on(&tasks, away) == 0).then_some(tasks))
     })?;
-    eprintln!(
-        "tasks of {away} run elsewhere {:.2} s after",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("tasks of {away} run elsewhere {:.2} s after", start.elapsed().as_secs_f64());
     assert_eq!(tasks.len(), 10);
     Ok(())
 }
@@ -44,10 +41,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     cluster.wait("an acknowledged write", SOON, |cluster| {
         cluster.ctl(witness, &write)?.ok().map(Some)
     })?;
-    eprintln!(
-        "the next write was acknowledged {:.2} s after",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("the next write was acknowledged {:.2} s after", start.elapsed().as_secs_f64());
     assert_ne!(cluster.leader(witness)?, leader);
     let name = cluster.node(leader).name.clone();
     wait_rescheduled(&cluster, witness, &name)?;
@@ -56,11 +50,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
         cluster.power_on(node)?;
     }
     cluster.wait("all nodes to be ready", SOON, |cluster| {
-        let ready = cluster
-            .list_nodes(witness)?
-            .iter()
-            .filter(|n| n.status == "Ready")
-            .count();
+        let ready = cluster.list_nodes(witness)?.iter().filter(|n| n.status == "Ready").count();
         Ok((ready == 5).then_some(()))
     })?;
 
@@ -93,17 +83,11 @@ fn only_a_down_worker_without_volumes_is_removed_automatically() -> anyhow::Resu
         return Ok(());
     };
     let set = |cluster: &Cluster, limit| {
-        cluster.ctl(
-            0,
-            &["cluster", "update", "--remove-down-nodes-after", limit],
-        )
+        cluster.ctl(0, &["cluster", "update", "--remove-down-nodes-after", limit])
     };
     assert!(set(&cluster, "500ms")?.refused(1)?.contains("at least 1m"));
     set(&cluster, "1m")?.ok()?;
-    cluster
-        .rig()?
-        .docker(3, &["volume", "create", "notes"])?
-        .ok()?;
+    cluster.rig()?.docker(3, &["volume", "create", "notes"])?.ok()?;
     cluster.wait("the volume to be reported", 2 * SOON, |cluster| {
         let listed = cluster.ctl_ok(0, &["volume", "ls"])?;
         Ok(listed.contains("notes").then_some(()))
@@ -119,11 +103,7 @@ fn only_a_down_worker_without_volumes_is_removed_automatically() -> anyhow::Resu
     })?;
     assert!(left.contains("n3"), "{left}");
     set(&cluster, "0")?.ok()?;
-    let status = [
-        "cluster",
-        "status",
-        "--format={{.RemoveDownNodesAfterSeconds}}",
-    ];
+    let status = ["cluster", "status", "--format={{.RemoveDownNodesAfterSeconds}}"];
     assert_eq!(cluster.ctl_ok(0, &status)?.trim(), "0");
     Ok(())
 }

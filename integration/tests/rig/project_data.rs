@@ -67,26 +67,19 @@ impl Shop {
 
     /// Waits until a script in a task prints this.
     fn sees(&self, service: &str, script: &str, expected: &str) -> Result<()> {
-        self.cluster
-            .wait(&format!("{service} to see {expected:?}"), SLOW, |cluster| {
-                let seen = cluster
-                    .ctl(0, &["exec", service, "sh", "-c", script])?
-                    .ok()?;
-                ensure!(seen == expected, "{seen}");
-                Ok(Some(()))
-            })
+        self.cluster.wait(&format!("{service} to see {expected:?}"), SLOW, |cluster| {
+            let seen = cluster.ctl(0, &["exec", service, "sh", "-c", script])?.ok()?;
+            ensure!(seen == expected, "{seen}");
+            Ok(Some(()))
+        })
     }
 
     fn says(&self, line: &str, part: &str) -> Result<()> {
-        self.cluster
-            .wait(&format!("{line} to say {part}"), SLOW, |_| {
-                let output = self.ctl(line)?;
-                ensure!(
-                    output.out.contains(part) || output.err.contains(part),
-                    "{output:?}"
-                );
-                Ok(Some(()))
-            })
+        self.cluster.wait(&format!("{line} to say {part}"), SLOW, |_| {
+            let output = self.ctl(line)?;
+            ensure!(output.out.contains(part) || output.err.contains(part), "{output:?}");
+            Ok(Some(()))
+        })
     }
 }
 
@@ -124,8 +117,7 @@ fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
     shop.cluster.power_on(1)?;
     shop.says("volume ls", "its earlier data is on node n2")?;
     let volume = shop.docker(2, "volume ls -q --filter name=shop_db")?;
-    shop.ctl(&format!("volume pin {} n2", volume.trim()))?
-        .ok()?;
+    shop.ctl(&format!("volume pin {} n2", volume.trim()))?.ok()?;
     shop.sees("shop_db", ROWS, "5\n")?;
 
     // The warning's hint keeps the data.
@@ -224,14 +216,7 @@ fn a_file_is_writable_on_an_engine_without_subpaths() -> Result<()> {
     sources_travel(Engine::System, "").map(drop)
 }
 
-const PLACES: [&str; 6] = [
-    "/named/f",
-    "/anonymous/f",
-    "/var/db/f",
-    "/dir/f",
-    "/file",
-    "/host/f",
-];
+const PLACES: [&str; 6] = ["/named/f", "/anonymous/f", "/var/db/f", "/dir/f", "/file", "/host/f"];
 
 /// Starts a project under Docker Compose on the worker. Each start adds a row to every place, and
 /// with `FAIL` it then fails.
@@ -256,20 +241,14 @@ volumes: {{data: }}"
     shop.write("file", "")?;
     shop.write("db.conf", "settings\n")?;
     shop.write("password", "secret\n")?;
-    let line = format!(
-        "docker-compose-5 --project-directory {} up -d",
-        shop.dir.display()
-    );
+    let line = format!("docker-compose-5 --project-directory {} up -d", shop.dir.display());
     shop.cluster.rig()?.engine(2)?.ok(&line)?;
     Ok(Some(shop))
 }
 
 /// A script that prints each distinct number of rows in the places.
 fn count_rows() -> String {
-    format!(
-        "for f in {}; do wc -l < $f; done | sort -u",
-        PLACES.join(" ")
-    )
+    format!("for f in {}; do wc -l < $f; done | sort -u", PLACES.join(" "))
 }
 
 #[test]
@@ -279,20 +258,11 @@ fn the_first_task_waits_for_docker_compose_and_a_take_over_keeps_all_data() -> R
         return Ok(());
     };
     shop.says("volume ls", "shop_data")?;
-    has(
-        &shop.up("--no-wait")?,
-        "also runs under Docker Compose on node n2",
-    );
-    shop.says(
-        "service ps --no-trunc shop_db",
-        "waiting for container shop-db-1",
-    )?;
+    has(&shop.up("--no-wait")?, "also runs under Docker Compose on node n2");
+    shop.says("service ps --no-trunc shop_db", "waiting for container shop-db-1")?;
     has(&shop.up("--take-over --dry-run")?, "- container shop-db-1");
 
-    has(
-        &shop.up("--take-over")?,
-        "took over project shop on node n2",
-    );
+    has(&shop.up("--take-over")?, "took over project shop on node n2");
     shop.sees("shop_db", &count_rows(), "2\n")?;
     let old = "inspect --format {{.State.Status}}/{{.HostConfig.RestartPolicy.Name}} shop-db-1";
     assert_eq!(shop.docker(2, old)?, "exited/no\n");
@@ -322,26 +292,17 @@ fn a_failed_take_over_starts_the_old_project_again_with_its_data() -> Result<()>
     shop.write(".env", "RUN=false")?;
     let failed = shop.compose("up -d --pull never --take-over --wait-timeout 20")?;
     assert_ne!(failed.code, 0);
-    has(
-        &failed.err,
-        "project shop is back under Docker Compose on node n2",
-    );
+    has(&failed.err, "project shop is back under Docker Compose on node n2");
     assert!(shop.cluster.list_services(0)?.is_empty());
     let old = "inspect --format {{.State.Status}}/{{.HostConfig.RestartPolicy.Name}} shop-db-1";
     assert_eq!(shop.docker(2, old)?, "running/always\n");
     // The old container has its own rows and those of the failed tasks, in every place.
     let line = ["exec", "shop-db-1", "sh", "-c", &count_rows()];
     let rows = shop.cluster.rig()?.docker(2, &line)?.ok()?;
-    let rows = rows
-        .lines()
-        .map(str::parse)
-        .collect::<Result<Vec<u32>, _>>()?;
+    let rows = rows.lines().map(str::parse).collect::<Result<Vec<u32>, _>>()?;
     assert!(!rows.is_empty() && rows.iter().all(|n| *n >= 2), "{rows:?}");
 
     shop.write(".env", "")?;
-    has(
-        &shop.up("--take-over")?,
-        "took over project shop on node n2",
-    );
+    has(&shop.up("--take-over")?, "took over project shop on node n2");
     Ok(())
 }

@@ -67,10 +67,7 @@ impl Lab {
     fn refused(&self, line: &str, cause: &str) -> Result<String> {
         let (code, output) = self.run("", line)?;
         let is_explained = output.contains(cause) && output.contains("\nhint: ");
-        ensure!(
-            code == 1 && is_explained,
-            "{line}: exit code {code}: {output}"
-        );
+        ensure!(code == 1 && is_explained, "{line}: exit code {code}: {output}");
         Ok(output)
     }
 
@@ -94,10 +91,7 @@ impl Lab {
         for name in ["swarmd", "swarmctl"] {
             let copy = Path::new(&dir).join(name);
             std::fs::copy(Binaries::built()?.dir().join(name), &copy)?;
-            std::fs::File::options()
-                .append(true)
-                .open(copy)?
-                .write_all(b"\0")?;
+            std::fs::File::options().append(true).open(copy)?.write_all(b"\0")?;
         }
         Ok(dir)
     }
@@ -117,42 +111,27 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     };
     lab.ok("machine init --name lab deploy@198.18.0.1")?;
     let label = r#"--label "note=\$(touch /run/owned); 'a b'""#;
-    lab.ok(&format!(
-        "machine add --manager {label} root@198.18.0.2 deploy@198.18.0.3"
-    ))?;
+    lab.ok(&format!("machine add --manager {label} root@198.18.0.2 deploy@198.18.0.3"))?;
     let (second, third) = (lab.name(2)?, lab.name(3)?);
-    let labels = lab.ok(&format!(
-        "node inspect --format '{{{{.Spec.Labels.note}}}}' {third}"
-    ))?;
+    let labels = lab.ok(&format!("node inspect --format '{{{{.Spec.Labels.note}}}}' {third}"))?;
     assert_eq!(labels.trim(), "$(touch /run/owned); 'a b'");
     let rows = lab.ok("machine ls --format '{{.Role}} {{.Status}} {{.Login}}'")?;
     assert_eq!(rows.matches("manager Ready ").count(), 3);
     assert!(rows.contains("deploy@198.18.0.3"));
-    assert_eq!(
-        lab.ok(&format!("machine ssh {third} id -un"))?.trim(),
-        "deploy"
-    );
+    assert_eq!(lab.ok(&format!("machine ssh {third} id -un"))?.trim(), "deploy");
     assert_eq!(lab.run("", &format!("machine ssh {second} exit 7"))?.0, 7);
 
     lab.ok("cluster update --dispatcher-heartbeat 10s --autolock")?;
     let server = "busybox:latest httpd -f -h /etc";
-    lab.ok(&format!(
-        "{CREATE} --name web --replicas 3 -p 8080:80 {server}"
-    ))?;
+    lab.ok(&format!("{CREATE} --name web --replicas 3 -p 8080:80 {server}"))?;
     wait_for("the published port", SOON, || {
         let url = "http://198.18.0.3:8080/passwd";
-        Ok(lab
-            .rig
-            .client(&["curl", "-fsm5", "--noproxy", "*", url])
-            .ok())
+        Ok(lab.rig.client(&["curl", "-fsm5", "--noproxy", "*", url]).ok())
     })?;
     let containers = lab.each(3, "docker ps -q")?;
     let daemons = lab.each(3, "cat /var/lib/swarmd/lock")?;
     let upgrade = format!("machine upgrade --all --from '{}'", lab.other_programs()?);
-    assert!(
-        lab.ok(&format!("{upgrade} --dry-run"))?
-            .contains("would restart")
-    );
+    assert!(lab.ok(&format!("{upgrade} --dry-run"))?.contains("would restart"));
     assert_eq!(lab.each(3, "cat /var/lib/swarmd/lock")?, daemons);
     lab.ok(&upgrade)?;
     let restarted = lab.each(3, "cat /var/lib/swarmd/lock")?;
@@ -164,10 +143,7 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     let output = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
     assert!(output.contains("Context lab now connects to") && output.contains("two managers"));
     assert_eq!(lab.ok("machine ls -q")?.lines().count(), 2);
-    lab.sh(
-        1,
-        "test ! -e /var/lib/swarmd/cluster && test -z \"$(docker ps -q)\"",
-    )?;
+    lab.sh(1, "test ! -e /var/lib/swarmd/cluster && test -z \"$(docker ps -q)\"")?;
     lab.refused(&format!("machine rm {second} {third}"), "the last manager")?;
     Ok(())
 }
@@ -181,10 +157,7 @@ fn a_context_outlasts_the_loss_of_its_manager() -> Result<()> {
     lab.ok(INIT)?;
     lab.ok("machine add --manager root@198.18.0.2 deploy@198.18.0.3")?;
     let first = lab.name(1)?;
-    lab.sh(
-        1,
-        "kill -9 $(cat /run/sshd.pid) $(cat /var/lib/swarmd/lock)",
-    )?;
+    lab.sh(1, "kill -9 $(cat /run/sshd.pid) $(cat /var/lib/swarmd/lock)")?;
     let output = lab.ok("node ls")?;
     assert!(output.contains("ssh://root@198.18.0.1 is unreachable; using"));
     // The next command does not wait for the lost manager again.
@@ -208,34 +181,20 @@ fn a_machine_that_cannot_join_is_left_as_it_was() -> Result<()> {
     };
     lab.ok(INIT)?;
     let untouched = || lab.sh(2, "! ls -A /usr/bin /etc/default | grep swarmd");
-    for login in [
-        "'root@198.18.0.2;touch /run/owned'",
-        "-- -v",
-        "'$(id)@198.18.0.2'",
-    ] {
+    for login in ["'root@198.18.0.2;touch /run/owned'", "-- -v", "'$(id)@198.18.0.2'"] {
         assert_eq!(lab.run("", &format!("machine add {login}"))?.0, 2);
     }
     lab.refused(&format!("{ADD} root@198.18.0.2:23"), "cannot log in")?;
     lab.refused("machine add guest@198.18.0.2", "a password is required")?;
     lab.sh(2, "mv /usr/bin/sudo /usr/bin/sudo.off")?;
-    lab.refused(
-        "machine add deploy@198.18.0.2",
-        "cannot run commands as root",
-    )?;
+    lab.refused("machine add deploy@198.18.0.2", "cannot run commands as root")?;
     lab.refused(&format!("{ADD} --from /etc/passwd"), "not a directory or")?;
-    lab.sh(
-        2,
-        "mkdir /var/lib/swarmd && mount -t tmpfs -o size=1m none /var/lib/swarmd",
-    )?;
+    lab.sh(2, "mkdir /var/lib/swarmd && mount -t tmpfs -o size=1m none /var/lib/swarmd")?;
     lab.refused(ADD, "has 1 MiB free")?;
     lab.sh(2, "umount /var/lib/swarmd && docker swarm init")?;
     lab.refused(ADD, "in a Docker swarm")?;
     lab.sh(2, "docker swarm leave --force")?;
-    assert!(
-        lab.run("SSH_FAULT=cut", ADD)?
-            .1
-            .contains("copy is incomplete")
-    );
+    assert!(lab.run("SSH_FAULT=cut", ADD)?.1.contains("copy is incomplete"));
     assert!(lab.ok(&format!("{ADD} --dry-run"))?.contains("would join"));
     untouched()?;
     lab.ok(ADD)?;
@@ -251,56 +210,27 @@ fn a_blocked_port_or_another_cluster_is_named_and_the_fix_lets_the_machine_join(
     lab.ok(INIT)?;
     lab.ok("ingress enable")?;
     for (host, rule, cause) in [
-        (
-            1,
-            "tcp dport 2378 drop",
-            "2378/tcp is blocked from 198.18.0.2",
-        ),
-        (
-            2,
-            "tcp dport 2378 drop",
-            "2378/tcp is blocked from 198.18.0.1",
-        ),
+        (1, "tcp dport 2378 drop", "2378/tcp is blocked from 198.18.0.2"),
+        (2, "tcp dport 2378 drop", "2378/tcp is blocked from 198.18.0.1"),
         (1, "tcp dport 2377 reject", "cannot connect to the manager"),
-        (
-            1,
-            "udp dport 4790 drop",
-            "4790/udp is blocked from 198.18.0.2",
-        ),
-        (
-            2,
-            "udp dport 4790 drop",
-            "4790/udp is blocked from 198.18.0.1",
-        ),
-        (
-            2,
-            "tcp dport 2377 drop",
-            "2377/tcp is blocked from 198.18.0.1",
-        ),
+        (1, "udp dport 4790 drop", "4790/udp is blocked from 198.18.0.2"),
+        (2, "udp dport 4790 drop", "4790/udp is blocked from 198.18.0.1"),
+        (2, "tcp dport 2377 drop", "2377/tcp is blocked from 198.18.0.1"),
     ] {
         let chain = format!("chain c {{ type filter hook input priority 0; iif eth0 {rule}; }}");
         lab.sh(host, &format!("nft 'table inet wall {{ {chain}; }}'"))?;
         lab.refused(&format!("{ADD} --manager"), cause)?;
-        lab.sh(
-            host,
-            "nft delete table inet wall && ! nft list tables | grep probe",
-        )?;
+        lab.sh(host, "nft delete table inet wall && ! nft list tables | grep probe")?;
     }
 
     lab.ok("machine init --name other root@198.18.0.2")?;
-    lab.refused(
-        "machine init --name other root@198.18.0.1",
-        "already exists",
-    )?;
+    lab.refused("machine init --name other root@198.18.0.1", "already exists")?;
     let stderr = lab.refused("context use lba", "no such context")?;
     let list = advice("`swarmctl context ls` lists the contexts", &stderr)[0];
     assert!(lab.ok(&list.replace("swarmctl ", ""))?.contains("other *"));
     lab.ok("context use lab")?;
     let stderr = lab.refused(ADD, "in another cluster")?;
-    let leave = advice(
-        "run `swarmd stop` and `swarmd leave --force` on the machine",
-        &stderr,
-    );
+    let leave = advice("run `swarmd stop` and `swarmd leave --force` on the machine", &stderr);
     lab.sh(2, &leave.join(" && "))?;
     lab.ok(ADD)?;
     assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
@@ -326,12 +256,7 @@ fn a_command_whose_connection_is_lost_after_each_step_finishes_when_it_is_repeat
     assert!(repeat(ADD)? >= 9);
     assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
     let (name, before) = (lab.name(2)?, lab.sh(2, "cat /var/lib/swarmd/lock")?);
-    assert!(
-        repeat(&format!(
-            "machine upgrade --from '{}' {name}",
-            lab.other_programs()?
-        ))? >= 3
-    );
+    assert!(repeat(&format!("machine upgrade --from '{}' {name}", lab.other_programs()?))? >= 3);
     assert_ne!(lab.sh(2, "cat /var/lib/swarmd/lock")?, before);
     assert!(repeat(&format!("machine rm {name}"))? >= 1);
     assert_eq!(lab.ok("node ls -q")?.lines().count(), 1);
@@ -347,15 +272,10 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
     lab.ok(INIT)?;
     lab.ok(ADD)?;
     let mount = "--constraint node.role==worker --mount source=data,target=/data";
-    lab.ok(&format!(
-        "{CREATE} --name db {mount} busybox:latest sleep 900"
-    ))?;
+    lab.ok(&format!("{CREATE} --name db {mount} busybox:latest sleep 900"))?;
     let name = lab.name(2)?;
     let remove = format!("machine rm {name}");
-    lab.refused(
-        &format!("{remove} --force"),
-        "the only copy of volumes: data",
-    )?;
+    lab.refused(&format!("{remove} --force"), "the only copy of volumes: data")?;
     assert!(!lab.ok("node ls")?.contains("Drain"));
 
     // Simulate a colleague who can access the cluster but has no recorded SSH logins.
@@ -364,10 +284,7 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
     lab.ok("context use lab")?;
     let remove = format!("{remove} --abandon-volumes");
     let stderr = lab.refused(&remove, "login of node")?;
-    let add = advice(
-        "`swarmctl machine add USER@HOST` records the login",
-        &stderr,
-    )[0];
+    let add = advice("`swarmctl machine add USER@HOST` records the login", &stderr)[0];
     let add = add.replace("USER@HOST", "root@198.18.0.2");
     lab.ok(&add.replace("swarmctl ", ""))?;
     lab.ok(&remove)?;
@@ -389,20 +306,12 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
     };
     let (old, new) = (released.dir().display(), Binaries::built()?);
     let init = format!("{INIT} --from {old}");
-    lab.refused(
-        &init,
-        "hint: install 0.3.0 or later, or add --encrypt-traffic=false",
-    )?;
+    lab.refused(&init, "hint: install 0.3.0 or later, or add --encrypt-traffic=false")?;
     lab.ok(&format!("{init} --encrypt-traffic=false"))?;
     let (programs, out) = (new.dir().display().to_string(), lab.path("packages"));
     let built = lab.rig.client(&[PACKAGER, &programs, &out])?;
     lab.sh(1, &format!("cd {out} && sha256sum --check SHA256SUMS"))?;
-    let file = |part: &str| {
-        built
-            .lines()
-            .find(|file| file.contains(part))
-            .context("no file")
-    };
+    let file = |part: &str| built.lines().find(|file| file.contains(part)).context("no file");
 
     lab.sh(1, &format!("tar -C {out} -xf {}", file(".tar.gz")?))?;
     let unpacked = file(".tar.gz")?.trim_end_matches(".tar.gz");
@@ -417,22 +326,13 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
     let upgrade = format!("machine upgrade --all --from '{too_new}'");
     lab.refused(&upgrade, "need a newer glibc")?;
 
-    lab.ok(&format!(
-        "machine upgrade --all --from {}",
-        file("/swarmd_")?
-    ))?;
+    lab.ok(&format!("machine upgrade --all --from {}", file("/swarmd_")?))?;
     let version = lab.ok("machine ls --format '{{.Version}}'")?;
     assert_eq!(version.trim(), env!("CARGO_PKG_VERSION"));
     lab.refused("machine upgrade --all", "belong to a package")?;
     lab.sh(1, "dpkg --purge swarmd && test -e /var/lib/swarmd/cluster")?;
-    lab.sh(
-        1,
-        &format!("rpm -i --nodeps {out}/swarmd-[0-9]*.rpm && swarmd status"),
-    )?;
-    lab.sh(
-        1,
-        "rpm -e swarmd && test ! -e /usr/bin/swarmd -a -e /var/lib/swarmd/cluster",
-    )?;
+    lab.sh(1, &format!("rpm -i --nodeps {out}/swarmd-[0-9]*.rpm && swarmd status"))?;
+    lab.sh(1, "rpm -e swarmd && test ! -e /usr/bin/swarmd -a -e /var/lib/swarmd/cluster")?;
     Ok(())
 }
 
@@ -456,16 +356,10 @@ fn a_computer_with_only_the_client_installs_machines_from_its_release() -> Resul
     lab.swarmctl = lab.path("laptop/usr/local/bin/swarmctl");
 
     let output = lab.ok(INIT)?;
-    assert!(
-        output.contains(&format!("downloading {URL}/swarmd-")),
-        "{output}"
-    );
+    assert!(output.contains(&format!("downloading {URL}/swarmd-")), "{output}");
     assert!(!lab.ok(INIT)?.contains("downloading"));
     lab.refused(&format!("{ADD} --from {URL}/absent"), "404")?;
-    lab.sh(
-        2,
-        &format!("PATH=/usr/local/bin:/usr/sbin:/usr/bin; {install}"),
-    )?;
+    lab.sh(2, &format!("PATH=/usr/local/bin:/usr/sbin:/usr/bin; {install}"))?;
     let output = lab.ok(&format!("{ADD} --from {dir}/release"))?;
     assert!(!output.contains("copy the programs"), "{output}");
     for version in lab.each(2, "/usr/local/bin/restic version")? {
@@ -506,17 +400,11 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     let add = format!("{environment} swarmctl {ADD} --from '{from}' 2>&1");
     let output = lab.sh(1, &add)?;
     let mut warnings = output.lines().filter(|line| line.contains("warning"));
-    assert!(
-        warnings.all(|line| line.contains("has no systemd")),
-        "{output}"
-    );
+    assert!(warnings.all(|line| line.contains("has no systemd")), "{output}");
     lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
     lab.sh(2, "test -x /usr/bin/drbdadm")?;
 
-    lab.sh(
-        1,
-        "swarmd stop && SWARMD_LABELS=a=b swarmd run -d --max-absence 9",
-    )?;
+    lab.sh(1, "swarmd stop && SWARMD_LABELS=a=b swarmd run -d --max-absence 9")?;
     let upgrade = format!("machine upgrade {}", lab.name(1)?);
     lab.refused(&upgrade, "started with --max-absence, SWARMD_LABELS, which")?;
     Ok(())
@@ -537,14 +425,11 @@ fn cloud_init_is_awaited_and_a_cloud_image_names_its_user() -> Result<()> {
     let Some(lab) = Lab::up(1)? else {
         return Ok(());
     };
-    let (preview, waiting) = (
-        format!("{INIT} --dry-run"),
-        "waiting up to five minutes for cloud-init",
-    );
+    let (preview, waiting) =
+        (format!("{INIT} --dry-run"), "waiting up to five minutes for cloud-init");
     lab.sh(1, CLOUD_INIT)?;
     assert!(lab.ok(&preview)?.contains(waiting));
     assert!(!lab.ok(&preview)?.contains(waiting));
     lab.sh(1, FORBID_ROOT)?;
-    lab.refused(&preview, "cannot log in: Please log in as debian.")
-        .map(drop)
+    lab.refused(&preview, "cannot log in: Please log in as debian.").map(drop)
 }

@@ -27,13 +27,8 @@ networks:
 "#;
 
 /// The addresses of the two hosts.
-const ADDRESSES: [&str; 5] = [
-    "198.18.0.1",
-    "198.18.0.101",
-    "[2001:2::1]",
-    "198.18.0.2",
-    "[2001:2::2]",
-];
+const ADDRESSES: [&str; 5] =
+    ["198.18.0.1", "198.18.0.101", "[2001:2::1]", "198.18.0.2", "[2001:2::2]"];
 
 /// Waits until a port answers the client at exactly these of [`ADDRESSES`], and is refused at the
 /// others.
@@ -91,13 +86,8 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
     }
     // A floating address needs no change in the cluster.
     add(&cluster, "198.18.0.77/24")?;
-    cluster
-        .rig()?
-        .client(&["curl", "-sSm", "10", "http://198.18.0.77:8006/"])?;
-    assert_has(
-        ctl(&cluster, 0, "service ls")?.ok()?,
-        "198.18.0.101:8001->80/tcp",
-    );
+    cluster.rig()?.client(&["curl", "-sSm", "10", "http://198.18.0.77:8006/"])?;
+    assert_has(ctl(&cluster, 0, "service ls")?.ok()?, "198.18.0.101:8001->80/tcp");
     Ok(())
 }
 
@@ -131,12 +121,7 @@ fn a_node_whose_engine_drops_the_mesh_gets_no_connections_until_it_accepts_them(
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
-    create(
-        &cluster,
-        "web",
-        &["--replicas=2", "--publish=8080:80"],
-        SERVER,
-    )?;
+    create(&cluster, "web", &["--replicas=2", "--publish=8080:80"], SERVER)?;
     all_are_answered_by(&cluster, 2)?;
 
     imitate_nftables_backend(&cluster, "")?;
@@ -146,10 +131,7 @@ fn a_node_whose_engine_drops_the_mesh_gets_no_connections_until_it_accepts_them(
     ctl(&cluster, 0, "service scale -q web=4")?.ok()?;
     assert_eq!(cluster.rig()?.containers(1, "web")?.len(), 3);
 
-    let accept = format!(
-        "meta mark and {} == {} accept;",
-        0xffff_0000_u32, 0x5377_0000
-    );
+    let accept = format!("meta mark and {} == {} accept;", 0xffff_0000_u32, 0x5377_0000);
     imitate_nftables_backend(&cluster, &accept)?;
     all_are_answered_by(&cluster, 4)
 }

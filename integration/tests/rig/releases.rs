@@ -41,9 +41,7 @@ fn compose(cluster: &Cluster, version: &str, line: &str) -> Result<(Option<i32>,
     let engine = format!("unix://{}", cluster.rig()?.engine(1)?.0.display());
     let mut command = cluster.ctl_command(0, &words);
     command.current_dir(cluster.dir().join("shop"));
-    command
-        .env("DOCKER_HOST", engine)
-        .env("DOCKER_BUILDKIT", "0");
+    command.env("DOCKER_HOST", engine).env("DOCKER_BUILDKIT", "0");
     command.env("DOCKER_CONFIG", cluster.dir().join("docker"));
     let done = command.env("VERSION", version).output()?;
     let messages = String::from_utf8_lossy(&done.stderr).into_owned();
@@ -53,11 +51,7 @@ fn compose(cluster: &Cluster, version: &str, line: &str) -> Result<(Option<i32>,
 /// Requests a page until `is_over` is set. Returns the pages, and an empty one for each failure.
 fn visit(cluster: &Cluster, is_over: &AtomicBool) -> Vec<String> {
     let url = format!("http://{}:8080", cluster.node(0).address);
-    let get = || {
-        cluster
-            .rig()?
-            .client(&["wget", "-T", "20", "-t", "1", "-qO-", &url])
-    };
+    let get = || cluster.rig()?.client(&["wget", "-T", "20", "-t", "1", "-qO-", &url]);
     let mut pages = Vec::new();
     while !is_over.load(Ordering::Relaxed) && pages.len() < 50_000 {
         pages.push(get().unwrap_or_default().trim().to_owned());
@@ -78,10 +72,7 @@ fn break_and_return(cluster: &Cluster) -> Result<()> {
     };
     run("two", "up -d --build", 0)?;
     let messages = run("bad", "up -d --build", 1)?;
-    anyhow::ensure!(
-        messages.contains("3 failed, and was rolled back"),
-        "{messages}"
-    );
+    anyhow::ensure!(messages.contains("3 failed, and was rolled back"), "{messages}");
     expect("/www/index.html", "two\n")?;
     expect("/log/migrations", "one\ntwo\nbad\n")?;
 
@@ -116,9 +107,7 @@ fn a_broken_release_loses_no_request_and_is_not_shipped_again() -> Result<()> {
     });
     result?;
     let pages = pages.unwrap_or_default();
-    let lost = pages
-        .iter()
-        .filter(|page| !["one", "two"].contains(&page.as_str()));
+    let lost = pages.iter().filter(|page| !["one", "two"].contains(&page.as_str()));
     assert_eq!(lost.count(), 0, "of {}", pages.len());
     assert!(pages.iter().any(|page| page == "two"));
     Ok(())

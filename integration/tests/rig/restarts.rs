@@ -55,10 +55,7 @@ fn daemon_restarts_keep_containers_and_their_dns() -> Result<()> {
     for life in 1..=3 {
         cluster.stop(WORKER)?;
         let log = cluster.node(WORKER).logged();
-        ensure!(
-            log.matches("started the keep-alive").count() == life,
-            "{log}"
-        );
+        ensure!(log.matches("started the keep-alive").count() == life, "{log}");
         wait_for_status(&cluster, "Disconnected")?;
         ensure!(addresses(&cluster, WORKER)? == 2, "in life {life}");
         cluster.resume(WORKER)?;
@@ -109,16 +106,10 @@ fn the_mesh_corrects_its_reverse_path_filter_and_follows_the_mtu_of_its_link() -
     let address = cluster.rig()?.address(1);
     let link = sh(&format!("ip -o addr show to {address} | cut -d' ' -f2"))?;
     for (link_mtu, mesh_mtu) in [(1400, 1350), (1500, 1450)] {
-        sh(&format!(
-            "echo 1 >{filter}; ip link set {} mtu {link_mtu}",
-            link.trim()
-        ))?;
+        sh(&format!("echo 1 >{filter}; ip link set {} mtu {link_mtu}", link.trim()))?;
         cluster.wait("the settings to be corrected", 2 * SOON, |_| {
             let now = sh(&format!("cat {filter}; ip -o link show vxmesh"))?;
-            ensure!(
-                now.starts_with("2\n") && now.contains(&format!("mtu {mesh_mtu} ")),
-                "{now}"
-            );
+            ensure!(now.starts_with("2\n") && now.contains(&format!("mtu {mesh_mtu} ")), "{now}");
             Ok(Some(()))
         })?;
     }
@@ -128,10 +119,8 @@ fn the_mesh_corrects_its_reverse_path_filter_and_follows_the_mtu_of_its_link() -
 /// Returns the command that systemd runs for the network driver's socket during boot.
 fn placeholder_command() -> Result<&'static str> {
     let unit = include_str!("../../../packaging/swarmd-driver@.service");
-    let command = |line: &'static str| {
-        line.strip_prefix("ExecStart=/bin/sh -c '")?
-            .strip_suffix('\'')
-    };
+    let command =
+        |line: &'static str| line.strip_prefix("ExecStart=/bin/sh -c '")?.strip_suffix('\'');
     unit.lines().find_map(command).context("find ExecStart")
 }
 
@@ -150,30 +139,12 @@ fn an_engine_that_starts_before_the_daemon_does_not_wait_for_the_driver() -> Res
     let listen = "socket=/run/docker/plugins/swarmd.sock; rm $socket; \
         systemd-socket-activate --accept --inetd -l $socket sh -c \"$0\" >/dev/null 2>&1 & \
         until [ -S $socket ]; do sleep 0.1; done";
-    rig.on(
-        1,
-        &[
-            "timeout",
-            "--foreground",
-            "60",
-            "sh",
-            "-c",
-            listen,
-            placeholder_command()?,
-        ],
-    )?;
+    rig.on(1, &["timeout", "--foreground", "60", "sh", "-c", listen, placeholder_command()?])?;
     rig.start_engine(1)?;
     // An engine that had timed out would report that the plugin was not found.
-    let error = rig
-        .docker(1, &["inspect", "-f", "{{.State.Error}}", "app"])?
-        .ok()?;
-    ensure!(
-        error.contains("start it again when the cluster answers"),
-        "{error}"
-    );
+    let error = rig.docker(1, &["inspect", "-f", "{{.State.Error}}", "app"])?.ok()?;
+    ensure!(error.contains("start it again when the cluster answers"), "{error}");
 
     cluster.resume(0)?;
-    cluster
-        .docker(0)
-        .eventually("docker inspect -f '{{.State.Status}}' app", "running")
+    cluster.docker(0).eventually("docker inspect -f '{{.State.Status}}' app", "running")
 }

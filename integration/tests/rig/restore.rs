@@ -50,10 +50,8 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     let db = writer(&cluster, 0, "db", anonymous)?;
     let file = cluster.dir().join("backup").display().to_string();
     cluster.ctl_ok(0, &["cluster", "backup", &file])?;
-    let later = [
-        writer(&cluster, 0, "later0", anonymous)?,
-        writer(&cluster, 1, "later1", anonymous)?,
-    ];
+    let later =
+        [writer(&cluster, 0, "later0", anonymous)?, writer(&cluster, 1, "later1", anonymous)?];
     writer(&cluster, 1, "named", named)?;
     let (id, dir) = (cluster.row(0, 0)?.id, cluster.node(0).state_dir.clone());
     let is_unharmed = |cluster: &Cluster| {
@@ -66,10 +64,7 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
         }
         wait_docker(cluster, 0, "ps --format={{.Names}}", &db)?;
         wait_docker(cluster, 1, "ps -a --format={{.Names}}", &later[1])?;
-        assert_eq!(
-            docker(cluster, 1, "volume ls -q --filter=name=data")?,
-            "data"
-        );
+        assert_eq!(docker(cluster, 1, "volume ls -q --filter=name=data")?, "data");
         assert_eq!(written(cluster, 0, &db)?, "db");
         let tasks = cluster.wait_running(0, "db", 1, SOON)?;
         ensure!(db.ends_with(&tasks[0].id) && cluster.row(0, 0)?.id == id);
@@ -89,18 +84,12 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     cluster.kill(0)?;
     fs::remove_dir_all(&dir)?;
     let labels = "--label=com.docker.swarm.service.name=db --label=com.docker.swarm.node.id=";
-    let stray = format!(
-        "run -d --name=stray --network=none {labels}{:0>25} {IMAGE} sleep 900",
-        1
-    );
+    let stray = format!("run -d --name=stray --network=none {labels}{:0>25} {IMAGE} sleep 900", 1);
     docker(&cluster, 0, &stray)?;
     cluster.start(0, &["restore", &file])?;
     ensure!(cluster.ended(0, SOON)?.code() == Some(1));
     let output = cluster.node(0).log_tail(2);
-    ensure!(
-        output.contains("twice: stray\nhint: stop these"),
-        "{output}"
-    );
+    ensure!(output.contains("twice: stray\nhint: stop these"), "{output}");
     docker(&cluster, 0, "stop -t0 stray")?;
     restore(&mut cluster, &file)?;
     is_unharmed(&cluster)?;
@@ -109,10 +98,5 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     let volume = docker(&cluster, 0, "ps --no-trunc --format={{.Mounts}}")?;
     ensure!(volume.len() == 64, "{volume}");
     cluster.ctl_ok(0, &["service", "rm", "db"])?;
-    wait_docker(
-        &cluster,
-        0,
-        &format!("volume ls -q --filter=name={volume}"),
-        "",
-    )
+    wait_docker(&cluster, 0, &format!("volume ls -q --filter=name={volume}"), "")
 }

@@ -45,10 +45,7 @@ fn the_old_task_runs_until_the_new_image_is_on_the_node() -> Result<()> {
     let line = format!("service create -q --name=web --update-monitor=1s {flags} {APP}:1");
     run(&cluster, &line)?.ok()?;
     let address = "{{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}";
-    let before = (
-        cluster.rig()?.containers(1, "web")?,
-        inspect(&cluster, "web", address)?,
-    );
+    let before = (cluster.rig()?.containers(1, "web")?, inspect(&cluster, "web", address)?);
 
     let typo = format!("service update -q --image={APP}:typo web");
     let refusal = run(&cluster, &typo)?.refused(1)?;
@@ -58,10 +55,7 @@ fn the_old_task_runs_until_the_new_image_is_on_the_node() -> Result<()> {
     let failure = run(&cluster, &format!("{typo} --no-resolve-image"))?.refused(1)?;
     // The classic and containerd image stores word the error differently.
     let causes = ["manifest unknown", "app:typo: not found"];
-    ensure!(
-        causes.iter().any(|reason| failure.contains(reason)),
-        "{failure}"
-    );
+    ensure!(causes.iter().any(|reason| failure.contains(reason)), "{failure}");
     ensure!(cluster.rig()?.containers(1, "web")? == before.0);
 
     on_host(&cluster, "touch /run/hold")?;
@@ -98,11 +92,7 @@ fn a_health_check_reaches_its_task_by_the_name_of_the_service() -> Result<()> {
     let task = cluster.rig()?.containers(1, "web")?;
     // The task stays healthy once the name resolves to the virtual IP.
     cluster.wait("five passed checks", SOON, |cluster| {
-        let codes = inspect(
-            cluster,
-            "web",
-            "{{range .State.Health.Log}}{{.ExitCode}}{{end}}",
-        )?;
+        let codes = inspect(cluster, "web", "{{range .State.Health.Log}}{{.ExitCode}}{{end}}")?;
         Ok((codes.trim() == "00000").then_some(()))
     })?;
     ensure!(cluster.rig()?.containers(1, "web")? == task);
@@ -132,10 +122,7 @@ fn a_full_disk_is_reported_and_costs_only_unused_images_that_were_pulled_for_tas
         run(&cluster, &line)?.ok()?;
     }
     let driver = inspect(&cluster, "used", "{{.HostConfig.LogConfig.Type}}")?;
-    ensure!(
-        driver.trim() == "local",
-        "the engine keeps its log driver: {driver}"
-    );
+    ensure!(driver.trim() == "local", "the engine keeps its log driver: {driver}");
     let id = |name| inspect(&cluster, name, "{{.Image}}").map(|id| id.trim().to_owned());
     let (gone, kept) = (id("gone")?, [id("own")?, id("tagged")?, id("used")?]);
     engine.ok(&format!("docker tag {} mine:1", kept[1]))?;
@@ -144,10 +131,7 @@ fn a_full_disk_is_reported_and_costs_only_unused_images_that_were_pulled_for_tas
     cluster.resume(0)?;
 
     let all_but_5_mb = "$(($(df -k --output=avail /run/small | tail -1) - 5000))K";
-    on_host(
-        &cluster,
-        &format!("fallocate -l {all_but_5_mb} /run/small/filler"),
-    )?;
+    on_host(&cluster, &format!("fallocate -l {all_but_5_mb} /run/small/filler"))?;
     let warns = |expected: bool| {
         cluster.wait("the report of the disk", SOON, |cluster| {
             let stderr = run(cluster, "node ls")?.err;

@@ -76,40 +76,24 @@ fn on_hosts(
 /// Checks that a container created with these flags is placed on `node`.
 fn check_node(view: &Docker, flags: &str, node: &str) -> Result<()> {
     let created = format!("$({CREATE} {flags} busybox true)");
-    view.prints(
-        &format!("docker inspect -f '{{{{.Node.Name}}}}' {created}"),
-        node,
-    )
+    view.prints(&format!("docker inspect -f '{{{{.Node.Name}}}}' {created}"), node)
 }
 
 fn check_placement(view: &Docker) -> Result<()> {
-    view.ok(&format!(
-        "for i in 1 2 3; do {CREATE} -p 8080:80 busybox true; done"
-    ))?;
+    view.ok(&format!("for i in 1 2 3; do {CREATE} -p 8080:80 busybox true; done"))?;
     view.prints(&format!("{NODES} -a | sort"), "n1 n2 n3")?;
     view.refuses(
         &format!("{CREATE} -p 8080:80 busybox true"),
         "on 3 nodes); the container needs port 8080/tcp",
     )?;
-    view.refuses(
-        &format!("{CREATE} -m 9999g busybox true"),
-        "insufficient resources",
-    )?;
+    view.refuses(&format!("{CREATE} -m 9999g busybox true"), "insufficient resources")?;
     view.refuses(
         &format!("{CREATE} -e constraint:size=s busybox true"),
         "needs constraint:size=s",
     )?;
     check_node(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
-    check_node(
-        view,
-        "-l swarm.strategy=binpack -e constraint:size==~none",
-        "n3",
-    )?;
-    check_node(
-        view,
-        "-e 'constraint:node==/^n[23]$/' -e 'affinity:tier!=d*'",
-        "n2",
-    )?;
+    check_node(view, "-l swarm.strategy=binpack -e constraint:size==~none", "n3")?;
+    check_node(view, "-e 'constraint:node==/^n[23]$/' -e 'affinity:tier!=d*'", "n2")?;
     check_node(view, "--volumes-from big", "n3")?;
     view.refuses(&format!("{CREATE} --name big busybox true"), "on node n3")?;
     view.prints("docker ps -aq | wc -l; docker node ps -q n3", "7")?;
@@ -120,9 +104,7 @@ fn check_placement(view: &Docker) -> Result<()> {
 fn check_lifecycle(cluster: &Cluster, view: &Docker) -> Result<()> {
     let events = view.spawn("docker events --since 1 -f container=job")?;
     let run = "docker run --rm -i --name job -e constraint:node==n3 busybox";
-    let done = view.sh(&format!(
-        "echo in | {run} sh -c 'cat; env | grep constr; exit 3'"
-    ))?;
+    let done = view.sh(&format!("echo in | {run} sh -c 'cat; env | grep constr; exit 3'"))?;
     ensure!((done.code, &*done.out) == (3, "in\n"), "{done:?}");
     view.prints(&format!("{run} echo again"), "again")?;
     events.wait_for("exitCode=3")?;
@@ -130,10 +112,7 @@ fn check_lifecycle(cluster: &Cluster, view: &Docker) -> Result<()> {
     let port = format!("{}:8080", cluster.rig()?.address(3));
     view.prints("docker port web 80 | head -1", &port)?;
     view.ok("docker stop -t 0 web; docker rename web site")?;
-    view.prints(
-        "docker ps -a --format '{{.Names}} {{.State}}'",
-        "site exited",
-    )?;
+    view.prints("docker ps -a --format '{{.Names}} {{.State}}'", "site exited")?;
     view.prints("docker start site; docker exec site echo up", "site up")?;
     // Removing the container directly on its engine also frees its name and port.
     cluster.rig()?.engine(3)?.ok("docker rm -f site")?;
@@ -172,9 +151,7 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
     // Affinities see a locally built image immediately, and it is copied to nodes that need it.
     for version in ["one", "two"] {
         let file = format!("FROM busybox\\nCMD echo {version}");
-        view.ok(&format!(
-            "printf '{file}' | DOCKER_BUILDKIT=0 docker build -qt own -"
-        ))?;
+        view.ok(&format!("printf '{file}' | DOCKER_BUILDKIT=0 docker build -qt own -"))?;
         if version == "one" {
             check_node(view, "-e affinity:image=own", "n2")?;
             check_node(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
@@ -185,29 +162,16 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
 }
 
 fn volumes(cluster: &Cluster, view: &Docker) -> Result<()> {
-    view.prints(
-        "docker volume create --label a=b data; docker volume ls -q",
-        "data data",
-    )?;
+    view.prints("docker volume create --label a=b data; docker volume ls -q", "data data")?;
     let run = "docker run --rm --network none -v data:/d";
-    view.ok(&format!(
-        "{run} -e constraint:node==n3 busybox touch /d/kept"
-    ))?;
+    view.ok(&format!("{run} -e constraint:node==n3 busybox touch /d/kept"))?;
     view.prints(&format!("{run} busybox ls /d"), "kept")?;
-    view.refuses(
-        &format!("{run} -e constraint:node==n1 busybox true"),
-        "volume data (on n3)",
-    )?;
+    view.refuses(&format!("{run} -e constraint:node==n1 busybox true"), "volume data (on n3)")?;
     let rig = cluster.rig()?;
-    rig.engine(3)?
-        .prints("docker volume ls -qf label=a=b", "data")?;
-    rig.engine(2)?
-        .prints("docker volume ls -q; docker volume create data", "data")?;
+    rig.engine(3)?.prints("docker volume ls -qf label=a=b", "data")?;
+    rig.engine(2)?.prints("docker volume ls -q; docker volume create data", "data")?;
     view.refuses("docker volume rm data", "2 nodes have a volume data")?;
-    view.prints(
-        "docker volume rm $(docker volume ls -q) | sort",
-        "n2/data n3/data",
-    )
+    view.prints("docker volume rm $(docker volume ls -q) | sort", "n2/data n3/data")
 }
 
 fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
@@ -228,14 +192,9 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
         format!("echo 'tty; exit 3' | script -qec \"docker exec -it {db} sh\" /dev/null");
     let done = view.sh(&terminal)?;
     ensure!(done.code == 3 && done.out.contains("/dev/pts/"), "{done:?}");
-    view.ok(&format!(
-        "docker cp {dir}/shop.yml {db}:/; docker cp {db}:/shop.yml {dir}/back"
-    ))?;
+    view.ok(&format!("docker cp {dir}/shop.yml {db}:/; docker cp {db}:/shop.yml {dir}/back"))?;
     view.ok(&format!("cmp {dir}/shop.yml {dir}/back"))?;
-    view.prints(
-        &format!("docker stats --no-stream --format '{{{{.PIDs}}}}' {db}"),
-        "1",
-    )?;
+    view.prints(&format!("docker stats --no-stream --format '{{{{.PIDs}}}}' {db}"), "1")?;
 
     // The new db needs the old one's node for its volume, and the port that the old one still
     // holds.
@@ -243,10 +202,7 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
     ensure!(done.code == 7, "{done:?}");
     view.prints(&format!("docker logs {probe} | tail -2"), "one two")?;
     view.ok(&format!("{two} down -v"))?;
-    view.prints(
-        "docker ps -aq; docker volume ls -q; docker network ls -qf name=shop",
-        "",
-    )
+    view.prints("docker ps -aq; docker volume ls -q; docker network ls -qf name=shop", "")
 }
 
 fn check_node_outage(cluster: &mut Cluster, view: &Docker) -> Result<()> {
@@ -254,15 +210,9 @@ fn check_node_outage(cluster: &mut Cluster, view: &Docker) -> Result<()> {
     view.eventually("docker node update --label-rm size n3", "n3")?;
     cluster.ctl_ok(0, &["node", "drain", "n3"])?;
     cluster.kill(2)?;
-    view.eventually(
-        "docker ps -a --format '{{.Names}} {{.Status}}'",
-        "stays Node down",
-    )?;
+    view.eventually("docker ps -a --format '{{.Names}} {{.Status}}'", "stays Node down")?;
     view.refuses("docker rm -f stays", "node n3 is down")?;
-    view.refuses(
-        &format!("{CREATE} -v data:/d busybox true"),
-        "volume data may be on a node",
-    )?;
+    view.refuses(&format!("{CREATE} -v data:/d busybox true"), "volume data may be on a node")?;
     cluster.start(2, &["run"])?;
     view.eventually("docker exec stays echo here", "here")
 }

@@ -39,25 +39,13 @@ const PROFILE: &str = r#"{
 
 /// Each entry is a service, a script and the expected output.
 const CHECKS: [(&str, &str, &str); 9] = [
-    (
-        "root",
-        "mount -t tmpfs none /tmp && echo mounted",
-        "mounted",
-    ),
+    ("root", "mount -t tmpfs none /tmp && echo mounted", "mounted"),
     ("root", "ps | grep -q '[d]ockerd' && echo shared", "shared"),
     ("tuned", "true <> /dev/fuse && echo opened", "opened"),
     ("tuned", "head -c 3 /dev/renamed | wc -c", "3"),
-    (
-        "tuned",
-        "mkdir /new 2> /dev/null || echo filtered",
-        "filtered",
-    ),
+    ("tuned", "mkdir /new 2> /dev/null || echo filtered", "filtered"),
     ("tuned", "grep -c 'NoNewPrivs:.1' /proc/self/status", "1"),
-    (
-        "tuned",
-        "grep -q ' /proc/sys ' /proc/mounts || echo whole",
-        "whole",
-    ),
+    ("tuned", "grep -q ' /proc/sys ' /proc/mounts || echo whole", "whole"),
     ("tuned", "grep -c 'shm .*size=102400k' /proc/mounts", "1"),
     ("tuned", "cat /proc/sys/kernel/domainname", "example.test"),
 ];
@@ -84,14 +72,10 @@ fn sh(cluster: &Cluster, task: &str, script: &str) -> anyhow::Result<String> {
 }
 
 fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> anyhow::Result<()> {
-    cluster.wait(
-        &format!("{task} to wait with {text:?}"),
-        TIMEOUT,
-        |cluster| {
-            let output = cluster.ctl(0, &["task", "explain", task])?.out;
-            Ok(output.contains(text).then_some(()))
-        },
-    )
+    cluster.wait(&format!("{task} to wait with {text:?}"), TIMEOUT, |cluster| {
+        let output = cluster.ctl(0, &["task", "explain", task])?.out;
+        Ok(output.contains(text).then_some(()))
+    })
 }
 
 #[test]
@@ -106,10 +90,7 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     std::fs::create_dir(&dir)?;
     std::fs::write(dir.join("compose.yaml"), PROJECT)?;
     std::fs::write(dir.join("profile.json"), PROFILE)?;
-    let up = format!(
-        "compose --project-directory {} up -d --wait-timeout 120",
-        dir.display()
-    );
+    let up = format!("compose --project-directory {} up -d --wait-timeout 120", dir.display());
     let up: Vec<_> = up.split(' ').collect();
     cluster.ctl_ok(0, &up)?;
     for (name, script, expected) in CHECKS {
@@ -118,18 +99,13 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     let engine = cluster.rig()?.engine(2)?;
     let inspect = |name: &str, format: &str| {
         let format = format!("{{{{with .HostConfig}}}}{format}{{{{end}}}}");
-        engine.ok(&format!(
-            "docker inspect -f '{format}' $(docker ps -qf name={name})"
-        ))
+        engine.ok(&format!("docker inspect -f '{format}' $(docker ps -qf name={name})"))
     };
     assert_eq!(
         inspect("app_root", "{{.IpcMode}} {{.UTSMode}} {{.CgroupnsMode}}")?,
         "host host host"
     );
-    assert_eq!(
-        inspect("app_tuned", "{{.Runtime}} {{.CpuShares}} {{.CpusetCpus}}")?,
-        "other 90 0"
-    );
+    assert_eq!(inspect("app_tuned", "{{.Runtime}} {{.CpuShares}} {{.CpusetCpus}}")?, "other 90 0");
 
     // Without `--allow`, running tasks continue and new ones stay pending.
     let before = cluster.wait_running(0, "app_root", 1, TIMEOUT)?;
@@ -137,16 +113,9 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     cluster.node_mut(worker).flags.clear();
     cluster.resume(worker)?;
     cluster.ctl_ok(0, &["service", "scale", "-d", "app_root=2"])?;
-    wait_explained(
-        &cluster,
-        "app_root.2",
-        "not permitted by --allow on 2 nodes",
-    )?;
+    wait_explained(&cluster, "app_root.2", "not permitted by --allow on 2 nodes")?;
     cluster.ctl_ok(0, &up)?;
-    assert_eq!(
-        cluster.wait_running(0, "app_root", 1, TIMEOUT)?[0].id,
-        before[0].id
-    );
+    assert_eq!(cluster.wait_running(0, "app_root", 1, TIMEOUT)?[0].id, before[0].id);
     Ok(())
 }
 
@@ -161,12 +130,8 @@ fn each_task_sees_only_its_own_gpu_of_a_cdi_file() -> anyhow::Result<()> {
         let nodes: Vec<_> = indexes.iter().map(node).collect();
         json!({"name": name, "containerEdits": {"deviceNodes": nodes}})
     };
-    let devices = [
-        device("0", &[0]),
-        device("1", &[1]),
-        device("GPU-1f", &[1]),
-        device("all", &[0, 1]),
-    ];
+    let devices =
+        [device("0", &[0]), device("1", &[1]), device("GPU-1f", &[1]), device("all", &[0, 1])];
     let spec = json!({"cdiVersion": "0.6.0", "kind": "example.com/gpu", "devices": devices});
     let write = format!("mkdir -p /run/cdi && echo '{spec}' > /run/cdi/gpu.json");
     cluster.rig()?.on(2, &["sh", "-c", &write])?;
@@ -174,50 +139,22 @@ fn each_task_sees_only_its_own_gpu_of_a_cdi_file() -> anyhow::Result<()> {
     let worker = cluster.join(0, Role::Worker, &["--allow=devices"])?;
     let gpus = |cluster: &Cluster, task: &str| sh(cluster, task, "echo /dev/gpu*");
 
-    service(
-        &cluster,
-        0,
-        "train",
-        &["--gpus=1", "--replicas=2"],
-        &["sleep", "900"],
-    )?;
+    service(&cluster, 0, "train", &["--gpus=1", "--replicas=2"], &["sleep", "900"])?;
     let mut seen = [gpus(&cluster, "train.1")?, gpus(&cluster, "train.2")?];
     seen.sort();
     assert_eq!(seen, ["/dev/gpu0", "/dev/gpu1"]);
-    service(
-        &cluster,
-        0,
-        "shared",
-        &["--device=example.com/gpu=1"],
-        &["sleep", "900"],
-    )?;
+    service(&cluster, 0, "shared", &["--device=example.com/gpu=1"], &["sleep", "900"])?;
     assert_eq!(gpus(&cluster, "shared.1")?, "/dev/gpu1");
 
     cluster.stop(worker)?;
     cluster.resume(worker)?;
-    service(
-        &cluster,
-        0,
-        "whole",
-        &["--gpus=all", "-d"],
-        &["sleep", "900"],
-    )?;
+    service(&cluster, 0, "whole", &["--gpus=all", "-d"], &["sleep", "900"])?;
     wait_explained(&cluster, "whole.1", "gpu: 2 wanted, 0 free")?;
     cluster.ctl_ok(0, &["service", "rm", "train"])?;
     cluster.wait_running(0, "whole", 1, TIMEOUT)?;
     assert_eq!(gpus(&cluster, "whole.1")?, "/dev/gpu0 /dev/gpu1");
 
-    cluster.ctl_ok(
-        0,
-        &[
-            "service",
-            "create",
-            "-d",
-            "--name=absent",
-            "--pull=never",
-            "absent:1",
-        ],
-    )?;
+    cluster.ctl_ok(0, &["service", "create", "-d", "--name=absent", "--pull=never", "absent:1"])?;
     cluster.wait("the image to be missed", TIMEOUT, |cluster| {
         let tasks = cluster.list_tasks(0, "absent")?;
         Ok(tasks

@@ -59,11 +59,7 @@ fn containers_of_a_start_first_service_are_never_fewer_while_a_node_drains() -> 
     cluster.ctl_ok(0, &line)?;
     cluster.ctl_ok(0, &["node", "update", "--availability", "drain", "n3"])?;
     cluster.wait("the old container to end", SOON, |cluster| {
-        Ok(cluster
-            .rig()?
-            .containers(3, "web")?
-            .is_empty()
-            .then_some(()))
+        Ok(cluster.rig()?.containers(3, "web")?.is_empty().then_some(()))
     })?;
     ensure!(containers(&cluster, "web")? == 3, "a container is missing");
     let moved = cluster.wait("the task to have moved", SOON, |cluster| {
@@ -105,18 +101,9 @@ fn jobs_and_schedules_run_containers_to_their_end() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
-    let flags = [
-        "--mode=replicated-job",
-        "--replicas=4",
-        "--max-concurrent=2",
-    ];
+    let flags = ["--mode=replicated-job", "--replicas=4", "--max-concurrent=2"];
     create(&cluster, "job", &flags, &["true"])?;
-    create(
-        &cluster,
-        "cron",
-        &["--mode=replicated-job", "--schedule=* * * * *"],
-        &["true"],
-    )?;
+    create(&cluster, "cron", &["--mode=replicated-job", "--schedule=* * * * *"], &["true"])?;
     let complete = |cluster: &Cluster, name: &str, wanted: usize| {
         let tasks = cluster.list_tasks(0, name)?;
         let done = tasks.iter().filter(|t| t.state == "complete").count();
@@ -124,11 +111,7 @@ fn jobs_and_schedules_run_containers_to_their_end() -> anyhow::Result<()> {
     };
     let done = cluster.wait("four completions", SOON, |c| complete(c, "job", 4))?;
     assert_eq!(done, 4);
-    cluster
-        .wait("the schedule to be due", NEXT_MINUTE, |c| {
-            complete(c, "cron", 1)
-        })
-        .map(drop)
+    cluster.wait("the schedule to be due", NEXT_MINUTE, |c| complete(c, "cron", 1)).map(drop)
 }
 
 #[test]
@@ -140,18 +123,8 @@ fn affinities_read_services_and_images_of_real_engines() -> anyhow::Result<()> {
     let sleep = ["sleep", "900"];
     create(&cluster, "db", &["--replicas=1"], &sleep)?;
     let db = cluster.wait_running(0, "db", 1, SOON)?[0].node.clone();
-    create(
-        &cluster,
-        "near",
-        &["--replicas=2", "--affinity", "service==db"],
-        &sleep,
-    )?;
-    create(
-        &cluster,
-        "image",
-        &["--replicas=2", "--affinity", "image==busybox*"],
-        &sleep,
-    )?;
+    create(&cluster, "near", &["--replicas=2", "--affinity", "service==db"], &sleep)?;
+    create(&cluster, "image", &["--replicas=2", "--affinity", "image==busybox*"], &sleep)?;
     create(&cluster, "none", &["--affinity", "image==no/such"], &sleep)?;
     let near = cluster.wait_running(0, "near", 2, SOON)?;
     assert_eq!(count_on(&near, &db), 2, "{near:?}");
@@ -206,24 +179,14 @@ fn rebalance_moves_containers_to_a_new_host_and_a_dry_run_does_not() -> anyhow::
     };
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, "web", 6)?;
-    let quick = [
-        "service",
-        "update",
-        "--quiet",
-        "--timeout=60s",
-        "--update-monitor=200ms",
-        "web",
-    ];
+    let quick = ["service", "update", "--quiet", "--timeout=60s", "--update-monitor=200ms", "web"];
     cluster.ctl_ok(0, &quick)?;
     let dry_run = cluster.ctl_ok(0, &["service", "plan", "--env-add", "A=b", "web"])?;
     ensure!(dry_run.contains("Tasks: 6 replaced"), "{dry_run}");
     let late = cluster.join(0, Role::Worker, &[])?;
     let late = cluster.row(0, late)?.hostname;
     let plan = cluster.ctl_ok(0, &["cluster", "rebalance", "--plan"])?;
-    ensure!(
-        plan.contains(&format!("3 of 6 tasks of web, {late}, joined ")),
-        "{plan}"
-    );
+    ensure!(plan.contains(&format!("3 of 6 tasks of web, {late}, joined ")), "{plan}");
     assert_eq!(count_on(&live(&cluster, "web")?, &late), 0);
     cluster.ctl_ok(0, &["cluster", "rebalance", "--timeout=90s"])?;
     let after = cluster.wait_running(0, "web", 6, SOON)?;

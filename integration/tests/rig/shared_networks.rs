@@ -72,14 +72,10 @@ fn wait_joined(cluster: &Cluster, replicas: usize) -> Result<(usize, String)> {
     cluster.wait("the services to share a namespace", 4 * SOON, |cluster| {
         let tasks = cluster.wait_running(0, "shop_app", replicas, SOON)?;
         let (rig, host) = (cluster.rig()?, cluster.index_of(&tasks[0].node)? + 1);
-        let namespace = |id: &str| {
-            rig.docker(host, &["exec", id, "readlink", "/proc/1/ns/net"])?
-                .ok()
-        };
-        let (owners, members) = (
-            rig.containers(host, "shop_vpn")?,
-            rig.containers(host, "shop_app")?,
-        );
+        let namespace =
+            |id: &str| rig.docker(host, &["exec", id, "readlink", "/proc/1/ns/net"])?.ok();
+        let (owners, members) =
+            (rig.containers(host, "shop_vpn")?, rig.containers(host, "shop_app")?);
         ensure!(owners.len() == 1 && members.len() == replicas);
         for member in &members {
             ensure!(namespace(member)? == namespace(&owners[0])?);
@@ -91,14 +87,7 @@ fn wait_joined(cluster: &Cluster, replicas: usize) -> Result<(usize, String)> {
 /// Waits until the owner's port serves the application's log with this many starts and no leak.
 fn wait_starts(cluster: &Cluster, starts: usize) -> Result<(usize, String)> {
     cluster.wait("the application to start", 4 * SOON, |cluster| {
-        let get = [
-            "timeout",
-            "3",
-            "busybox",
-            "wget",
-            "-qO-",
-            "http://198.18.0.1:8092/",
-        ];
+        let get = ["timeout", "3", "busybox", "wget", "-qO-", "http://198.18.0.1:8092/"];
         let log = cluster.rig()?.on(2, &get)?;
         assert!(!log.contains("leak"), "{log}");
         ensure!(log == "start\n".repeat(starts), "{log}");

@@ -35,22 +35,12 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
-    let (file, fewer) = (
-        cluster.dir().join("compose.yaml"),
-        cluster.dir().join("web.yaml"),
-    );
+    let (file, fewer) = (cluster.dir().join("compose.yaml"), cluster.dir().join("web.yaml"));
     std::fs::write(&file, SHOP)?;
     std::fs::write(cluster.dir().join("password.txt"), "hunter2")?;
     let deploy = |file: &std::path::Path, flags: &[&str]| {
         let file = file.display().to_string();
-        let line = [
-            "stack",
-            "deploy",
-            "--quiet",
-            "--timeout=60s",
-            "--no-resolve-image",
-            "-c",
-        ];
+        let line = ["stack", "deploy", "--quiet", "--timeout=60s", "--no-resolve-image", "-c"];
         cluster.ctl_ok(0, &[&line[..], &[file.as_str()], flags, &["shop"]].concat())
     };
     deploy(&file, &[])?;
@@ -63,27 +53,15 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
     let db = hosts.flat_map(|host| Some((host, rig.containers(host, "shop_db").ok()?.pop()?)));
     for (host, container) in db {
         let ask = "nslookup web | grep -q 'Name:.*web' && cat /run/secrets/password";
-        let output = rig
-            .docker(host, &["exec", &container, "sh", "-c", ask])?
-            .ok()?;
+        let output = rig.docker(host, &["exec", &container, "sh", "-c", ask])?.ok()?;
         assert_eq!(output, "hunter2");
-        let tag = [
-            "inspect",
-            "-f",
-            "{{.HostConfig.LogConfig.Config.tag}}",
-            &container,
-        ];
+        let tag = ["inspect", "-f", "{{.HostConfig.LogConfig.Config.tag}}", &container];
         assert_eq!(rig.docker(host, &tag)?.ok()?.trim(), "db");
     }
 
     let web = SHOP.split("  db:").next().unwrap_or_default();
-    let web = web
-        .replace("    depends_on: [db]\n", "")
-        .replace("${WEBS:-2}", "1");
-    std::fs::write(
-        &fewer,
-        format!("{web}configs: {{greeting: {{content: welcome}}}}\n"),
-    )?;
+    let web = web.replace("    depends_on: [db]\n", "").replace("${WEBS:-2}", "1");
+    std::fs::write(&fewer, format!("{web}configs: {{greeting: {{content: welcome}}}}\n"))?;
     deploy(&fewer, &["--prune"])?;
     running(&cluster, "shop_web", 1)?;
     let left = cluster.list_services(0)?;
@@ -92,10 +70,7 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
 
     std::fs::write(&file, SHOP.replace("welcome", "go away"))?;
     let output = deploy(&file, &["--detach"])?;
-    assert!(
-        output.contains("created config shop_greeting.v2"),
-        "{output}"
-    );
+    assert!(output.contains("created config shop_greeting.v2"), "{output}");
 
     cluster.ctl_ok(0, &["stack", "rm", "--quiet", "shop"])?;
     let shown = cluster.ctl_ok(0, &["network", "ls", "--format", "{{.Name}}"])?;

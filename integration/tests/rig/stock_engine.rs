@@ -22,15 +22,7 @@ struct Engine {
 fn join(cluster: &Cluster, via: usize, host: usize, role: Role) -> anyhow::Result<String> {
     let token = cluster.token(via, role)?;
     let (seed, own) = (cluster.node(via).endpoint(), cluster.rig()?.address(host));
-    let line = [
-        "swarm",
-        "join",
-        "--token",
-        &token,
-        "--advertise-addr",
-        &own,
-        &seed,
-    ];
+    let line = ["swarm", "join", "--token", &token, "--advertise-addr", &own, &seed];
     cluster.rig()?.docker(host, &line)?.ok()
 }
 
@@ -40,14 +32,8 @@ fn worker(cluster: &Cluster, via: usize, host: usize) -> anyhow::Result<Engine> 
     let ours: Vec<_> = cluster.nodes().iter().map(|n| n.name.clone()).collect();
     cluster.wait("the engine to be ready", SOON, |cluster| {
         let nodes = cluster.list_nodes(via)?;
-        let engine = nodes
-            .into_iter()
-            .find(|n| !ours.contains(&n.hostname) && n.status == "Ready");
-        Ok(engine.map(|n| Engine {
-            host,
-            id: n.id,
-            name: n.hostname,
-        }))
+        let engine = nodes.into_iter().find(|n| !ours.contains(&n.hostname) && n.status == "Ready");
+        Ok(engine.map(|n| Engine { host, id: n.id, name: n.hostname }))
     })
 }
 
@@ -105,10 +91,7 @@ fn now() -> anyhow::Result<Timestamp> {
 fn init_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
     cluster.form(1, 0)?;
     let root = RootCa::generate(now()?, Serial::new(*b"a root of a test"))?;
-    let (certificate, key) = (
-        cluster.dir().join("root.pem"),
-        cluster.dir().join("key.pem"),
-    );
+    let (certificate, key) = (cluster.dir().join("root.pem"), cluster.dir().join("key.pem"));
     std::fs::write(&certificate, root.certificate_pem())?;
     std::fs::write(&key, root.key_pem().expose())?;
     let certificate = format!("--ca-cert={}", certificate.display());
@@ -153,13 +136,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
     assert_eq!(count_on(&tasks, &engine.name), 2, "{tasks:?}");
     assert_eq!(cluster.rig()?.containers(engine.host, "web")?.len(), 2);
 
-    create(
-        &cluster,
-        &engine,
-        "talker",
-        &[],
-        "echo hello; exec sleep 900",
-    )?;
+    create(&cluster, &engine, "talker", &[], "echo hello; exec sleep 900")?;
     cluster.wait("the engine's logs", SOON, |cluster| {
         let output = cluster.ctl(0, &["service", "logs", "talker"])?.ok()?;
         Ok(output.contains("hello").then_some(()))
@@ -177,9 +154,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
     cluster.rig()?.docker(engine.host, &leave)?.ok()?;
     cluster.wait("the engine to be down", SOON, |cluster| {
         let nodes = cluster.list_nodes(0)?;
-        let is_down = nodes
-            .iter()
-            .any(|n| n.id == engine.id && n.status == "Down");
+        let is_down = nodes.iter().any(|n| n.id == engine.id && n.status == "Down");
         Ok(is_down.then_some(()))
     })?;
     cluster.ctl_ok(0, &["node", "rm", &engine.id])?;
@@ -217,13 +192,7 @@ fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Res
     create(&cluster, &engine, "fails", &[], "exit 3")?;
     let ill = ["--health-cmd=false", "--health-interval=1s"];
     let at_once = ["--health-retries=1", "--health-timeout=1s"];
-    create(
-        &cluster,
-        &engine,
-        "ill",
-        &[ill, at_once].concat(),
-        "sleep 900",
-    )?;
+    create(&cluster, &engine, "ill", &[ill, at_once].concat(), "sleep 900")?;
 
     cluster.wait("the task to have read its files", SOON, |cluster| {
         let output = cluster.ctl(0, &["service", "logs", "needy"])?.ok()?;
@@ -250,9 +219,8 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
         return Ok(());
     };
     cluster.form(1, 0)?;
-    let output = join(&cluster, 0, 2, Role::Manager)
-        .expect_err("an engine became a manager")
-        .to_string();
+    let output =
+        join(&cluster, 0, 2, Role::Manager).expect_err("an engine became a manager").to_string();
     eprintln!("{output}");
     assert!(output.contains("join-token worker"), "{output}");
     assert_eq!(cluster.list_nodes(0)?.len(), 1, "it left something behind");
@@ -262,15 +230,9 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
     let output = cluster.ctl(0, &promote)?.refused(1)?;
     eprintln!("{output}");
     assert!(output.contains("stock Docker Engine"), "{output}");
-    let row = cluster
-        .list_nodes(0)?
-        .into_iter()
-        .find(|n| n.id == engine.id);
+    let row = cluster.list_nodes(0)?.into_iter().find(|n| n.id == engine.id);
     let row = row.context("it is gone")?;
-    assert_eq!(
-        (row.status.as_str(), row.manager_status.as_str()),
-        ("Ready", "")
-    );
+    assert_eq!((row.status.as_str(), row.manager_status.as_str()), ("Ready", ""));
     Ok(())
 }
 
@@ -343,10 +305,7 @@ fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::
     cluster.wait("the engine to use a new certificate", SOON, |_| {
         Ok((std::fs::read(&file)? != old).then_some(()))
     })?;
-    eprintln!(
-        "the engine has its new certificate after {:.2} s",
-        start.elapsed().as_secs_f64()
-    );
+    eprintln!("the engine has its new certificate after {:.2} s", start.elapsed().as_secs_f64());
     // The engine also follows two consecutive root rotations.
     for _ in 0..2 {
         let root = cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s"])?;
@@ -356,10 +315,7 @@ fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::
             Ok((trusted.trim() == root.trim()).then_some(()))
         })?;
     }
-    cluster.ctl_ok(
-        0,
-        &["service", "scale", "--quiet", "--timeout=60s", "steady=3"],
-    )?;
+    cluster.ctl_ok(0, &["service", "scale", "--quiet", "--timeout=60s", "steady=3"])?;
     let after = cluster.wait_running(0, "steady", 3, SOON)?;
     let kept = |task: &&integration::TaskRow| after.iter().any(|t| t.id == task.id);
     assert_eq!(tasks.iter().filter(kept).count(), 2, "{after:?}");

@@ -35,14 +35,7 @@ pub(crate) fn service(
     flags: &[&str],
     command: &[&str],
 ) -> anyhow::Result<()> {
-    let line = [
-        "service",
-        "create",
-        "--quiet",
-        "--timeout=60s",
-        "--name",
-        name,
-    ];
+    let line = ["service", "create", "--quiet", "--timeout=60s", "--name", name];
     let ours = ["--no-resolve-image", "--stop-signal=KILL"];
     let line = [&line[..], &ours, flags, &[IMAGE], command].concat();
     cluster.ctl_ok(via, &line).map(drop)
@@ -83,15 +76,11 @@ pub(crate) fn wait_containers_match(
     for task in tasks {
         *listed.entry(task.node.clone()).or_default() += 1;
     }
-    cluster.wait(
-        "the containers to be those that are listed",
-        SOON,
-        |cluster| {
-            let found = containers(cluster, service)?;
-            ensure!(found == listed, "{found:?} instead of {listed:?}");
-            Ok(Some(()))
-        },
-    )
+    cluster.wait("the containers to be those that are listed", SOON, |cluster| {
+        let found = containers(cluster, service)?;
+        ensure!(found == listed, "{found:?} instead of {listed:?}");
+        Ok(Some(()))
+    })
 }
 
 /// Returns the number of tasks on a node.

@@ -64,9 +64,7 @@ impl Lab {
              cd {dir}/{below}\n{script}",
             programs.dir().display()
         );
-        let line = [
-            SSHD, "client", &dir, "timeout", "600", "bash", "-ec", &setup,
-        ];
+        let line = [SSHD, "client", &dir, "timeout", "600", "bash", "-ec", &setup];
         self.rig.client(&line)
     }
 
@@ -118,10 +116,7 @@ impl Lab {
             self.set_up(3, restic)?;
             // The host has no systemd.
             let swarmd = Binaries::built()?.dir().join("swarmd");
-            let start = format!(
-                "{} run --detach </dev/null >/run/log 2>&1",
-                swarmd.display()
-            );
+            let start = format!("{} run --detach </dev/null >/run/log 2>&1", swarmd.display());
             self.rig.on(3, &["sh", "-ec", &start])?;
         } else if text.contains("Cut the power of `m1`") {
             self.rig.cut_power(1)?;
@@ -143,10 +138,7 @@ fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
     for (from, to) in [
         ("s3:https://s3.example.com/shop", s3.location.as_str()),
         ("AWS_ACCESS_KEY_ID=YOUR_KEY", S3Server::CREDENTIALS[0]),
-        (
-            "AWS_SECRET_ACCESS_KEY=YOUR_SECRET",
-            S3Server::CREDENTIALS[1],
-        ),
+        ("AWS_SECRET_ACCESS_KEY=YOUR_SECRET", S3Server::CREDENTIALS[1]),
         ("--acme-email", &format!("{acme} --acme-email")),
         ("192.168.1.50", floating.as_str()),
         // The base image has these programs, and the hosts reach no mirror.
@@ -181,17 +173,11 @@ fn the_tutorial_leads_from_bare_machines_to_a_restored_site() -> Result<()> {
     for host in 1..=3 {
         lab.set_up(host, &restic)?;
         let address = lab.rig.address(host);
-        lab.run(
-            "",
-            &format!("printf 'Host m{host}\\nHostName {address}\\n' >> config"),
-        )?;
+        lab.run("", &format!("printf 'Host m{host}\\nHostName {address}\\n' >> config"))?;
     }
     let s3 = S3Server::start(&lab.rig, &lab.dir.path().join("s3"))?;
     lab.start_pebble()?;
-    lab.run(
-        "",
-        &format!("mkdir shop; {IMAGE} postgres.tar; {BASE_IMAGES}"),
-    )?;
+    lab.run("", &format!("mkdir shop; {IMAGE} postgres.tar; {BASE_IMAGES}"))?;
 
     let (page, began) = (adapted(&lab, &s3)?, Instant::now());
     let parts: Vec<_> = page.split("```").collect();
@@ -208,18 +194,13 @@ fn the_tutorial_leads_from_bare_machines_to_a_restored_site() -> Result<()> {
         let output = lab.run("shop", body).with_context(|| body.to_owned())?;
         println!("{body}{output}# {:.0?}\n", began.elapsed());
         commands += body.lines().count();
-        let counts = output
-            .lines()
-            .filter_map(|line| line.split_once(", visitor "));
+        let counts = output.lines().filter_map(|line| line.split_once(", visitor "));
         visits.extend(counts.filter_map(|(_, count)| count.parse::<u64>().ok()));
         transcript.push_str(&output);
     }
     println!("{commands} commands in {:.0?}", began.elapsed());
     assert_eq!((manual_steps, visits.len()), (4, 7), "{visits:?}");
-    assert!(
-        visits.is_sorted_by(|a, b| a < b) && visits[3] > 100,
-        "{visits:?}"
-    );
+    assert!(visits.is_sorted_by(|a, b| a < b) && visits[3] > 100, "{visits:?}");
     assert!(transcript.contains("failed, and was rolled back"));
     assert_eq!(transcript.matches("Remember the milk").count(), 2);
     Ok(())

@@ -52,10 +52,7 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
         fs::write(dir.join(name), text)?;
     }
     let root = |line: &str| cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>());
-    root(&format!(
-        "backup target add disk {} --cron=@yearly",
-        store.display()
-    ))?;
+    root(&format!("backup target add disk {} --cron=@yearly", store.display()))?;
     root("user add ci --role deployer --stack shop")?;
     root("stack grant shop --port 8080")?;
     let token = cluster.dir().join("token");
@@ -81,26 +78,17 @@ fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
     ci("exec shop_web mv /data/rows /data/renamed")?;
     ci("volume restore shop_data")?;
     cluster.wait("the restored data", SOON, |_| {
-        Ok(ci("exec shop_web cat /data/rows")
-            .ok()
-            .filter(|rows| rows == "seeded\n"))
+        Ok(ci("exec shop_web cat /data/rows").ok().filter(|rows| rows == "seeded\n"))
     })?;
     ci("backup verify shop_data")?;
     let kept = cluster.wait("the previous data to be listed", SOON, |_| {
         let all = root("volume ls -q")?;
-        Ok(all
-            .lines()
-            .find(|name| name.contains(".before-"))
-            .map(str::to_owned))
+        Ok(all.lines().find(|name| name.contains(".before-")).map(str::to_owned))
     })?;
     ci(&format!("volume rm {kept}"))?;
     ci("volume restore shop_data --as other 2>&1 | grep 'does not belong'")?;
     ci("compose down --volumes")?;
-    assert!(
-        !root("volume ls -q")?
-            .lines()
-            .any(|name| name == "shop_data")
-    );
+    assert!(!root("volume ls -q")?.lines().any(|name| name == "shop_data"));
     Ok(())
 }
 
@@ -130,10 +118,7 @@ services:
     root("user add ci --role deployer --stack shop")?;
     root("user add boss --role admin")?;
     for user in ["ci", "boss"] {
-        fs::write(
-            cluster.dir().join(user),
-            root(&format!("user token {user}"))?,
-        )?;
+        fs::write(cluster.dir().join(user), root(&format!("user token {user}"))?)?;
     }
     let run = |user: &str, line: &str| {
         let (dir, program) = (dir.display(), program.get_program().display());
@@ -166,9 +151,7 @@ fn from_guide(text: &str) -> Result<&'static str> {
     let guide = include_str!("../../../docs/guides/users.md");
     let blocks = guide.split("```sh\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
-    blocks
-        .find(|block| block.contains(text))
-        .context("no block")
+    blocks.find(|block| block.contains(text)).context("no block")
 }
 
 #[test]

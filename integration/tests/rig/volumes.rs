@@ -20,10 +20,7 @@ fn ctl(cluster: &Cluster, line: &str) -> Result<integration::Output> {
 fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SOON, |cluster| {
         let output = ctl(cluster, line)?;
-        ensure!(
-            output.out.contains(part) || output.err.contains(part),
-            "{output:?}"
-        );
+        ensure!(output.out.contains(part) || output.err.contains(part), "{output:?}");
         Ok(Some(()))
     })
 }
@@ -36,9 +33,7 @@ fn wait_rows(cluster: &Cluster, host: usize, rows: usize) -> Result<String> {
         let Some(container) = rig.containers(host, "db")?.pop() else {
             return Ok(None);
         };
-        let found = rig
-            .docker(host, &["exec", &container, "cat", "/data/rows"])?
-            .ok()?;
+        let found = rig.docker(host, &["exec", &container, "cat", "/data/rows"])?.ok()?;
         ensure!(found.lines().count() == rows, "{found}");
         Ok(Some(container))
     })
@@ -102,11 +97,7 @@ fn a_pruned_volume_is_not_replaced_by_an_empty_one_until_it_is_removed() -> Resu
         removed.ok().map(Some)
     })?;
     ctl(&cluster, "service scale --detach db=1")?.ok()?;
-    wait_output(
-        &cluster,
-        "service ps --no-trunc db",
-        "does not exist on this node",
-    )?;
+    wait_output(&cluster, "service ps --no-trunc db", "does not exist on this node")?;
     wait_output(&cluster, "volume ls", "no longer exists on node n2")?;
     assert_eq!(volumes(&cluster, WORKER)?.trim(), "");
 
@@ -150,10 +141,7 @@ fn an_external_volume_is_never_created_and_a_copied_one_can_be_pinned() -> Resul
         ctl(cluster, "volume pin data n1")?.ok().map(Some)
     })?;
     wait_rows(&cluster, 1, 8)?;
-    assert!(
-        volumes(&cluster, WORKER)?.contains("data"),
-        "the old copy stays"
-    );
+    assert!(volumes(&cluster, WORKER)?.contains("data"), "the old copy stays");
     Ok(())
 }
 

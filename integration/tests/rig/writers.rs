@@ -25,10 +25,7 @@ fn in_volume(cluster: &Cluster, node: usize, command: &str) -> Result<String> {
     let (rig, host) = (cluster.rig()?, node + 1);
     let line = ["volume", "inspect", "--format={{.Mountpoint}}", "data"];
     let dir = rig.docker(host, &line)?.ok()?;
-    rig.on(
-        host,
-        &["sh", "-c", &format!("cd {} && {command}", dir.trim())],
-    )
+    rig.on(host, &["sh", "-c", &format!("cd {} && {command}", dir.trim())])
 }
 
 /// Waits until `count` writers have started, each after its predecessor exited.
@@ -70,12 +67,7 @@ fn a_writer_waits_for_the_one_that_stops_also_across_restarts_of_the_daemon() ->
     in_volume(&cluster, 0, "touch release")?;
     wait_for_writer(&cluster, 0, 2)?;
 
-    create(
-        &cluster,
-        0,
-        "other",
-        ",volume-label=swarm.volume.exclusive=true",
-    )?;
+    create(&cluster, 0, "other", ",volume-label=swarm.volume.exclusive=true")?;
     wait_for_reason(&cluster, "other", "exclusive volume \"data\"")?;
     in_volume(&cluster, 0, "touch release")?;
     cluster.ctl_ok(0, &["service", "rm", "--detach", "postgres"])?;

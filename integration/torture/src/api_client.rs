@@ -67,27 +67,17 @@ impl ApiClient {
         match (kind, input) {
             (ObjectKind::Config, ObjectsInput::Create { name, value }) => {
                 let spec = Some(config(name, value));
-                let answer = self
-                    .control
-                    .create_config(api::CreateConfigRequest { spec });
+                let answer = self.control.create_config(api::CreateConfigRequest { spec });
                 stored(answer.await?.into_inner().config.map(|c| (c.id, c.meta)))
             }
             (ObjectKind::Service, ObjectsInput::Create { name, value }) => {
                 let spec = Some(self.service(name, value));
-                let answer = self
-                    .control
-                    .create_service(api::CreateServiceRequest { spec });
+                let answer = self.control.create_service(api::CreateServiceRequest { spec });
                 stored(answer.await?.into_inner().service.map(|s| (s.id, s.meta)))
             }
-            (
-                kind,
-                ObjectsInput::Update {
-                    name,
-                    id,
-                    expected,
-                    value,
-                },
-            ) => self.update(kind, (name, value), (id, *expected)).await,
+            (kind, ObjectsInput::Update { name, id, expected, value }) => {
+                self.update(kind, (name, value), (id, *expected)).await
+            }
             (ObjectKind::Config, ObjectsInput::Remove { id, .. }) => {
                 let config_id = id.clone();
                 let request = api::RemoveConfigRequest { config_id };
@@ -103,9 +93,7 @@ impl ApiClient {
             (kind, ObjectsInput::Read { name }) => {
                 let mut found = self.list(kind, name).await?;
                 if found.len() > 1 {
-                    return Err(Status::internal(format!(
-                        "{name} is there twice: {found:?}"
-                    )));
+                    return Err(Status::internal(format!("{name} is there twice: {found:?}")));
                 }
                 Ok(ObjectsOutput::Found(found.pop().map(|(_, seen)| seen)))
             }
@@ -151,26 +139,19 @@ impl ApiClient {
         kind: ObjectKind,
         name: &str,
     ) -> Result<Vec<(String, ObservedObject)>, Status> {
-        let names: Vec<_> = [name.to_owned()]
-            .into_iter()
-            .filter(|n| !n.is_empty())
-            .collect();
+        let names: Vec<_> = [name.to_owned()].into_iter().filter(|n| !n.is_empty()).collect();
         match kind {
             ObjectKind::Config => {
-                let filters = Some(api::list_configs_request::Filters {
-                    names,
-                    ..Default::default()
-                });
+                let filters =
+                    Some(api::list_configs_request::Filters { names, ..Default::default() });
                 let request = api::ListConfigsRequest { filters };
                 let answer = self.control.list_configs(request).await?.into_inner();
                 let seen = |c: api::Config| seen(c.id, c.meta, c.spec.and_then(|s| s.annotations));
                 Ok(answer.configs.into_iter().map(seen).collect())
             }
             ObjectKind::Service => {
-                let filters = Some(api::list_services_request::Filters {
-                    names,
-                    ..Default::default()
-                });
+                let filters =
+                    Some(api::list_services_request::Filters { names, ..Default::default() });
                 let request = api::ListServicesRequest { filters };
                 let answer = self.control.list_services(request).await?.into_inner();
                 let seen = |s: api::Service| seen(s.id, s.meta, s.spec.and_then(|s| s.annotations));

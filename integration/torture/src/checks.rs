@@ -24,36 +24,27 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn wait_rejoined(testbed: &Testbed) -> anyhow::Result<()> {
     let managers = testbed.capabilities.managers;
     let all = managers + testbed.capabilities.workers;
-    testbed
-        .cluster
-        .wait("all nodes to be together", REJOIN_TIMEOUT, |cluster| {
-            let leaders: BTreeSet<_> = (0..managers).map(|m| testbed.leader_by(m)).collect();
-            ensure!(
-                leaders.len() == 1 && !leaders.contains(&None),
-                "leaders: {leaders:?}"
-            );
-            for manager in 0..managers {
-                let nodes = cluster.list_nodes(manager)?;
-                let ready = nodes.iter().filter(|n| n.status == "Ready").count();
-                ensure!(ready == all, "ready: {ready} of {all}");
-            }
-            Ok(Some(()))
-        })
+    testbed.cluster.wait("all nodes to be together", REJOIN_TIMEOUT, |cluster| {
+        let leaders: BTreeSet<_> = (0..managers).map(|m| testbed.leader_by(m)).collect();
+        ensure!(leaders.len() == 1 && !leaders.contains(&None), "leaders: {leaders:?}");
+        for manager in 0..managers {
+            let nodes = cluster.list_nodes(manager)?;
+            let ready = nodes.iter().filter(|n| n.status == "Ready").count();
+            ensure!(ready == all, "ready: {ready} of {all}");
+        }
+        Ok(Some(()))
+    })
 }
 
 /// Waits until every service has converged, both in the cluster state and in its processes.
 pub(crate) fn wait_converged(testbed: &Testbed, workload: &Workload) -> anyhow::Result<State> {
-    testbed.cluster.wait(
-        "everything to be as desired",
-        CONVERGED_TIME_MAX,
-        |cluster| {
-            let state = state(testbed, workload, 0)?;
-            check_converged(&state)?;
-            history_is_bounded(&state)?;
-            check_processes(&state, &cluster.task_processes(&testbed.mark()))?;
-            Ok(Some(state))
-        },
-    )
+    testbed.cluster.wait("everything to be as desired", CONVERGED_TIME_MAX, |cluster| {
+        let state = state(testbed, workload, 0)?;
+        check_converged(&state)?;
+        history_is_bounded(&state)?;
+        check_processes(&state, &cluster.task_processes(&testbed.mark()))?;
+        Ok(Some(state))
+    })
 }
 
 /// Fetches the cluster state from a manager.
@@ -62,28 +53,17 @@ fn state(testbed: &Testbed, workload: &Workload, via: usize) -> anyhow::Result<S
         let api_client = workload.endpoints.open(via).await;
         api_client.context("nobody answers")?.cluster_state().await
     };
-    let asked = testbed
-        .runtime()
-        .block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
+    let asked = testbed.runtime().block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
     asked.context("no answer in time")?
 }
 
 /// Checks that running tasks and processes correspond one to one.
 fn check_processes(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
-    let running = state
-        .tasks()
-        .iter()
-        .filter(|t| t.status.state == TaskState::Running);
+    let running = state.tasks().iter().filter(|t| t.status.state == TaskState::Running);
     let listed: BTreeSet<String> = running.map(|t| t.id.to_string()).collect();
-    let found: Vec<String> = processes
-        .iter()
-        .filter_map(|p| p.variable("TASK"))
-        .collect();
+    let found: Vec<String> = processes.iter().filter_map(|p| p.variable("TASK")).collect();
     let seen: BTreeSet<String> = found.iter().cloned().collect();
-    ensure!(
-        seen.len() == found.len(),
-        "a task has two processes: {processes:?}"
-    );
+    ensure!(seen.len() == found.len(), "a task has two processes: {processes:?}");
     ensure!(
         seen == listed,
         "processes without running tasks {:?}, running tasks without processes {:?}",
@@ -102,9 +82,7 @@ pub(crate) fn duplicate_processes(processes: &[TaskProcess]) -> Vec<String> {
         }
     }
     let twice = by_task.into_iter().filter(|(_, pids)| pids.len() > 1);
-    twice
-        .map(|(task, pids)| format!("task {task} has processes {pids:?}"))
-        .collect()
+    twice.map(|(task, pids)| format!("task {task} has processes {pids:?}")).collect()
 }
 
 /// Reads everything through every manager.

@@ -63,9 +63,7 @@ impl Client {
         while !is_over() {
             let input = self.choose();
             self.perform(input).await;
-            let pause_ms = self
-                .rng
-                .between(*self.pause_ms.start(), *self.pause_ms.end());
+            let pause_ms = self.rng.between(*self.pause_ms.start(), *self.pause_ms.end());
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
@@ -132,12 +130,7 @@ impl Client {
         if is_read && outcome == Outcome::Unknown {
             return;
         }
-        let call = Call {
-            client,
-            invoked,
-            input,
-            outcome,
-        };
+        let call = Call { client, invoked, input, outcome };
         self.workload.history.call(self.kind, call);
     }
 
@@ -166,11 +159,8 @@ impl Client {
         };
         match output {
             ObjectsOutput::Stored { id, version } => {
-                let seen = ObservedObject {
-                    id: id.clone(),
-                    version: *version,
-                    value: value.to_owned(),
-                };
+                let seen =
+                    ObservedObject { id: id.clone(), version: *version, value: value.to_owned() };
                 self.last_seen.insert(name.clone(), seen);
             }
             ObjectsOutput::Found(Some(seen)) => {

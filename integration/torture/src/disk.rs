@@ -30,17 +30,9 @@ impl SmallDisk {
     /// Mounts the disk on a temporary directory. Hosts that are created later see it, and its
     /// content survives their power cuts.
     pub(crate) fn mount() -> anyhow::Result<Self> {
-        let dir = tempfile::Builder::new()
-            .prefix("disk-")
-            .tempdir_in("/tmp")?;
-        mount(
-            Some("tmpfs"),
-            dir.path(),
-            Some("tmpfs"),
-            MsFlags::empty(),
-            Some(DISK_BYTES),
-        )
-        .with_context(|| format!("mount a disk at {}", dir.path().display()))?;
+        let dir = tempfile::Builder::new().prefix("disk-").tempdir_in("/tmp")?;
+        mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(DISK_BYTES))
+            .with_context(|| format!("mount a disk at {}", dir.path().display()))?;
         Ok(Self { dir })
     }
 

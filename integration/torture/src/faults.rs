@@ -119,11 +119,7 @@ impl Capabilities {
                 faults.push(second);
             }
         }
-        Round {
-            faults,
-            hold_ms: rng.between(500, 7_000),
-            rest_ms: rng.between(200, 4_000),
-        }
+        Round { faults, hold_ms: rng.between(500, 7_000), rest_ms: rng.between(200, 4_000) }
     }
 
     fn fault(&self, rng: &mut Rng) -> Fault {

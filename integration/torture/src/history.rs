@@ -36,9 +36,7 @@ impl ObjectKind {
             Self::Config => VersionWriters::OnlyClients,
             Self::Service => VersionWriters::ClusterToo,
         };
-        Objects {
-            version_writers: touch,
-        }
+        Objects { version_writers: touch }
     }
 
     fn word(self) -> &'static str {
@@ -51,9 +49,7 @@ impl ObjectKind {
 
 /// Locks a mutex and ignores poisoning, because the panic is reported elsewhere.
 fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 impl History {
@@ -113,11 +109,7 @@ impl History {
         for (kind, call) in locked(&self.calls).iter() {
             let until = call.returned().map_or("-".to_owned(), |at| at.to_string());
             let description = kind.model().describe(call);
-            let text = format!(
-                "{until} client {} {} {description}",
-                call.client,
-                kind.word()
-            );
+            let text = format!("{until} client {} {} {description}", call.client, kind.word());
             lines.push((call.invoked, text));
         }
         lines.sort();

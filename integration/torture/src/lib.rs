@@ -119,11 +119,7 @@ impl fmt::Display for RunSummary {
 impl Options {
     /// Returns the command that repeats this run.
     fn line(&self) -> String {
-        let Self {
-            seed,
-            ground,
-            faults,
-        } = self;
+        let Self { seed, ground, faults } = self;
         let secs = faults.as_secs();
         format!("cargo xtask torture --seed {seed} --ground {ground} --faults-secs {secs}")
     }
@@ -154,12 +150,7 @@ pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<RunSummary> 
     };
     if !findings.is_empty() {
         let kept = save_artifacts(options, &testbed, &workload.history)?;
-        bail!(
-            "{}\n\nagain: {}\nseen: {}",
-            findings.join("\n\n"),
-            options.line(),
-            kept.display()
-        );
+        bail!("{}\n\nagain: {}\nseen: {}", findings.join("\n\n"), options.line(), kept.display());
     }
     let (calls, answered) = workload.history.counts();
     Ok(RunSummary {
@@ -189,15 +180,10 @@ fn execute(
     });
     stop.send_replace(true);
     for client in clients {
-        testbed
-            .runtime()
-            .block_on(client)
-            .context("a client ended")?;
+        testbed.runtime().block_on(client).context("a client ended")?;
     }
     let rounds = after?;
-    workload
-        .history
-        .event("the clients have stopped".to_owned());
+    workload.history.event("the clients have stopped".to_owned());
     checks::read_all(testbed, workload).context("read everything in the end")?;
     checks::wait_converged(testbed, workload)?;
     check_invariants(testbed, workload);
@@ -299,10 +285,7 @@ fn save_artifacts(
     std::fs::create_dir_all(&dir)?;
     for node in testbed.cluster.nodes() {
         // A node that never started has no log.
-        drop(std::fs::copy(
-            &node.log,
-            dir.join(format!("{}.log", node.name)),
-        ));
+        drop(std::fs::copy(&node.log, dir.join(format!("{}.log", node.name))));
     }
     history.write(&dir.join("history.txt"))?;
     Ok(dir)

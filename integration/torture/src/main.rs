@@ -44,14 +44,9 @@ fn run(args: &Args) -> anyhow::Result<()> {
         Some(why) => eprintln!("no hosts on this machine, so no cut links: {why}"),
     }
     while Instant::now() < end {
-        let ground = args
-            .ground
-            .unwrap_or(grounds[usize::try_from(seed).unwrap_or(0) % grounds.len()]);
-        let options = Options {
-            seed,
-            ground,
-            faults: Duration::from_secs(args.faults_secs),
-        };
+        let ground =
+            args.ground.unwrap_or(grounds[usize::try_from(seed).unwrap_or(0) % grounds.len()]);
+        let options = Options { seed, ground, faults: Duration::from_secs(args.faults_secs) };
         let report = torture::run(&options, Binaries::beside_this_program()?)?;
         println!("{report}");
         seed += 1;

@@ -136,14 +136,9 @@ impl Testbed {
                 token.1 = self.cluster.token(0, Role::Worker)?;
                 continue;
             }
-            let token = if number < managers {
-                &token.0
-            } else {
-                &token.1
-            };
+            let token = if number < managers { &token.0 } else { &token.1 };
             let seed = self.cluster.node(0).endpoint();
-            self.cluster
-                .start(node, &["join", "--token", token, &seed])?;
+            self.cluster.start(node, &["join", "--token", token, &seed])?;
             self.cluster.ready(node)?;
         }
         self.cluster.wait_voters(0, managers)
@@ -158,9 +153,7 @@ impl Testbed {
     pub(crate) fn sockets(&self) -> Sockets {
         let managers = 0..self.capabilities.managers;
         Sockets {
-            paths: managers
-                .map(|m| self.cluster.node(m).socket.clone())
-                .collect(),
+            paths: managers.map(|m| self.cluster.node(m).socket.clone()).collect(),
             mark: self.mark(),
         }
     }
@@ -189,9 +182,7 @@ impl Testbed {
             let leader = status.members.iter().find(leads).context("nobody leads")?;
             self.cluster.index_of(&leader.hostname)
         };
-        let answer = self
-            .runtime
-            .block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
+        let answer = self.runtime.block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
         answer.ok()?.ok()
     }
 
@@ -229,9 +220,9 @@ impl Testbed {
         history.event(fault.to_string());
         let repairs = match fault {
             Fault::Kill(target) => self.end(target, Repair::Start, Cluster::kill)?,
-            Fault::Stop(target) => self.end(target, Repair::Start, |cluster, node| {
-                cluster.stop(node).map(drop)
-            })?,
+            Fault::Stop(target) => {
+                self.end(target, Repair::Start, |cluster, node| cluster.stop(node).map(drop))?
+            }
             Fault::CutPower(target) => self.end(target, Repair::PowerOn, Cluster::cut_power)?,
             Fault::RestartStorm(target) => self.storm(target)?,
             Fault::KillAll => {
@@ -249,10 +240,7 @@ impl Testbed {
                 vec![Repair::GoOn(node)]
             }
             Fault::FillDisk(_) => {
-                self.disk
-                    .as_ref()
-                    .context("there is no small disk")?
-                    .fill()?;
+                self.disk.as_ref().context("there is no small disk")?.fill()?;
                 vec![Repair::FreeDisk]
             }
             Fault::SkewClock(target, secs) => {
@@ -311,10 +299,7 @@ impl Testbed {
     fn storm(&mut self, target: Target) -> anyhow::Result<Vec<Repair>> {
         let node = self.find(target);
         for death in 0..STORM_DEATHS {
-            if self
-                .end(Target::Node(node), Repair::Start, Cluster::kill)?
-                .is_empty()
-            {
+            if self.end(Target::Node(node), Repair::Start, Cluster::kill)?.is_empty() {
                 return Ok(Vec::new());
             }
             if death + 1 < STORM_DEATHS {
@@ -387,8 +372,7 @@ impl Testbed {
     fn set_role(&self, node: usize, role: api::NodeRole, history: &History) {
         let asked = |via| {
             let asked = self.request_role(via, node, role);
-            self.runtime
-                .block_on(async { timeout(REQUEST_TIMEOUT, asked).await })
+            self.runtime.block_on(async { timeout(REQUEST_TIMEOUT, asked).await })
         };
         let mut last = String::new();
         for via in 0..self.capabilities.managers {
@@ -411,18 +395,10 @@ impl Testbed {
         let api_client = ApiClient::connect(socket, "").await;
         let mut api_client = api_client.context("nobody answers")?;
         let request = api::ListNodesRequest::default();
-        let nodes = api_client
-            .control()
-            .list_nodes(request)
-            .await?
-            .into_inner()
-            .nodes;
+        let nodes = api_client.control().list_nodes(request).await?.into_inner().nodes;
         let name = &self.cluster.node(node).name;
         let hostname = |n: &api::Node| n.description.as_ref().map(|d| d.hostname.clone());
-        let Some(found) = nodes
-            .into_iter()
-            .find(|n| hostname(n).as_ref() == Some(name))
-        else {
+        let Some(found) = nodes.into_iter().find(|n| hostname(n).as_ref() == Some(name)) else {
             bail!("{name} is not listed");
         };
         let mut spec = found.spec.context("read the node's spec")?;

@@ -14,11 +14,7 @@ const FAULTS_TIME: Duration = Duration::from_secs(75);
 fn options(ground: Hosting) -> Options {
     let given = std::env::var("TORTURE_SEED").ok();
     let seed = given.and_then(|text| text.parse().ok()).unwrap_or(SEED);
-    Options {
-        seed,
-        ground,
-        faults: FAULTS_TIME,
-    }
+    Options { seed, ground, faults: FAULTS_TIME }
 }
 
 #[test]

@@ -118,16 +118,8 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
                 columns: &[
                     ("Routes", "/route_change/routes", 0),
                     ("Changes", "/route_change/changes", 0),
-                    (
-                        "Median time of a change (ms)",
-                        "/route_change/times/p50_ms",
-                        0,
-                    ),
-                    (
-                        "Dropped connections",
-                        "/route_change/dropped_connections",
-                        0,
-                    ),
+                    ("Median time of a change (ms)", "/route_change/times/p50_ms", 0),
+                    ("Dropped connections", "/route_change/dropped_connections", 0),
                     ("Failed requests", "/route_change/failed_requests", 0),
                 ],
             },
@@ -254,11 +246,7 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
                 ("Tasks", "/tasks", 0),
                 ("Restore (s)", "/restore_secs", 1),
                 ("Start with the log (s)", "/start_secs", 1),
-                (
-                    "Start from the snapshot (s)",
-                    "/start_from_snapshot_secs",
-                    1,
-                ),
+                ("Start from the snapshot (s)", "/start_from_snapshot_secs", 1),
             ],
         }],
     },
@@ -270,11 +258,7 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         tables: &[
             Table {
                 rows: &["/lists"],
-                columns: &[
-                    ("List", "/what", 0),
-                    ("Rows", "/rows", 0),
-                    ("Time (s)", "/secs", 2),
-                ],
+                columns: &[("List", "/what", 0), ("Rows", "/rows", 0), ("Time (s)", "/secs", 2)],
             },
             Table {
                 rows: &[],

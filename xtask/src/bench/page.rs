@@ -15,9 +15,7 @@ pub(super) fn with_block(page: &str, name: &str, content: &str) -> Option<String
 pub(super) fn blocks(page: &str) -> Vec<&str> {
     let blocks = page.split("<!-- bench ").skip(1);
     let complete = blocks.filter(|block| block.contains(END));
-    complete
-        .filter_map(|block| Some(block.split_once(" -->\n")?.0))
-        .collect()
+    complete.filter_map(|block| Some(block.split_once(" -->\n")?.0)).collect()
 }
 
 #[cfg(test)]

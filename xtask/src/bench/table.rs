@@ -47,9 +47,7 @@ fn collect_rows<'a>(
         rows.push(parents);
         return Ok(());
     };
-    let list = parents
-        .last()
-        .and_then(|it| it.pointer(pointer)?.as_array());
+    let list = parents.last().and_then(|it| it.pointer(pointer)?.as_array());
     let list = list.with_context(|| format!("the report has no list {pointer}"))?;
     ensure!(!list.is_empty(), "the list {pointer} is empty");
     let mut elements = list.iter();

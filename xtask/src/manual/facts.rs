@@ -62,10 +62,8 @@ pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     let mut findings = limits(page(LIMITS), sources, SIZE_LIMITS);
     findings.extend(compare(METRICS, page(METRICS), "", &metrics(sources)));
     findings.extend(compare(LABELS, page(LABELS), "", &labels(sources)));
-    for (program, path) in [
-        ("swarmd", "swarmd/src/exit"),
-        ("swarmctl", "manager-client/src/error"),
-    ] {
+    for (program, path) in [("swarmd", "swarmd/src/exit"), ("swarmctl", "manager-client/src/error")]
+    {
         let codes = exit_codes(sources, path);
         findings.extend(compare(EXIT_CODES, page(EXIT_CODES), program, &codes));
     }
@@ -78,10 +76,7 @@ fn compare(name: &str, page: &str, heading: &str, defined: &BTreeSet<String>) ->
     let keys = rows.iter().map(|row| row[0].trim_matches('`'));
     // A label with placeholders is defined by its prefix.
     let keys = keys.filter_map(|key| key.split_inclusive('/').next());
-    let listed: BTreeSet<_> = keys
-        .filter(|key| !key.contains(' '))
-        .map(str::to_owned)
-        .collect();
+    let listed: BTreeSet<_> = keys.filter(|key| !key.contains(' ')).map(str::to_owned).collect();
     let missing = defined.difference(&listed);
     let missing = missing.map(|key| format!("{name}: add a row for {key}, which the code defines"));
     let extra = listed.difference(defined);

@@ -19,14 +19,8 @@ const TEST_SUPPORT: [&str; 8] = [
 ];
 
 /// Code that is followed by a message for developers.
-const FOR_DEVELOPERS: [&str; 6] = [
-    "assert!",
-    "assert_eq!",
-    "assert_ne!",
-    "unreachable!",
-    "panic!",
-    "expect(",
-];
+const FOR_DEVELOPERS: [&str; 6] =
+    ["assert!", "assert_eq!", "assert_ne!", "unreachable!", "panic!", "expect("];
 
 /// The numbered literals of a file that users may see, with their whitespace normalized.
 pub(super) fn of(file: &File) -> Vec<(usize, String)> {
@@ -106,11 +100,7 @@ mod tests {
             f('"', '\"', "a \"b\" // c\nd \
                 e");
             g(r"raw\", r#"with "quotes""#, r#type);"##;
-        let expected = [
-            (2, r#"a "b" // c d e"#),
-            (4, r"raw\"),
-            (4, r#"with "quotes""#),
-        ];
+        let expected = [(2, r#"a "b" // c d e"#), (4, r"raw\"), (4, r#"with "quotes""#)];
         assert_eq!(scan(code), expected.map(|(n, s)| (n, s.to_owned())));
     }
 
@@ -119,11 +109,7 @@ mod tests {
         let code = "debug_assert!(a,\n \"one\"); b.expect(\"two\"); warn!(\"three\");\n\
                     #[cfg(test)]\nmod tests {\n f(\"four\");\n}\n";
         assert_eq!(texts("crates/shell/node/src/a.rs", code), ["three"]);
-        for name in [
-            "crates/sim/sim/src/a.rs",
-            "cmd/swarmd/tests/a.rs",
-            "xtask/src/a.rs",
-        ] {
+        for name in ["crates/sim/sim/src/a.rs", "cmd/swarmd/tests/a.rs", "xtask/src/a.rs"] {
             assert_eq!(texts(name, code), [""; 0], "{name}");
         }
     }

@@ -90,13 +90,7 @@ mod tests {
     #[test]
     fn wrapped_lines_form_one_block_and_code_blocks_are_left_out() {
         let text = "# Title\none\ntwo\n\n  ```sh\n# comment\n  ```\n- a\n  b\n- c\n| d |\n";
-        let expected = [
-            (1, "# Title"),
-            (2, "one two"),
-            (8, "- a b"),
-            (10, "- c"),
-            (11, "| d |"),
-        ];
+        let expected = [(1, "# Title"), (2, "one two"), (8, "- a b"), (10, "- c"), (11, "| d |")];
         assert_eq!(blocks(text), expected.map(|(n, s)| (n, s.to_owned())));
     }
 

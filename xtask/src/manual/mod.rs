@@ -50,8 +50,5 @@ fn read(root: &Path, paths: Vec<PathBuf>, findings: &mut Vec<String>) -> Vec<Fil
 
 #[cfg(test)]
 fn file(name: &str, text: &str) -> File {
-    File {
-        name: name.to_owned(),
-        text: text.to_owned(),
-    }
+    File { name: name.to_owned(), text: text.to_owned() }
 }

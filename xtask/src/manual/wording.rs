@@ -41,21 +41,15 @@ const ALLOWED: &str = "there is no, there are no, is no longer, are no longer, i
                        swarmd sealed key";
 
 /// Terms that are standard among developers, so comments and design pages may use them.
-const DEVELOPER_TERMS: [&str; 8] = [
-    "reaper", "reaped", "seal", "seals", "sealed", "sealing", "unseal", "unsealed",
-];
+const DEVELOPER_TERMS: [&str; 8] =
+    ["reaper", "reaped", "seal", "seals", "sealed", "sealing", "unseal", "unsealed"];
 
 /// Returns a finding for each comment and each block of a design page with an old expression.
 pub(super) fn check_internal(pages: &[File], sources: &[File]) -> Vec<String> {
     let is_design =
         |page: &&File| page.name.starts_with("design/") && page.name != "design/style.md";
-    let pages = pages
-        .iter()
-        .filter(is_design)
-        .map(|page| (page, markdown::blocks(&page.text)));
-    let sources = sources
-        .iter()
-        .map(|source| (source, comments(&source.text)));
+    let pages = pages.iter().filter(is_design).map(|page| (page, markdown::blocks(&page.text)));
+    let sources = sources.iter().map(|source| (source, comments(&source.text)));
     let mut findings = Vec::new();
     for (File { name, .. }, texts) in pages.chain(sources) {
         for (line, text) in texts {
@@ -70,19 +64,12 @@ pub(super) fn check_internal(pages: &[File], sources: &[File]) -> Vec<String> {
 
 /// Joins consecutive comment lines, and numbers each comment by its first line.
 fn comments(source: &str) -> Vec<(usize, String)> {
-    let lines = source
-        .lines()
-        .map(|line| line.trim_start().strip_prefix("//"));
+    let lines = source.lines().map(|line| line.trim_start().strip_prefix("//"));
     let lines: Vec<_> = (1..).zip(lines).collect();
     let blocks = lines.split(|(_, comment)| comment.is_none());
     let join = |block: &[(usize, Option<&str>)]| {
         let texts = block.iter().filter_map(|(_, text)| *text);
-        Some((
-            block.first()?.0,
-            texts
-                .map(|text| text.trim_start_matches(['/', '!']))
-                .collect(),
-        ))
+        Some((block.first()?.0, texts.map(|text| text.trim_start_matches(['/', '!'])).collect()))
     };
     blocks.filter_map(join).collect()
 }
@@ -158,10 +145,7 @@ mod tests {
         let source =
             "/// The reaper. There\n/// is no other.\nfn a() {}\n// Reads the\n// tables.\n";
         let findings = check_internal(&[], &[file("a.rs", source)]);
-        assert_eq!(
-            findings,
-            [r#"a.rs:4: write "cluster state", not "the tables""#]
-        );
+        assert_eq!(findings, [r#"a.rs:4: write "cluster state", not "the tables""#]);
     }
 
     #[test]

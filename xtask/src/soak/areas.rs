@@ -101,14 +101,8 @@ const COMPOSE_MODULES: [&str; 10] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-data`.
-const DATA_MODULES: [&str; 6] = [
-    "data_differential",
-    "host_paths",
-    "moves",
-    "project_data",
-    "single_copy",
-    "volumes",
-];
+const DATA_MODULES: [&str; 6] =
+    ["data_differential", "host_paths", "moves", "project_data", "single_copy", "volumes"];
 
 /// Modules of the rig's tests that are in `rig-backups`.
 const BACKUP_MODULES: [&str; 4] = ["backups", "console", "generations", "node_loss"];
@@ -235,10 +229,7 @@ pub(super) const AREAS: &[Area] = &[
         about: "an application from Docker Compose to the loss of each machine, on hosts",
         covers: DRILL,
         runs: CLUSTERS,
-        steps: &[
-            BUILD_PROGRAMS,
-            Step::Script("integration/rig/drill/drill.py"),
-        ],
+        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drill/drill.py")],
     },
     Area {
         name: "rig-engines",
@@ -270,10 +261,7 @@ pub(super) const AREAS: &[Area] = &[
         about: "a replicated volume through power cuts and partitions, on emulated machines",
         covers: REPLICATION,
         runs: CLUSTERS,
-        steps: &[
-            BUILD_PROGRAMS,
-            Step::Script("integration/rig/drbd/cluster.py"),
-        ],
+        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drbd/cluster.py")],
     },
     Area {
         name: "replication-life",
@@ -287,10 +275,7 @@ pub(super) const AREAS: &[Area] = &[
         about: "the drill with replicated volumes, on emulated machines with systemd",
         covers: DRILL,
         runs: CLUSTERS,
-        steps: &[
-            BUILD_PROGRAMS,
-            Step::Script("integration/rig/drill/drill.py --replicated"),
-        ],
+        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/drill/drill.py --replicated")],
     },
     Area {
         name: "requests",
@@ -386,23 +371,11 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
 
 /// The area of the tests in a file below `integration/tests`.
 pub(super) fn of_file(file: &Path) -> Option<&'static str> {
-    let (target, rest) = file
-        .to_str()?
-        .strip_prefix("integration/tests/")?
-        .split_once('/')?;
-    let suite = Suite {
-        package: "integration".to_owned(),
-        target: target.to_owned(),
-        ..Suite::default()
-    };
+    let (target, rest) = file.to_str()?.strip_prefix("integration/tests/")?.split_once('/')?;
+    let suite =
+        Suite { package: "integration".to_owned(), target: target.to_owned(), ..Suite::default() };
     let name = rest.split(['/', '.']).next()?.to_owned();
-    of_test(
-        &suite,
-        &Test {
-            name,
-            tier: Tier::Soak,
-        },
-    )
+    of_test(&suite, &Test { name, tier: Tier::Soak })
 }
 
 /// Whether a test is one of the rig in one of these modules, and needs no input from outside.
@@ -423,11 +396,8 @@ mod tests {
     use super::*;
 
     fn area(package: &str, target: &str, name: &str, tier: Tier) -> Option<&'static str> {
-        let suite = Suite {
-            package: package.to_owned(),
-            target: target.to_owned(),
-            ..Suite::default()
-        };
+        let suite =
+            Suite { package: package.to_owned(), target: target.to_owned(), ..Suite::default() };
         let name = name.to_owned();
         of_test(&suite, &Test { name, tier })
     }

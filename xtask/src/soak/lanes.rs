@@ -20,15 +20,9 @@ pub(super) fn run<T: Send>(
     };
     let mut results = Vec::new();
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (1..=lanes)
-            .map(|lane| scope.spawn(move || run_lane(lane)))
-            .collect();
+        let threads: Vec<_> = (1..=lanes).map(|lane| scope.spawn(move || run_lane(lane))).collect();
         for thread in threads {
-            results.extend(
-                thread
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            );
+            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         }
     });
     results.extend(alone.iter().map(|area| work(area, 1)));

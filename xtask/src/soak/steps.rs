@@ -19,17 +19,10 @@ pub(super) fn build(areas: &[&Area]) -> anyhow::Result<Vec<Suite>> {
         if let Step::Build(line) = step
             && built.insert(line)
         {
-            ensure!(
-                cargo().args(line.split(' ')).status()?.success(),
-                "cargo {line} failed"
-            );
+            ensure!(cargo().args(line.split(' ')).status()?.success(), "cargo {line} failed");
         }
     }
-    if needs_tests {
-        suites::build()
-    } else {
-        Ok(Vec::new())
-    }
+    if needs_tests { suites::build() } else { Ok(Vec::new()) }
 }
 
 /// Runs all other steps of an area, and returns the failures.
@@ -74,10 +67,7 @@ fn commands(area: &Area, step: Step, suites: &[Suite]) -> Vec<(String, Command)>
         Step::Cargo(line) => line,
         Step::Program(line) => return vec![built_program(line.to_owned())],
         Step::FreshSeeds(line) => {
-            return vec![built_program(format!(
-                "{line} --seed {}",
-                areas::fresh_seed()
-            ))];
+            return vec![built_program(format!("{line} --seed {}", areas::fresh_seed()))];
         }
         Step::Script(line) | Step::PlainScript(line) => {
             let mut words = line.split(' ');
@@ -94,9 +84,8 @@ fn commands(area: &Area, step: Step, suites: &[Suite]) -> Vec<(String, Command)>
             return test_commands(suites, is_here);
         }
         Step::OnEngines(engines, modules) => {
-            let mut commands = test_commands(suites, |suite, test| {
-                areas::is_rig_test_of(modules, suite, test)
-            });
+            let mut commands =
+                test_commands(suites, |suite, test| areas::is_rig_test_of(modules, suite, test));
             for (title, command) in &mut commands {
                 *title += &format!(" on {engines}");
                 command.env("RIG_ENGINES", engines);
@@ -116,11 +105,7 @@ fn test_commands(
     is_selected: impl Fn(&Suite, &Test) -> bool,
 ) -> Vec<(String, Command)> {
     let select = |suite: &Suite| {
-        let tests: Vec<_> = suite
-            .tests
-            .iter()
-            .filter(|test| is_selected(suite, test))
-            .collect();
+        let tests: Vec<_> = suite.tests.iter().filter(|test| is_selected(suite, test)).collect();
         let title = format!("{} tests of {}", tests.len(), suite.title());
         (!tests.is_empty()).then(|| (title, suite.command(&tests)))
     };
@@ -135,34 +120,17 @@ mod tests {
     #[test]
     fn a_failed_step_fails_its_area_and_the_next_step_still_runs() {
         let area = Area {
-            steps: &[
-                Step::Cargo("--no-such-flag"),
-                Step::Cargo("--version"),
-                Step::Tests,
-            ],
+            steps: &[Step::Cargo("--no-such-flag"), Step::Cargo("--version"), Step::Tests],
             ..AREAS[0]
         };
         let failures = run(&area, 1, &[], &tempfile::tempfile().unwrap());
-        assert_eq!(
-            failures,
-            [
-                "cargo --no-such-flag: exit status: 1",
-                "no test is in this area"
-            ]
-        );
+        assert_eq!(failures, ["cargo --no-such-flag: exit status: 1", "no test is in this area"]);
     }
 
     #[test]
     fn a_step_on_other_engines_names_them_and_leaves_out_the_long_tests_of_requests() {
-        let names = [
-            "overlay::a",
-            "overlay::none_of_100_000_requests_fails",
-            "power::a",
-        ];
-        let test = |name: &str| Test {
-            name: name.to_owned(),
-            tier: suites::Tier::Soak,
-        };
+        let names = ["overlay::a", "overlay::none_of_100_000_requests_fails", "power::a"];
+        let test = |name: &str| Test { name: name.to_owned(), tier: suites::Tier::Soak };
         let suite = Suite {
             package: "integration".to_owned(),
             target: "rig".to_owned(),

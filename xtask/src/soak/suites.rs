@@ -164,10 +164,8 @@ mod tests {
         };
         let tests = suite.find_tests().unwrap();
         let (gate, slow): (Vec<_>, Vec<_>) = tests.iter().partition(|t| t.tier == Tier::Gate);
-        let example = Test {
-            name: "soak::suites::tests::the_soak_sets_ci".to_owned(),
-            tier: Tier::Soak,
-        };
+        let example =
+            Test { name: "soak::suites::tests::the_soak_sets_ci".to_owned(), tier: Tier::Soak };
         assert!(slow.contains(&&example) && !gate.is_empty(), "{tests:?}");
         let done = suite.command(&[&example]).env("CI", "true").output();
         let said = String::from_utf8(done.unwrap().stdout).unwrap();

@@ -68,9 +68,7 @@ impl Client {
         });
         let created = self.send(Method::POST, "/services/create", spec.to_string());
         let created: Value = serde_json::from_slice(&created.await?.collect().await?.to_bytes())?;
-        let id = created["ID"]
-            .as_str()
-            .context("read the new service's id")?;
+        let id = created["ID"].as_str().context("read the new service's id")?;
         Ok(id.to_owned())
     }
 
@@ -81,8 +79,7 @@ impl Client {
         let (start, mut converged, mut polls) = (Instant::now(), None::<Instant>, 0);
         while converged.is_none_or(|since| since.elapsed() < MONITOR) {
             ensure!(start.elapsed() < WAIT_MAX, "the tasks of {id} do not run");
-            self.get_and_discard(&format!("/services/{id}?insertDefaults=false"))
-                .await?;
+            self.get_and_discard(&format!("/services/{id}?insertDefaults=false")).await?;
             let tasks = self.get(&format!("/tasks?filters={escaped}")).await?;
             self.get_and_discard("/nodes").await?;
             let tasks: Vec<Value> = serde_json::from_slice(&tasks)?;

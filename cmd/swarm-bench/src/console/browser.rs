@@ -27,10 +27,7 @@ impl Drop for Browser {
 impl Browser {
     pub(super) async fn log_in(command: &mut Command) -> anyhow::Result<Self> {
         let mut browser = Self {
-            console: command
-                .stdout(Stdio::piped())
-                .stderr(Stdio::null())
-                .spawn()?,
+            console: command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?,
             link: Uri::default(),
             cookie: String::new(),
         };

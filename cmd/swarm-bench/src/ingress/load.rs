@@ -34,11 +34,7 @@ pub(super) fn outcomes(mut h2load: Running) -> anyhow::Result<(u64, u64)> {
     let mut output = h2load.0.stdout.take().context("read h2load's output")?;
     output.read_to_string(&mut text)?;
     let line = text.lines().find(|line| line.starts_with("requests:"));
-    let count = |word: &str| {
-        line?
-            .split(", ")
-            .find_map(|n| n.strip_suffix(word)?.parse().ok())
-    };
+    let count = |word: &str| line?.split(", ").find_map(|n| n.strip_suffix(word)?.parse().ok());
     let counts = count(" succeeded").zip(count(" failed"));
     counts.with_context(|| format!("h2load said: {text}"))
 }
@@ -56,9 +52,7 @@ impl Endpoint {
             .arg(format!("https://{host}:{}/", self.0.port()))
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        let child = command
-            .spawn()
-            .context("run h2load, which .ci/tools installs");
+        let child = command.spawn().context("run h2load, which .ci/tools installs");
         child.map(Running)
     }
 

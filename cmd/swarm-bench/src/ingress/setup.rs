@@ -15,9 +15,7 @@ use super::load::{Endpoint, HOST, Running};
 fn nginx(cluster: &Cluster, name: &str, http: &str) -> anyhow::Result<String> {
     let dir = cluster.dir().display();
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let paths = kinds
-        .map(|kind| format!("{kind}_temp_path {dir};"))
-        .join(" ");
+    let paths = kinds.map(|kind| format!("{kind}_temp_path {dir};")).join(" ");
     let config = format!(
         "daemon off; master_process off; pid {dir}/{name}.pid;
          events {{ worker_connections 19000; }}
@@ -42,10 +40,7 @@ pub(super) fn certificate(cluster: &Cluster) -> anyhow::Result<PathBuf> {
          cat cert.pem key.pem >both.pem"
     );
     let mut sh = Command::new("sh");
-    let done = sh
-        .args(["-ec", &script])
-        .current_dir(cluster.dir())
-        .output()?;
+    let done = sh.args(["-ec", &script]).current_dir(cluster.dir()).output()?;
     ensure!(done.status.success(), "openssl failed: {done:?}");
     Ok(cluster.dir().join("both.pem"))
 }
@@ -101,11 +96,7 @@ pub(super) fn start(
     task_port: u16,
 ) -> anyhow::Result<(Vec<Contender>, Vec<Running>)> {
     type Prepare = fn(&Cluster, Endpoint, &str) -> anyhow::Result<String>;
-    let all: [(_, Prepare); 3] = [
-        ("nginx", nginx_proxy),
-        ("Traefik", traefik),
-        ("Caddy", caddy),
-    ];
+    let all: [(_, Prepare); 3] = [("nginx", nginx_proxy), ("Traefik", traefik), ("Caddy", caddy)];
     let (dir, task) = (cluster.dir(), format!("127.0.0.1:{task_port}"));
     let (mut contenders, mut running) = (Vec::new(), Vec::new());
     for ((name, prepare), port) in all.into_iter().zip(super::HTTPS_PORT + 1..) {
@@ -123,11 +114,7 @@ pub(super) fn start(
             .with_context(|| format!("run {name}, which .ci/tools installs"))?;
         let pids = vec![i32::try_from(child.id())?];
         running.push(Running(child));
-        contenders.push(Contender {
-            name,
-            endpoint,
-            pids,
-        });
+        contenders.push(Contender { name, endpoint, pids });
     }
     Ok((contenders, running))
 }

@@ -114,9 +114,7 @@ impl Report {
                     violations.push(format!("the leader was unseated at {size} {unit}"));
                 }
                 let memory = run.managers_after_mib.iter().zip(&run.managers_before_mib);
-                let kept = memory
-                    .map(|(after, before)| after / before)
-                    .fold(0.0, f64::max);
+                let kept = memory.map(|(after, before)| after / before).fold(0.0, f64::max);
                 if kept > MEMORY_AFTER_MAX && self.rest_secs >= REST_SECS {
                     violations.push(format!(
                         "a manager keeps {kept:.2} times its memory after {size} {unit}"
@@ -172,18 +170,11 @@ mod tests {
     fn violations(runs: &[(u64, f64)], elections: u64) -> Vec<String> {
         let run = |&(size, client_cpu_secs): &(u64, f64)| Run {
             size,
-            costs: vec![Cost {
-                command: "service rm",
-                client_cpu_secs,
-                ..Cost::default()
-            }],
+            costs: vec![Cost { command: "service rm", client_cpu_secs, ..Cost::default() }],
             elections,
             ..Run::default()
         };
-        let report = Report {
-            tasks: runs.iter().map(run).collect(),
-            ..Report::default()
-        };
+        let report = Report { tasks: runs.iter().map(run).collect(), ..Report::default() };
         report.violations()
     }
 
@@ -200,18 +191,12 @@ mod tests {
     #[test]
     fn merged_runs_have_median_cost_and_total_elections() {
         let run = |(leader_cpu_secs, elections)| Run {
-            costs: vec![Cost {
-                leader_cpu_secs,
-                ..Cost::default()
-            }],
+            costs: vec![Cost { leader_cpu_secs, ..Cost::default() }],
             elections,
             ..Run::default()
         };
         let median = Run::median([(2.0, 1), (9.0, 0), (1.0, 0)].map(run).into());
-        assert_eq!(
-            (median.costs[0].leader_cpu_secs, median.elections),
-            (2.0, 1)
-        );
+        assert_eq!((median.costs[0].leader_cpu_secs, median.elections), (2.0, 1));
     }
 
     #[test]
@@ -224,11 +209,7 @@ mod tests {
                 ..Run::default()
             };
             let (tasks, services) = (vec![run], Vec::new());
-            let report = Report {
-                rest_secs,
-                tasks,
-                services,
-            };
+            let report = Report { rest_secs, tasks, services };
             report.violations()
         };
         let kept = "a manager keeps 2.10 times its memory after 100 tasks";
@@ -239,9 +220,6 @@ mod tests {
     #[test]
     fn ignores_tiny_costs_but_reports_elections() {
         assert_eq!(violations(&[(100, 0.0), (1_000, 0.5)], 0), [""; 0]);
-        assert_eq!(
-            violations(&[(100, 1.0)], 1),
-            ["the leader was unseated at 100 tasks"]
-        );
+        assert_eq!(violations(&[(100, 1.0)], 1), ["the leader was unseated at 100 tasks"]);
     }
 }

@@ -63,10 +63,7 @@ fn back_up(cluster: &Cluster, mib: u32, files: u32) -> anyhow::Result<Row> {
     ctl(cluster, "volume backup data")?;
     let backup_secs = began.elapsed().as_secs_f64();
     let timestamps = volumes::timestamps(cluster, 2)?;
-    let gaps = timestamps
-        .windows(2)
-        .skip(before)
-        .map(|pair| pair[1] - pair[0]);
+    let gaps = timestamps.windows(2).skip(before).map(|pair| pair[1] - pair[0]);
     Ok(Row {
         mib,
         files,

@@ -46,11 +46,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     volumes::fill(&cluster, 2, args.files)?;
     if args.mbit > 0 {
         let rate = format!("rate {}mbit burst 1mb latency 20ms", args.mbit);
-        volumes::sh(
-            &cluster,
-            2,
-            &format!("tc qdisc add dev eth0 root tbf {rate}"),
-        )?;
+        volumes::sh(&cluster, 2, &format!("tc qdisc add dev eth0 root tbf {rate}"))?;
     }
     let rsync = plain_rsync(&cluster)?;
     let (cpu_before, began) = (daemon_cpu_secs(&cluster)?, Instant::now());
@@ -70,10 +66,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     };
     stats::print(&report, format, |r| {
         println!("a move of {:4} MiB {:8.2} s", r.mib, r.move_secs);
-        println!(
-            "plain rsync        {:8.2} s, ratio {:.2}",
-            r.rsync_secs, r.ratio
-        );
+        println!("plain rsync        {:8.2} s, ratio {:.2}", r.rsync_secs, r.ratio);
         println!("the task is stopped{:8.2} s", r.stop_secs);
         println!("leader, source, destination:");
         println!("  processor time   {:.2?} s", r.daemon_cpu_secs);
@@ -104,9 +97,7 @@ fn plain_rsync(cluster: &Cluster) -> anyhow::Result<Duration> {
     );
     rig.on(3, &["sh", "-ec", &serve])?;
     let target = format!("{address}::v");
-    cluster.wait("rsync", TIMEOUT, |_| {
-        rig.on(2, &["rsync", &target]).map(Some)
-    })?;
+    cluster.wait("rsync", TIMEOUT, |_| rig.on(2, &["rsync", &target]).map(Some))?;
     let began = Instant::now();
     rig.on(2, &["rsync", "-aHAXS", &format!("{DATA}/"), &target])?;
     rig.on(3, &["sync", "-f", dir])?;

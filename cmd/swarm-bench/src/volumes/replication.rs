@@ -100,10 +100,7 @@ fn turn(dir: &Path, args: &Args, data: &[u8]) -> std::io::Result<Turn> {
         Ok(started.elapsed())
     };
     let small_writes = offsets.take(args.writes as usize).map(write);
-    Ok(Turn {
-        sequential,
-        small_writes: small_writes.collect::<std::io::Result<_>>()?,
-    })
+    Ok(Turn { sequential, small_writes: small_writes.collect::<std::io::Result<_>>()? })
 }
 
 fn is_replicated(dir: &Path) -> anyhow::Result<bool> {
@@ -151,9 +148,7 @@ fn print_table(report: &Report) {
     row("synchronous write, median (ms)", |it| it.latency.p50_ms);
     row("synchronous write, p99 (ms)", |it| it.latency.p99_ms);
     row("synchronous writes per second", |it| it.writes_per_second);
-    row("sequential write (MiB/s)", |it| {
-        it.sequential_mib_per_second
-    });
+    row("sequential write (MiB/s)", |it| it.sequential_mib_per_second);
 }
 
 /// Runs the benchmark in the two directories.
@@ -176,13 +171,7 @@ mod tests {
     use super::*;
 
     fn args(dir: &Path) -> Args {
-        Args {
-            replicated: dir.into(),
-            local: dir.into(),
-            turns: 2,
-            writes: 3,
-            mib: 1,
-        }
+        Args { replicated: dir.into(), local: dir.into(), turns: 2, writes: 3, mib: 1 }
     }
 
     #[test]

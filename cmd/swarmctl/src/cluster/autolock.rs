@@ -54,20 +54,15 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
     let started = async {
         // The socket closes briefly. A manager that was demoted restarts as a worker.
-        while status::fetch(client)
-            .await
-            .is_err_and(|e| !e.is(Refusal::NoManager))
-        {
+        while status::fetch(client).await.is_err_and(|e| !e.is(Refusal::NoManager)) {
             tokio::time::sleep(POLL_PERIOD).await;
         }
     };
-    tokio::time::timeout(START_TIMEOUT, started)
-        .await
-        .map_err(|_| {
-            let text = "the key is right, but the manager does not answer yet; see `swarmd status` \
+    tokio::time::timeout(START_TIMEOUT, started).await.map_err(|_| {
+        let text = "the key is right, but the manager does not answer yet; see `swarmd status` \
                     and its log";
-            CliError::NotConverged(text.into())
-        })
+        CliError::NotConverged(text.into())
+    })
 }
 
 /// Reads the key from the terminal without echo, or from standard input.
@@ -85,11 +80,7 @@ fn read_key() -> io::Result<String> {
 /// Prints or rotates the unlock key.
 pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<()> {
     let shown = |key: &str| {
-        if args.quiet {
-            key.to_owned()
-        } else {
-            instructions(key)
-        }
+        if args.quiet { key.to_owned() } else { instructions(key) }
     };
     if !args.rotate {
         let key = match cluster_key(client).await {
@@ -121,11 +112,7 @@ pub(super) async fn cluster_key(client: &Client) -> Result<String> {
 /// Returns the unlock key that the connected manager has stored. This works without a leader, which
 /// the cluster may lack while the other managers are locked.
 async fn own_key(client: &Client) -> Option<String> {
-    let answer = call(
-        "read the unlock key",
-        client.lock().get_key(GetKeyRequest {}),
-    )
-    .await;
+    let answer = call("read the unlock key", client.lock().get_key(GetKeyRequest {})).await;
     let key = Key::from_slice(&answer.ok()?.unlock_key)?;
     out::note("no leader answers; this is the last key that this manager has heard of");
     Some(key.expose_text())
@@ -155,11 +142,7 @@ async fn rotate(client: &Client, change: &KeyChange) -> Result<()> {
         }),
     };
     let mut control = client.control();
-    call(
-        "rotate the unlock key",
-        control.update_cluster(change.attach(request)),
-    )
-    .await?;
+    call("rotate the unlock key", control.update_cluster(change.attach(request))).await?;
     Ok(())
 }
 

@@ -28,13 +28,7 @@ const NAMED_MAX: usize = 10;
 pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
     let mut networks = client.networks();
     let pending = Box::pin(networks.get_encryption(GetEncryptionRequest {}));
-    Some(
-        timeout(REQUEST_TIMEOUT, pending)
-            .await
-            .ok()?
-            .ok()?
-            .into_inner(),
-    )
+    Some(timeout(REQUEST_TIMEOUT, pending).await.ok()?.ok()?.into_inner())
 }
 
 /// Returns a node's WireGuard implementation, for `node ls`.
@@ -65,9 +59,7 @@ pub(crate) fn warn(status: &EncryptionStatus) {
             status.port
         ),
     };
-    out::note(&format!(
-        "warning: traffic is not encrypted yet: waiting for {awaited}"
-    ));
+    out::note(&format!("warning: traffic is not encrypted yet: waiting for {awaited}"));
 }
 
 /// Describes the nodes that may not know that encryption is on, and what to do about them.
@@ -120,11 +112,7 @@ fn waiting(status: &EncryptionStatus, is_waiting: IsWaiting) -> Vec<&str> {
 
 fn names(mut all: Vec<&str>) -> String {
     all.sort_unstable();
-    let more = if all.len() > NAMED_MAX {
-        " and more"
-    } else {
-        ""
-    };
+    let more = if all.len() > NAMED_MAX { " and more" } else { "" };
     all.truncate(NAMED_MAX);
     format!("{}{more}", out::escape::line(&all.join(", ")))
 }

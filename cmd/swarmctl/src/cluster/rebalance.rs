@@ -80,10 +80,7 @@ async fn follow(
     all: u32,
     wait: &WaitArgs,
 ) -> Result<()> {
-    let poll = RebalanceRequest {
-        plan_only: true,
-        ..request
-    };
+    let poll = RebalanceRequest { plan_only: true, ..request };
     let (began, mut contact) = (Instant::now(), Instant::now());
     let mut shown = String::new();
     loop {
@@ -111,10 +108,7 @@ async fn follow(
                 }
             }
         }
-        if wait
-            .timeout
-            .is_some_and(|timeout| began.elapsed() >= timeout)
-        {
+        if wait.timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
             return Err(CliError::NotConverged(format!(
                 "not balanced after {}: {shown} (the rebalance continues)",
                 out::human::go_duration(wait.timeout.unwrap_or_default())
@@ -140,10 +134,7 @@ fn progress(now: &RebalanceResponse, all: u32) -> String {
     match (now.in_progress, now.settling.as_slice()) {
         (false, _) => "done".to_owned(),
         (true, []) => format!("moved {moved} of {all}"),
-        (true, settling) => format!(
-            "moved {moved} of {all}, waiting for {}",
-            settling.join(", ")
-        ),
+        (true, settling) => format!("moved {moved} of {all}, waiting for {}", settling.join(", ")),
     }
 }
 
@@ -173,11 +164,7 @@ fn text(response: &RebalanceResponse) -> String {
         text.push_str("more tasks would move if more were asked for\n");
     }
     for skipped in &response.skipped {
-        let SkippedService {
-            service_name,
-            reason,
-            ..
-        } = skipped;
+        let SkippedService { service_name, reason, .. } = skipped;
         let reason = out::escape::line(reason);
         text.push_str(&format!("{service_name} is left as it is: {reason}\n"));
     }
@@ -242,17 +229,10 @@ batch is left as it is: its strategy is binpack
 
     #[test]
     fn progress_counts_moves_and_names_what_is_waited_for() {
-        let mut now = RebalanceResponse {
-            in_progress: true,
-            moves_left: 2,
-            ..response()
-        };
+        let mut now = RebalanceResponse { in_progress: true, moves_left: 2, ..response() };
         assert_eq!(progress(&now, 5), "moved 3 of 5");
         now.settling = vec!["web.3: pulling its image".into()];
-        assert_eq!(
-            progress(&now, 5),
-            "moved 3 of 5, waiting for web.3: pulling its image"
-        );
+        assert_eq!(progress(&now, 5), "moved 3 of 5, waiting for web.3: pulling its image");
     }
 
     #[test]

@@ -28,17 +28,12 @@ pub(crate) struct BackupArgs {
 /// Backs up the cluster state. An existing file is replaced only by a complete backup.
 pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     if let Some(target) = args.target {
-        return Box::pin(crate::volume::backup::create::backup_cluster(
-            client, target,
-        ))
-        .await;
+        return Box::pin(crate::volume::backup::create::backup_cluster(client, target)).await;
     }
     let path = args.file.unwrap_or_else(dated_name);
     let to_stdout = path == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
-        return Err(CliError::Usage(
-            "a backup is not written to a terminal; name a file".into(),
-        ));
+        return Err(CliError::Usage("a backup is not written to a terminal; name a file".into()));
     }
     let bytes = fetch(client).await?;
     crate::image::warn_of_backup(client).await;
@@ -46,38 +41,28 @@ pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     let failed = |error| CliError::Failed(format!("cannot write {}: {error}", path.display()));
     if to_stdout {
         let mut stdout = io::stdout();
-        return stdout
-            .write_all(&bytes)
-            .and_then(|()| stdout.flush())
-            .map_err(failed);
+        return stdout.write_all(&bytes).and_then(|()| stdout.flush()).map_err(failed);
     }
     save(&path, &bytes).map_err(failed)?;
     out::print(&path.display().to_string())
 }
 
 fn dated_name() -> PathBuf {
-    let now = prost_types::Timestamp {
-        nanos: 0,
-        ..SystemTime::now().into()
-    };
+    let now = prost_types::Timestamp { nanos: 0, ..SystemTime::now().into() };
     format!("swarm-{now}.backup").replace(':', "").into()
 }
 
 async fn fetch(client: &Client) -> Result<Vec<u8>> {
     let mut chunks = call(ATTEMPT, client.cluster().backup(BackupRequest {})).await?;
     let mut bytes = Vec::new();
-    while let Some(chunk) = call(ATTEMPT, async {
-        chunks.message().await.map(tonic::Response::new)
-    })
-    .await?
+    while let Some(chunk) =
+        call(ATTEMPT, async { chunks.message().await.map(tonic::Response::new) }).await?
     {
         bytes.extend_from_slice(&chunk.data);
     }
     match wire::state_backup::verify_checksum(&bytes) {
         Some(_) => Ok(bytes),
-        None => Err(CliError::Failed(format!(
-            "cannot {ATTEMPT}: it broke off; try again"
-        ))),
+        None => Err(CliError::Failed(format!("cannot {ATTEMPT}: it broke off; try again"))),
     }
 }
 
@@ -86,9 +71,7 @@ fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Follow a symbolic link instead of replacing it.
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     if path.exists() && !path.is_file() {
-        return Err(io::Error::other(
-            "it is not a regular file; name one, or `-`",
-        ));
+        return Err(io::Error::other("it is not a regular file; name one, or `-`"));
     }
     let dir = path.parent().unwrap_or(&path);
     // Open the file here, because the errors of `tempfile` would show the temporary name.

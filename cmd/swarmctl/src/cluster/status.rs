@@ -38,11 +38,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
 }
 
 pub(super) async fn fetch(client: &Client) -> Result<StatusResponse> {
-    call(
-        "ask for the status",
-        client.cluster().status(StatusRequest {}),
-    )
-    .await
+    call("ask for the status", client.cluster().status(StatusRequest {})).await
 }
 
 fn pins_volumes(s: &StatusResponse) -> bool {
@@ -70,11 +66,7 @@ fn text(s: &StatusResponse) -> String {
         s.node_id,
         s.version,
         s.term,
-        if s.has_quorum {
-            "yes"
-        } else {
-            "no: writes are not possible"
-        },
+        if s.has_quorum { "yes" } else { "no: writes are not possible" },
         s.commit_index,
         s.applied_index,
         state_consistency(s),
@@ -87,16 +79,7 @@ fn text(s: &StatusResponse) -> String {
         out::escape::line(&level(s)),
         margin(s),
     );
-    let header = [
-        "MANAGER",
-        "ADDRESS",
-        "ROLE",
-        "REACHABLE",
-        "LOG",
-        "VERSION",
-        "LEVEL",
-        "HEALTH",
-    ];
+    let header = ["MANAGER", "ADDRESS", "ROLE", "REACHABLE", "LOG", "VERSION", "LEVEL", "HEALTH"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     rows.extend(s.members.iter().map(row));
     text.push_str(&align(&rows));
@@ -138,11 +121,7 @@ fn level(s: &StatusResponse) -> String {
 }
 
 fn name(m: &Member) -> &str {
-    if m.hostname.is_empty() {
-        &m.node_id
-    } else {
-        &m.hostname
-    }
+    if m.hostname.is_empty() { &m.node_id } else { &m.hostname }
 }
 
 /// A line for each problem of a manager.
@@ -176,11 +155,7 @@ fn health(m: &Member) -> String {
 
 fn row(m: &Member) -> Vec<String> {
     let known = |index: u64| {
-        if index == 0 {
-            "-".to_owned()
-        } else {
-            index.to_string()
-        }
+        if index == 0 { "-".to_owned() } else { index.to_string() }
     };
     let log = match m.receiving_snapshot {
         true => format!(
@@ -202,29 +177,19 @@ fn row(m: &Member) -> Vec<String> {
             Reachability::Unspecified => "-".into(),
         },
         log,
-        if m.version.is_empty() {
-            "-".into()
-        } else {
-            m.version.clone()
-        },
+        if m.version.is_empty() { "-".into() } else { m.version.clone() },
         known(m.feature_level_max.into()),
         health(m),
     ]
 }
 
 fn word(name: &str, unspecified: &str) -> String {
-    if name == unspecified {
-        "unknown".into()
-    } else {
-        show::dashed(name)
-    }
+    if name == unspecified { "unknown".into() } else { show::dashed(name) }
 }
 
 fn state_consistency(s: &StatusResponse) -> String {
     let own = s.members.iter().filter(|m| m.node_id == s.node_id);
-    let has_diverged = own
-        .flat_map(|m| &m.problems)
-        .any(|p| p.kind == "log-diverged");
+    let has_diverged = own.flat_map(|m| &m.problems).any(|p| p.kind == "log-diverged");
     match s.tables_differ_since {
         _ if has_diverged => "differ from the leader's, as the log does".into(),
         0 => "as the leader's".into(),
@@ -322,30 +287,17 @@ mod tests {
             reachability: Reachability::Reachable.into(),
             ..Member::default()
         };
-        let status = StatusResponse {
-            members: vec![member],
-            term: 7,
-            ..<_>::default()
-        };
+        let status = StatusResponse { members: vec![member], term: 7, ..<_>::default() };
         let text = text(&status);
         assert!(text.contains("Leader:    none, term 7\n"), "{text}");
-        assert!(
-            text.contains("Quorum:    no: writes are not possible\n"),
-            "{text}"
-        );
-        assert!(
-            text.contains("alpha     10.0.0.1:2377   candidate   yes         -"),
-            "{text}"
-        );
+        assert!(text.contains("Quorum:    no: writes are not possible\n"), "{text}");
+        assert!(text.contains("alpha     10.0.0.1:2377   candidate   yes         -"), "{text}");
     }
 
     #[test]
     fn a_follower_shows_a_peer_that_answers_as_reachable() {
         for (version, expected) in [("0.4.0", "yes"), ("", "-")] {
-            let member = Member {
-                version: version.into(),
-                ..Member::default()
-            };
+            let member = Member { version: version.into(), ..Member::default() };
             assert_eq!(row(&member)[3], expected);
         }
     }
@@ -353,12 +305,7 @@ mod tests {
     #[test]
     fn fault_tolerance_counts_reachable_voters() {
         let member = |letter| Member {
-            role: if letter == 'l' {
-                Role::Learner
-            } else {
-                Role::Follower
-            }
-            .into(),
+            role: if letter == 'l' { Role::Learner } else { Role::Follower }.into(),
             reachability: match letter {
                 'v' | 'l' => Reachability::Reachable,
                 'x' => Reachability::Unreachable,
@@ -369,14 +316,7 @@ mod tests {
             ..Member::default()
         };
         // v: voter, l: learner, x: unreachable. Seen from a follower, a: responds, s: does not.
-        let cases = [
-            ("v", 0),
-            ("vvl", 0),
-            ("vvv", 1),
-            ("vvvv", 1),
-            ("vvvvv", 2),
-            ("vvvvx", 1),
-        ];
+        let cases = [("v", 0), ("vvl", 0), ("vvv", 1), ("vvvv", 1), ("vvvvv", 2), ("vvvvx", 1)];
         for (members, margin) in cases.into_iter().chain([("vva", 1), ("vvs", 0)]) {
             let status = StatusResponse {
                 has_quorum: true,
@@ -389,18 +329,12 @@ mod tests {
 
     #[test]
     fn diverged_state_is_reported_with_a_fix() {
-        let mut status = StatusResponse {
-            node_id: "a".into(),
-            leader_node_id: "b".into(),
-            ..<_>::default()
-        };
+        let mut status =
+            StatusResponse { node_id: "a".into(), leader_node_id: "b".into(), ..<_>::default() };
         assert!(text(&status).contains("Tables:    as the leader's\n"));
         status.tables_differ_since = 9;
         let text = text(&status);
-        assert!(
-            text.contains("since version 9: demote this manager"),
-            "{text}"
-        );
+        assert!(text.contains("since version 9: demote this manager"), "{text}");
         assert_eq!(value(&status)["TablesDifferSince"], 9);
     }
 }

@@ -45,15 +45,9 @@ impl KeyChange {
         text: &dyn Fn(&str) -> String,
     ) -> Result<Self> {
         let ask = async {
-            let answer = client
-                .ca()
-                .get_unlock_key(api::GetUnlockKeyRequest {})
-                .await?;
+            let answer = client.ca().get_unlock_key(api::GetUnlockKeyRequest {}).await?;
             let takes_key = answer.metadata().contains_key(TAKES_KEY_METADATA);
-            Ok(Response::new((
-                !answer.get_ref().unlock_key.is_empty(),
-                takes_key,
-            )))
+            Ok(Response::new((!answer.get_ref().unlock_key.is_empty(), takes_key)))
         };
         match (wanted, call("read the unlock key", ask).await) {
             (KeyChangeReason::Rotation, Ok((false, _))) => {
@@ -77,9 +71,7 @@ impl KeyChange {
         if let Some(key) = &self.shown {
             let mut value = MetadataValue::from_bytes(key.expose());
             value.set_sensitive(true);
-            request
-                .metadata_mut()
-                .insert_bin(CHOSEN_KEY_METADATA, value);
+            request.metadata_mut().insert_bin(CHOSEN_KEY_METADATA, value);
         }
         request
     }
@@ -108,14 +100,8 @@ impl KeyChange {
     }
 
     fn explain(&self, error: CliError) -> CliError {
-        let is_in_doubt = error.is_transient()
-            || matches!(
-                error,
-                CliError::Call {
-                    code: Code::Unknown,
-                    ..
-                }
-            );
+        let is_in_doubt =
+            error.is_transient() || matches!(error, CliError::Call { code: Code::Unknown, .. });
         if is_in_doubt {
             return CliError::Failed(format!("{error}; {READ_IT_NOW}"));
         }
@@ -129,9 +115,7 @@ impl KeyChange {
 /// Prints a key. Unlike for other output, a closed pipe is an error.
 fn deliver(text: &str) -> Result<()> {
     out::print(text).map_err(|error| {
-        CliError::Failed(format!(
-            "cannot show the new unlock key, so nothing was changed: {error}"
-        ))
+        CliError::Failed(format!("cannot show the new unlock key, so nothing was changed: {error}"))
     })?;
     // Sync, so that a file survives the power failure that locks the managers. This fails
     // harmlessly for terminals and pipes.

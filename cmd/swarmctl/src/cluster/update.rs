@@ -122,10 +122,7 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
         return out::print(if has_new_policy { UPDATED } else { done });
     }
     let key = KeyChange::begin(client, KeyChangeReason::Autolock, &autolock::instructions).await?;
-    out::print(
-        key.finish(client, update(&key).await, &autolock::instructions)
-            .await?,
-    )
+    out::print(key.finish(client, update(&key).await, &autolock::instructions).await?)
 }
 
 /// Sets the volume policy if the flags name one. Returns whether it changed.
@@ -136,14 +133,8 @@ async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
         Some(_) => VolumePolicy::Warn,
     };
     let before = super::status::fetch(client).await?.volume_policy();
-    let request = SetVolumePolicyRequest {
-        policy: policy.into(),
-    };
-    call(
-        "set the volume policy",
-        client.volumes().set_policy(request),
-    )
-    .await?;
+    let request = SetVolumePolicyRequest { policy: policy.into() };
+    call("set the volume policy", client.volumes().set_policy(request)).await?;
     Ok(before != policy)
 }
 
@@ -153,9 +144,7 @@ async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
         return Ok(false);
     };
     let (mut store, request) = (client.image_store(), SetImagePolicyRequest { keep_images });
-    Ok(call("set --keep-images", store.set_policy(request))
-        .await?
-        .changed)
+    Ok(call("set --keep-images", store.set_policy(request)).await?.changed)
 }
 
 /// Applies `--remove-down-nodes-after` if it was given. Returns whether the setting changed.
@@ -164,9 +153,7 @@ async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
         return Ok(false);
     };
     // Round up, because 0 seconds would turn the removal off.
-    let after_secs = limit
-        .as_secs()
-        .saturating_add(u64::from(limit.subsec_nanos() > 0));
+    let after_secs = limit.as_secs().saturating_add(u64::from(limit.subsec_nanos() > 0));
     let mut cluster = client.cluster();
     let set = cluster.set_node_removal(SetNodeRemovalRequest { after_secs });
     Ok(call("set --remove-down-nodes-after", set).await?.changed)
@@ -198,19 +185,13 @@ async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&
         spec: Some(spec),
         rotation: None,
     };
-    call(
-        "update the cluster",
-        client.control().update_cluster(key.attach(request)),
-    )
-    .await?;
+    call("update the cluster", client.control().update_cluster(key.attach(request))).await?;
     Ok(UPDATED)
 }
 
 fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
     if let Some(limit) = args.task_history_limit {
-        spec.orchestration
-            .get_or_insert_default()
-            .task_history_retention_limit = limit;
+        spec.orchestration.get_or_insert_default().task_history_retention_limit = limit;
     }
     if let Some(expiry) = args.cert_expiry {
         let ca = spec.ca_config.get_or_insert_default();
@@ -231,17 +212,12 @@ fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<Clus
         spec.raft.get_or_insert_default().keep_old_snapshots = kept;
     }
     if let Some(locked) = args.autolock {
-        spec.encryption_config
-            .get_or_insert_default()
-            .auto_lock_managers = locked;
+        spec.encryption_config.get_or_insert_default().auto_lock_managers = locked;
     }
     if let Some(name) = &args.log_driver {
         let refuse = |why| CliError::flag("log-opt", &args.log_opts.join(" "), why);
         let options = keyed::labels(&args.log_opts).map_err(refuse)?;
-        let driver = api::Driver {
-            name: name.clone(),
-            options,
-        };
+        let driver = api::Driver { name: name.clone(), options };
         spec.task_defaults.get_or_insert_default().log_driver = Some(driver);
     }
     labels(&mut spec, args)?;
@@ -251,9 +227,7 @@ fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<Clus
 /// Applies the label flags, and the options that are stored in labels.
 fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     let labels = &mut spec.annotations.get_or_insert_default().labels;
-    args.label_rm
-        .iter()
-        .for_each(|key| drop(labels.remove(key)));
+    args.label_rm.iter().for_each(|key| drop(labels.remove(key)));
     let refuse = |why| CliError::flag("label-add", &args.label_add.join(" "), why);
     labels.extend(keyed::labels(&args.label_add).map_err(refuse)?);
     let mut options =
@@ -267,10 +241,7 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     }
     options.put(labels);
     if let Some(grace) = args.cert_grace {
-        labels.insert(
-            pki::expired_renewal::GRACE_LABEL.into(),
-            grace.as_secs().to_string(),
-        );
+        labels.insert(pki::expired_renewal::GRACE_LABEL.into(), grace.as_secs().to_string());
     }
     if let Some(port) = args.user_port {
         labels.insert(user_port::LABEL.into(), port.to_string());

@@ -80,10 +80,7 @@ fn section(node: &NodeImpact, now: Timestamp) -> String {
         add(format!("service {}", service.name), service_effect(service));
     }
     for volume in &node.replicated_volumes {
-        add(
-            format!("volume {}", volume.volume),
-            replication_effect(volume),
-        );
+        add(format!("volume {}", volume.volume), replication_effect(volume));
     }
     for volume in &node.volumes {
         let effect = format!("newest backup: {}", newest_backup(volume, now));

@@ -40,10 +40,7 @@ impl Builds {
             (_, true) => When::Never,
             _ => When::Missing,
         };
-        Self {
-            when,
-            with_registry_auth,
-        }
+        Self { when, with_registry_auth }
     }
 }
 
@@ -160,11 +157,7 @@ async fn images_to_build<'a>(
 ) -> Result<Vec<(&'a Service, &'a Build)>> {
     let (mut due, mut seen, when) = (Vec::new(), BTreeSet::new(), builds.when);
     for service in &stack.services {
-        let Some(build) = service
-            .build
-            .as_ref()
-            .filter(|_| seen.insert(&service.image))
-        else {
+        let Some(build) = service.build.as_ref().filter(|_| seen.insert(&service.image)) else {
             continue;
         };
         let is_due = when == When::Always || (when == When::Missing && build.is_always);
@@ -215,9 +208,7 @@ async fn is_available(
 
 async fn docker_build(image: &str, build: &Build, platform: Option<&Platform>) -> Result<()> {
     let mut command = Command::new("docker");
-    command
-        .arg("build")
-        .arg(format!("--tag={}", build_name(image)));
+    command.arg("build").arg(format!("--tag={}", build_name(image)));
     command.args(platform.map(|platform| format!("--platform={platform}")));
     command.args(&build.flags).args(["--", &build.context]);
     command.envs(build.env.iter().cloned());

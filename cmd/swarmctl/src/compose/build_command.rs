@@ -54,20 +54,10 @@ pub(super) struct BuildArgs {
 impl BuildArgs {
     /// Returns the flags of `docker build`. They follow those of the file, so they win.
     fn flags(&self) -> Vec<String> {
-        let switches = [
-            ("no-cache", self.no_cache),
-            ("pull", self.pull),
-            ("quiet", self.quiet),
-        ];
+        let switches = [("no-cache", self.no_cache), ("pull", self.pull), ("quiet", self.quiet)];
         let switches = switches.into_iter().filter(|(_, is_set)| *is_set);
-        let values = [
-            ("builder", &self.builder),
-            ("memory", &self.memory),
-            ("ssh", &self.ssh),
-        ];
-        let values = values
-            .into_iter()
-            .filter_map(|(flag, v)| Some((flag, v.as_ref()?)));
+        let values = [("builder", &self.builder), ("memory", &self.memory), ("ssh", &self.ssh)];
+        let values = values.into_iter().filter_map(|(flag, v)| Some((flag, v.as_ref()?)));
         let values = values.chain(self.build_arg.iter().map(|arg| ("build-arg", arg)));
         (switches.map(|(flag, _)| format!("--{flag}")))
             .chain(values.map(|(flag, value)| format!("--{flag}={value}")))
@@ -90,11 +80,7 @@ pub(super) async fn run(
     if stack.services.is_empty() {
         out::note("warning: no service has a build section");
     }
-    for build in stack
-        .services
-        .iter_mut()
-        .flat_map(|service| &mut service.build)
-    {
+    for build in stack.services.iter_mut().flat_map(|service| &mut service.build) {
         build.flags.extend(args.flags());
     }
     let builds = Builds::new(true, false, false);
@@ -120,9 +106,7 @@ pub(super) async fn run(
 
 fn docker_push(image: &str) -> Result<()> {
     let mut command = Command::new("docker");
-    command
-        .args(["push", "--", image])
-        .stdout(std::io::stderr());
+    command.args(["push", "--", image]).stdout(std::io::stderr());
     match command.status().map_err(push::no_docker)? {
         status if status.success() => Ok(()),
         status => Err(CliError::Failed(format!(

@@ -67,12 +67,10 @@ pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
         ConfigArgs { names: true, .. } => names("services"),
         ConfigArgs { volumes: true, .. } => names("volumes"),
         ConfigArgs { networks: true, .. } => names("networks"),
-        ConfigArgs {
-            all_profiles: true, ..
-        } => project.profiles(),
-        ConfigArgs { images: true, .. } => part("services")
-            .filter_map(|(_, s)| s["image"].as_str().map(str::to_owned))
-            .collect(),
+        ConfigArgs { all_profiles: true, .. } => project.profiles(),
+        ConfigArgs { images: true, .. } => {
+            part("services").filter_map(|(_, s)| s["image"].as_str().map(str::to_owned)).collect()
+        }
         _ if args.format == "json" => [format!("{model:#}")].into(),
         _ => [project.to_yaml()].into(),
     };

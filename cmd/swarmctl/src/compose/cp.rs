@@ -49,8 +49,7 @@ pub(super) struct CpArgs {
 
 /// Splits `SERVICE:PATH`. A path that begins with `/` or `.` is local, even if it has a colon.
 fn in_service(text: &str) -> Option<(&str, &str)> {
-    text.split_once(':')
-        .filter(|_| !text.starts_with(['/', '.']))
+    text.split_once(':').filter(|_| !text.starts_with(['/', '.']))
 }
 
 pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &CpArgs) -> Result<()> {
@@ -63,9 +62,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &CpArgs) -
         return Err(CliError::Failed("a path must not be empty".to_owned()));
     }
     let tasks = Box::pin(tasks(client, project, service, args)).await?;
-    let mut containers = tasks
-        .iter()
-        .map(|task| Container::new(client, service, task));
+    let mut containers = tasks.iter().map(|task| Container::new(client, service, task));
     if from.is_some() {
         let first = containers.next().ok_or_else(|| no_container(service))?;
         return Box::pin(download(&first, path, args)).await;
@@ -92,10 +89,8 @@ async fn tasks(
     let deployed = project.deployed(client, &[name.to_owned()]).await?;
     let mut tasks = replicas::select(client, deployed.services.get(name), args.index).await?;
     if args.all && args.index.is_none() {
-        let (jobs, origin) = (
-            deploy::one_offs(client, &deployed.name).await?,
-            deployed.full_name(name),
-        );
+        let (jobs, origin) =
+            (deploy::one_offs(client, &deployed.name).await?, deployed.full_name(name));
         let own = jobs.iter().filter(|(of, _)| *of == origin);
         tasks.extend(replicas::of(client, own.map(|(_, job)| job)).await?);
     }
@@ -149,10 +144,7 @@ impl Place {
                 None => (".", base_name(to)),
             },
         };
-        Ok(Self {
-            dir: dir.to_owned(),
-            name: name.to_owned(),
-        })
+        Ok(Self { dir: dir.to_owned(), name: name.to_owned() })
     }
 }
 
@@ -187,10 +179,8 @@ async fn download(container: &Container<'_>, source: &str, args: &CpArgs) -> Res
     let (reader, writer) = tokio::io::duplex(PIPE_BYTES);
     let reader = SyncIoBridge::new(reader);
     let unpack = move || archive::unpack(reader, &root, (Path::new(&place.dir), &place.name));
-    let (received, unpacked) = tokio::join!(
-        container.get(&path, writer),
-        blocking(("copy to", to), unpack)
-    );
+    let (received, unpacked) =
+        tokio::join!(container.get(&path, writer), blocking(("copy to", to), unpack));
     match received {
         // The thread has stopped reading, and knows why.
         Err(CliError::Output(_)) | Ok(()) => unpacked,
@@ -210,9 +200,7 @@ async fn upload(
     let existing = stat.map(|stat| stat.is_dir);
     if let Some(mut file) = spool {
         if existing != Some(true) {
-            return Err(CliError::Failed(format!(
-                "cannot copy to {to}: no such directory"
-            )));
+            return Err(CliError::Failed(format!("cannot copy to {to}: no such directory")));
         }
         file.rewind()?;
         let archive = tokio::fs::File::from_std(file.try_clone()?);
@@ -230,9 +218,7 @@ async fn upload(
     let writer = SyncIoBridge::new(writer);
     let (sent, packed) = tokio::join!(
         container.put(&dir, args.archive, reader),
-        blocking(("read", source), move || archive::pack(
-            &path, &name, writer
-        ))
+        blocking(("read", source), move || archive::pack(&path, &name, writer))
     );
     sent.and(packed)
 }

@@ -35,10 +35,8 @@ pub(super) async fn run(
     dry_run: bool,
 ) -> Result<()> {
     let deployed = project.deployed(client, &args.services).await?;
-    let (removed, kept): (Vec<_>, Vec<_>) = deployed
-        .services
-        .iter()
-        .partition(|(name, _)| is_removed(&deployed, name, args));
+    let (removed, kept): (Vec<_>, Vec<_>) =
+        deployed.services.iter().partition(|(name, _)| is_removed(&deployed, name, args));
     let mut services: Vec<_> = removed.iter().map(|(_, s)| (*s).clone()).collect();
     // The jobs of one-off commands go with their service, or with the whole project.
     for (origin, job) in deploy::one_offs(client, &deployed.name).await? {
@@ -56,9 +54,7 @@ pub(super) async fn run(
     if dry_run {
         let services = removed.iter().map(|name| format!("- service {name}"));
         let volumes = volumes.iter().map(|name| format!("- volume {name}"));
-        return services
-            .chain(volumes)
-            .try_for_each(|line| out::print(&line));
+        return services.chain(volumes).try_for_each(|line| out::print(&line));
     }
     if args.timeout.is_some() {
         match deploy::feature_level(client).await? < STOPPED_SERVICES {
@@ -112,11 +108,7 @@ fn owners<'a>(deployed: &'a Deployed, args: &'a DownArgs) -> Vec<&'a str> {
 }
 
 fn is_removed(deployed: &Deployed, name: &str, args: &DownArgs) -> bool {
-    let Some(project) = deployed
-        .project
-        .as_ref()
-        .filter(|_| args.services.is_empty())
-    else {
+    let Some(project) = deployed.project.as_ref().filter(|_| args.services.is_empty()) else {
         return true;
     };
     let is_orphan = !project.service_names().values().any(|known| known == name);

@@ -117,17 +117,11 @@ fn row(release: &Release, is_short: bool) -> Row {
 }
 
 async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -> Result<()> {
-    let request = CompareReleasesRequest {
-        stack: stack.to_owned(),
-        from: 0,
-        to: number,
-    };
+    let request = CompareReleasesRequest { stack: stack.to_owned(), from: 0, to: number };
     let changes = call("show the release", client.releases().compare(request)).await?;
     let release = releases.iter().find(|release| release.number == number);
-    let release = release.ok_or_else(|| CliError::NoSuch {
-        kind: "release",
-        wanted: number.to_string(),
-    })?;
+    let release =
+        release.ok_or_else(|| CliError::NoSuch { kind: "release", wanted: number.to_string() })?;
     let created = human::ago(Timestamp(release.started_at_ns), human::now());
     let obstacle = match release.failure.is_empty() {
         true => release.obstacle.as_str(),

@@ -24,10 +24,7 @@ pub(super) fn layers(services: &[Service]) -> Vec<Vec<&Service>> {
         let is_named = |service: &&Service| names.iter().any(|name| name == service.name());
         services.iter().filter(is_named).collect()
     };
-    deploy::stop_order(services)
-        .into_iter()
-        .map(layer)
-        .collect()
+    deploy::stop_order(services).into_iter().map(layer).collect()
 }
 
 /// Changes the current spec of a service. `verb` describes the change in errors.

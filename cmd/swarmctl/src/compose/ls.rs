@@ -42,28 +42,18 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     if args.quiet {
         return projects.keys().try_for_each(|name| out::print(name));
     }
-    let rows: Vec<_> = projects
-        .iter()
-        .map(|(name, counts)| row(name, counts))
-        .collect();
+    let rows: Vec<_> = projects.iter().map(|(name, counts)| row(name, counts)).collect();
     // Unlike other lists, Docker Compose prints this one as one array.
     if args.format.as_deref() == Some("json") {
         return out::print(&Value::from(rows).to_string());
     }
     let listing = Listing {
-        columns: &[
-            ("Name", "NAME"),
-            ("Status", "STATUS"),
-            ("ConfigFiles", "CONFIG FILES"),
-        ],
+        columns: &[("Name", "NAME"), ("Status", "STATUS"), ("ConfigFiles", "CONFIG FILES")],
         extra: &[],
         table: None,
         rows,
     };
-    let list = ListArgs {
-        format: args.format.clone(),
-        ..<_>::default()
-    };
+    let list = ListArgs { format: args.format.clone(), ..<_>::default() };
     out::list(&listing, &list)
 }
 
@@ -92,9 +82,7 @@ fn states<'a>(services: &'a [Service], tasks: &[Task], all: bool) -> BTreeMap<&'
 }
 
 fn row(name: &str, counts: &Counts) -> Row {
-    let states = counts
-        .iter()
-        .map(|(state, count)| format!("{state}({count})"));
+    let states = counts.iter().map(|(state, count)| format!("{state}({count})"));
     let status = states.collect::<Vec<_>>().join(", ");
     // The cluster does not know the paths on the machine that deployed.
     let fields = [("Name", name), ("Status", &status), ("ConfigFiles", "N/A")];

@@ -40,32 +40,19 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
     let deployed = project.deployed(client, &args.services).await?;
     let mut tasks = Vec::new();
     if !deployed.services.is_empty() {
-        let service_ids = deployed
-            .services
-            .values()
-            .map(|service| service.id.clone())
-            .collect();
-        let filters = api::list_tasks_request::Filters {
-            service_ids,
-            ..<_>::default()
-        };
+        let service_ids = deployed.services.values().map(|service| service.id.clone()).collect();
+        let filters = api::list_tasks_request::Filters { service_ids, ..<_>::default() };
         tasks = list::tasks(client, &filters, false).await?;
     }
     tasks.retain(|task| args.all || state(task) <= TaskState::Running);
     tasks.sort_by_key(|task| (task.slot, state(task) > TaskState::Running));
-    let node_ids: BTreeSet<_> = tasks
-        .iter()
-        .map(|task| &task.node_id)
-        .filter(|id| !id.is_empty())
-        .collect();
+    let node_ids: BTreeSet<_> =
+        tasks.iter().map(|task| &task.node_id).filter(|id| !id.is_empty()).collect();
     let nodes = list::nodes(client, list::by_ids(node_ids)).await?;
     let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, node)).collect();
     let mut rows = Vec::new();
     for (name, service) in &deployed.services {
-        let mut own = tasks
-            .iter()
-            .filter(|task| task.service_id == service.id)
-            .peekable();
+        let mut own = tasks.iter().filter(|task| task.service_id == service.id).peekable();
         if args.names_only && own.peek().is_some() {
             out::print(name)?;
         }
@@ -85,11 +72,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
         table: None,
         rows,
     };
-    let list = ListArgs {
-        quiet: args.quiet,
-        format: args.format.clone(),
-        ..<_>::default()
-    };
+    let list = ListArgs { quiet: args.quiet, format: args.format.clone(), ..<_>::default() };
     match args.names_only {
         true => Ok(()),
         false => out::list(&listing, &list),
@@ -97,9 +80,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
 }
 
 fn state(task: &Task) -> TaskState {
-    task.status
-        .as_ref()
-        .map_or(TaskState::New, api::TaskStatus::state)
+    task.status.as_ref().map_or(TaskState::New, api::TaskStatus::state)
 }
 
 /// Whether a task's last report is stale, because its node is down or has been removed.
@@ -118,10 +99,7 @@ fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>
         "" => state.clone(),
         why => format!("{state}: {why}"),
     };
-    let spec = api::ServiceSpec {
-        task: task.spec.clone(),
-        ..<_>::default()
-    };
+    let spec = api::ServiceSpec { task: task.spec.clone(), ..<_>::default() };
     let image = image_of(Some(&spec)).split('@').next().unwrap_or_default();
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports: Vec<_> = ports.map(port::shown).collect();

@@ -10,9 +10,7 @@ use crate::error::Result;
 use crate::list;
 
 pub(super) fn state(task: &Task) -> TaskState {
-    task.status
-        .as_ref()
-        .map_or(TaskState::New, TaskStatus::state)
+    task.status.as_ref().map_or(TaskState::New, TaskStatus::state)
 }
 
 /// Whether a task runs, and is meant to.

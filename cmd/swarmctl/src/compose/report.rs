@@ -24,9 +24,7 @@ pub(crate) fn error(error: ComposeError) -> CliError {
                     out::note(&format!("hint: {}", problem.hint.unwrap_or_default()));
                 }
                 let count = problems.len();
-                CliError::Usage(format!(
-                    "{count} keys are not supported; nothing was changed"
-                ))
+                CliError::Usage(format!("{count} keys are not supported; nothing was changed"))
             }
         },
     }
@@ -42,9 +40,7 @@ pub(crate) fn warnings(warnings: &[String]) {
 pub(crate) fn unset(project: &Project, remark: &str) {
     if !project.unset.is_empty() {
         let names = project.unset.join(", ");
-        out::note(&format!(
-            "warning: not set, and taken as empty: {names}{remark}"
-        ));
+        out::note(&format!("warning: not set, and taken as empty: {names}{remark}"));
     }
 }
 
@@ -71,10 +67,7 @@ pub(crate) fn stack(project: &Project, host: &Host) -> Result<Stack> {
     warnings(&project.warnings);
     let stack = Stack::of(project, host).map_err(error)?;
     if !stack.ignored.is_empty() {
-        out::note(&format!(
-            "not supported and left out: {}",
-            stack.ignored.join(", ")
-        ));
+        out::note(&format!("not supported and left out: {}", stack.ignored.join(", ")));
     }
     warnings(&stack.warnings);
     Ok(stack)

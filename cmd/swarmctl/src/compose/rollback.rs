@@ -79,9 +79,7 @@ pub(super) async fn run(
         out::note(&format!("would return to release {target}"));
         return lines.iter().try_for_each(|line| out::print(&line.text));
     }
-    out::note(&format!(
-        "returning to release {target}, as release {number}"
-    ));
+    out::note(&format!("returning to release {target}, as release {number}"));
     let wait = WaitArgs {
         detach: args.no_wait,
         timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),

@@ -92,12 +92,7 @@ struct ContainerArgs {
     #[arg(short, long, alias = "labels", value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Publish a port on the nodes (may be repeated)
-    #[arg(
-        short,
-        long,
-        value_name = "PORT:PORT",
-        conflicts_with = "service_ports"
-    )]
+    #[arg(short, long, value_name = "PORT:PORT", conflicts_with = "service_ports")]
     publish: Vec<String>,
     /// Publish the ports of the service
     #[arg(short = 'P', long)]
@@ -173,17 +168,10 @@ impl RunArgs {
 
     /// Returns the flags of a `compose up` that deploys only these services.
     fn up_args(&self, services: Vec<String>) -> Result<UpArgs> {
-        let mut line = vec![
-            "up".to_owned(),
-            "--detach".to_owned(),
-            "--no-deps".to_owned(),
-        ];
+        let mut line = vec!["up".to_owned(), "--detach".to_owned(), "--no-deps".to_owned()];
         line.extend(self.pull.iter().map(|when| format!("--pull={when}")));
         line.extend(self.quiet.then(|| "--quiet-pull".to_owned()));
-        line.extend(
-            self.with_registry_auth
-                .then(|| "--with-registry-auth".to_owned()),
-        );
+        line.extend(self.with_registry_auth.then(|| "--with-registry-auth".to_owned()));
         line.push("--".to_owned());
         line.extend(services);
         let matches = UpArgs::augment_args(clap::Command::new("up")).try_get_matches_from(line);
@@ -205,20 +193,12 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
     let how = args.job_options(&project, service)?;
     lifecycle::require_level(client, ONE_OFFS, "a one-off command").await?;
     let diverted = DivertedOutput::start()?;
-    Box::pin(start_dependencies(
-        client,
-        (files, &project),
-        dependencies,
-        args,
-    ))
-    .await?;
+    Box::pin(start_dependencies(client, (files, &project), dependencies, args)).await?;
     let created = Box::pin(create(client, (project, &host), args, &how)).await?;
     drop(diverted);
     let job = Job::new(client, created, args.quiet);
     match args.streams.detach {
-        true => Box::pin(job.detach())
-            .await
-            .and_then(|()| out::print(&how.name)),
+        true => Box::pin(job.detach()).await.and_then(|()| out::print(&how.name)),
         false => Box::pin(job.attach(how.takes_input, how.tty)).await,
     }
 }
@@ -232,27 +212,13 @@ async fn start_dependencies(
     args: &RunArgs,
 ) -> Result<()> {
     let mut deployed = deploy::services(client, Some(&project.name)).await?;
-    deployed.retain(|found| {
-        names
-            .iter()
-            .any(|name| project.service_name(name) == found.name())
-    });
+    deployed.retain(|found| names.iter().any(|name| project.service_name(name) == found.name()));
     Start::default().run(client, &deployed).await?;
-    names.retain(|name| {
-        deployed
-            .iter()
-            .all(|found| project.service_name(name) != found.name())
-    });
+    names.retain(|name| deployed.iter().all(|found| project.service_name(name) != found.name()));
     if names.is_empty() {
         return Ok(());
     }
-    Box::pin(up::run(
-        Ok(client.clone()),
-        files,
-        &args.up_args(names)?,
-        false,
-    ))
-    .await
+    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names)?, false)).await
 }
 
 async fn create(

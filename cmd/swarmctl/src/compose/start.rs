@@ -48,13 +48,8 @@ pub(super) async fn run(
     let deployed = project.deployed(client, &args.services).await?;
     let named = deployed.enabled(&args.services);
     if named.is_empty() || named.len() < args.services.len() {
-        let missing = args
-            .services
-            .iter()
-            .find(|s| !deployed.services.contains_key(*s));
-        let what = missing.map_or(format!("project {}", deployed.name), |s| {
-            format!("service {s}")
-        });
+        let missing = args.services.iter().find(|s| !deployed.services.contains_key(*s));
+        let what = missing.map_or(format!("project {}", deployed.name), |s| format!("service {s}"));
         return Err(CliError::Failed(format!("{what} is not deployed")));
     }
     let all = deploy::services(client, Some(&deployed.name)).await?;

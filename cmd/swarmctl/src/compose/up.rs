@@ -77,10 +77,7 @@ pub(super) struct UpArgs {
 }
 
 pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let whole = text
-        .parse::<u32>()
-        .ok()
-        .map(|s| Duration::from_secs(s.into()));
+    let whole = text.parse::<u32>().ok().map(|s| Duration::from_secs(s.into()));
     let either = whole.or_else(|| crate::parse::scalar::duration(text).ok());
     either.ok_or("expected a whole number such as 300, or a duration such as 5m")
 }
@@ -154,9 +151,7 @@ pub(super) async fn run(
         warn_of_orphans(&plan, args);
         let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
         lines.extend(plan.diff(client.as_ref().ok()).await?);
-        return lines
-            .iter()
-            .try_for_each(|line| out::print(&out::escape::line(line)));
+        return lines.iter().try_for_each(|line| out::print(&out::escape::line(line)));
     };
     let attached = stack.services.iter().filter(|service| service.is_attached);
     let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
@@ -239,10 +234,7 @@ pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Resu
 fn warn_of_orphans(plan: &Plan, args: &UpArgs) {
     let orphans: Vec<_> = plan.orphans().map(String::as_str).collect();
     if !orphans.is_empty() && !args.remove_orphans {
-        out::note(&format!(
-            "warning: the files do not declare {}",
-            orphans.join(", ")
-        ));
+        out::note(&format!("warning: the files do not declare {}", orphans.join(", ")));
         out::note("hint: remove such services with --remove-orphans");
     }
 }

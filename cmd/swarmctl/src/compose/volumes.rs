@@ -20,10 +20,7 @@ pub(super) async fn to_delete(
     for owner in owners {
         names.extend(names_of(deployed, owner)?);
     }
-    let services: Vec<_> = owners
-        .iter()
-        .map(|owner| deployed.full_name(owner))
-        .collect();
+    let services: Vec<_> = owners.iter().map(|owner| deployed.full_name(owner)).collect();
     let is_owned = |volume: &str| match types::image_volume::parse(volume) {
         Some(name) => services.iter().any(|service| service == name.service),
         None => names.iter().any(|name| name.matches(volume)),
@@ -51,7 +48,5 @@ fn names_of(deployed: &Deployed, service: &str) -> Result<Vec<VolumeName>> {
         return project.volumes_of(service).map_err(report::error);
     }
     let spec = deployed.services.get(service).and_then(|s| s.spec.as_ref());
-    Ok(spec.map_or_else(Vec::new, |spec| {
-        VolumeName::of_service(&deployed.name, spec)
-    }))
+    Ok(spec.map_or_else(Vec::new, |spec| VolumeName::of_service(&deployed.name, spec)))
 }

@@ -29,10 +29,7 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The names of files in the archive, each with the command whose output it holds.
 const COMMANDS: [(&str, &str); 8] = [
-    (
-        "journal.log",
-        "journalctl --unit=swarmd --lines=5000 --no-pager",
-    ),
+    ("journal.log", "journalctl --unit=swarmd --lines=5000 --no-pager"),
     ("kernel.txt", "uname -a"),
     ("addresses.txt", "ip -d address show"),
     ("routes.txt", "ip route show table all"),

@@ -89,10 +89,7 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         }
         other => other,
     }?;
-    let mut evidence = Evidence {
-        survey,
-        ..Evidence::default()
-    };
+    let mut evidence = Evidence { survey, ..Evidence::default() };
     if evidence.survey.is_manager {
         let attempt = "ask for the status";
         let status = call(attempt, client.cluster().status(StatusRequest {})).await?;
@@ -154,13 +151,8 @@ fn request_for(survey: &SurveyResponse, id: &str) -> ExamineRequest {
     let peers = after.iter().chain(before).filter(is_peer).take(PEERS_MAX);
     // Nodes probe their WireGuard peers by themselves.
     let plain = peers.filter(|_| !survey.encrypts_traffic);
-    let others = after
-        .iter()
-        .chain(before)
-        .filter(|n| n.id != id && !n.is_down);
-    let proxies = others
-        .map(|n| n.proxy_addr.clone())
-        .filter(|addr| !addr.is_empty());
+    let others = after.iter().chain(before).filter(|n| n.id != id && !n.is_down);
+    let proxies = others.map(|n| n.proxy_addr.clone()).filter(|addr| !addr.is_empty());
     ExamineRequest {
         manager_addrs: survey.manager_addrs.clone(),
         peer_ips: plain.map(|node| node.ip.clone()).collect(),
@@ -174,10 +166,8 @@ async fn through_leader(
     id: &str,
     request: ExamineRequest,
 ) -> Result<Response<Examination>, Status> {
-    let input = Some(Input::Examine(ExamineNode {
-        node_id: id.to_owned(),
-        request: Some(request),
-    }));
+    let input =
+        Some(Input::Examine(ExamineNode { node_id: id.to_owned(), request: Some(request) }));
     // Keep the input stream open, because closing it would cancel the request.
     let inputs = tokio_stream::once(ExecInput { input }).chain(tokio_stream::pending());
     let mut outputs = client.exec().run(inputs).await?.into_inner();

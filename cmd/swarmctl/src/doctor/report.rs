@@ -110,11 +110,7 @@ impl DoctorReport {
     /// means the whole cluster.
     pub(super) fn check<'a>(&'a mut self, check: Check, node: &'a str) -> Recorder<'a> {
         self.ran.insert(check);
-        Recorder {
-            findings: &mut self.findings,
-            check,
-            node,
-        }
+        Recorder { findings: &mut self.findings, check, node }
     }
 
     pub(super) fn passes(&self, is_strict: bool) -> bool {

@@ -38,11 +38,7 @@ impl Channel {
         let _never_full = sender.try_send(ExecInput { input: Some(first) });
         let mut exec = client.exec();
         let outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await;
-        Ok(Self {
-            sender,
-            outputs: outputs.map_err(|error| explain(&attempt, error))?,
-            attempt,
-        })
+        Ok(Self { sender, outputs: outputs.map_err(|error| explain(&attempt, error))?, attempt })
     }
 
     /// Sends a message. If the call has ended, [`Self::next`] says why.

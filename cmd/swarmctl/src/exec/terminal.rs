@@ -37,11 +37,7 @@ impl Drop for RawMode {
 /// before exit.
 pub(crate) fn signals() -> Result<mpsc::Receiver<i32>> {
     let (caught, signals) = mpsc::channel(1);
-    let kinds = [
-        SignalKind::hangup(),
-        SignalKind::interrupt(),
-        SignalKind::terminate(),
-    ];
+    let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()];
     for kind in kinds {
         let (mut signal, caught) = (signal(kind)?, caught.clone());
         tokio::spawn(async move {
@@ -55,10 +51,7 @@ pub(crate) fn signals() -> Result<mpsc::Receiver<i32>> {
 /// Returns the terminal's size.
 pub(crate) fn size() -> TerminalSize {
     let (rows, columns) = Term::stdout().size();
-    TerminalSize {
-        rows: rows.into(),
-        columns: columns.into(),
-    }
+    TerminalSize { rows: rows.into(), columns: columns.into() }
 }
 
 /// Sends the terminal's size whenever it changes.
@@ -68,9 +61,7 @@ pub(super) fn follow_size(sender: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<
             return;
         };
         while changes.recv().await.is_some() {
-            let size = ExecInput {
-                input: Some(Input::Size(size())),
-            };
+            let size = ExecInput { input: Some(Input::Size(size())) };
             if sender.send(size).await.is_err() {
                 return;
             }

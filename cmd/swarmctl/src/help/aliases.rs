@@ -54,22 +54,10 @@ mod tests {
         for (alias, released) in [
             ("stack deploy --no-wait s", "stack deploy -d s"),
             ("volume move --no-wait v n", "volume move -d v n"),
-            (
-                "node drain --wait-timeout 5m n",
-                "node drain --timeout 5m n",
-            ),
-            (
-                "compose up --wait-timeout 5m",
-                "compose up --wait-timeout 300",
-            ),
-            (
-                "machine rm -f --abandon n",
-                "machine rm -f --abandon-volumes n",
-            ),
-            (
-                "ingress update --http-port 81",
-                "ingress enable --http-port 81",
-            ),
+            ("node drain --wait-timeout 5m n", "node drain --timeout 5m n"),
+            ("compose up --wait-timeout 5m", "compose up --wait-timeout 300"),
+            ("machine rm -f --abandon n", "machine rm -f --abandon-volumes n"),
+            ("ingress update --http-port 81", "ingress enable --http-port 81"),
             ("backup operations", "backup ps"),
             (
                 "service update --cron @daily --time-zone UTC s",

@@ -5,10 +5,7 @@ use clap::Command;
 /// The headings and their commands, in order. Each command is in exactly one group.
 const GROUPS: [(&str, &str); 7] = [
     ("Get started", "machine ingress compose logs console doctor"),
-    (
-        "Run applications",
-        "service stack exec port-forward route image secret config network",
-    ),
+    ("Run applications", "service stack exec port-forward route image secret config network"),
     ("Keep data", "volume backup"),
     ("Watch and troubleshoot", "alert events top task"),
     ("Manage the cluster", "cluster node join-token leave import"),
@@ -19,10 +16,7 @@ const GROUPS: [(&str, &str); 7] = [
 /// The way from a bare machine to a running site.
 const FIRST_STEPS: [(&str, &str); 4] = [
     ("machine init root@m1", "Set up a machine"),
-    (
-        "ingress enable --acme-email me@example.com",
-        "Turn on HTTPS",
-    ),
+    ("ingress enable --acme-email me@example.com", "Turn on HTTPS"),
     ("compose up -d --build", "Deploy compose.yaml"),
     ("compose logs -f", "Follow its output"),
 ];
@@ -38,10 +32,7 @@ pub(super) fn apply(root: Command) -> Command {
     let mut list = format!("{header}Commands:{header:#}\n");
     for (heading, names) in GROUPS {
         list += &format!(" {header}{heading}{header:#}\n");
-        for command in names
-            .split(' ')
-            .filter_map(|name| root.find_subcommand(name))
-        {
+        for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string);
             let (name, about) = (command.get_name(), about.unwrap_or_default());
             list += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
@@ -90,10 +81,7 @@ mod tests {
         let grouped = GROUPS.iter().flat_map(|(_, all)| all.split(' '));
         assert!(listed.eq(grouped), "{help}");
         for line in commands.lines() {
-            assert!(
-                line.len() <= 80,
-                "shorten the first line of the help: {line}"
-            );
+            assert!(line.len() <= 80, "shorten the first line of the help: {line}");
         }
     }
 }

@@ -129,21 +129,18 @@ mod tests {
     use super::*;
 
     fn nodes(all: &[(&str, &str)]) -> Nodes {
-        Nodes::of(
-            all.iter()
-                .map(|(architecture, version)| api::NodeDescription {
-                    hostname: format!("docker-{version}"),
-                    platform: Some(api::Platform {
-                        os: "linux".into(),
-                        architecture: (*architecture).into(),
-                    }),
-                    engine: Some(api::EngineDescription {
-                        engine_version: (*version).into(),
-                        ..<_>::default()
-                    }),
-                    ..<_>::default()
-                }),
-        )
+        Nodes::of(all.iter().map(|(architecture, version)| api::NodeDescription {
+            hostname: format!("docker-{version}"),
+            platform: Some(api::Platform {
+                os: "linux".into(),
+                architecture: (*architecture).into(),
+            }),
+            engine: Some(api::EngineDescription {
+                engine_version: (*version).into(),
+                ..<_>::default()
+            }),
+            ..<_>::default()
+        }))
     }
 
     #[test]

@@ -218,10 +218,7 @@ fn select<'a>(
 ) -> Result<&'a Image, String> {
     let is_named = images.iter().any(|image| image.names.contains(name));
     let mut candidates = Vec::new();
-    for image in images
-        .iter()
-        .filter(|it| !is_named || it.names.contains(name))
-    {
+    for image in images.iter().filter(|it| !is_named || it.names.contains(name)) {
         let platform = archive.platform(image).map_err(|why| why.to_string())?;
         candidates.push((Platform::from(&platform), image));
     }
@@ -268,11 +265,9 @@ async fn push(
 ) -> Result<CommitImageResponse> {
     for _ in 1..ATTEMPTS_MAX {
         match Box::pin(attempt(client, archive, manifest)).await {
-            Err(CliError::Call {
-                code: Code::Aborted | Code::Unavailable,
-                why,
-                ..
-            }) => out::note(&format!("{}: {why}; retrying", manifest.name)),
+            Err(CliError::Call { code: Code::Aborted | Code::Unavailable, why, .. }) => {
+                out::note(&format!("{}: {why}; retrying", manifest.name))
+            }
             done => return done,
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -298,10 +293,7 @@ async fn attempt(
     let missing = missing.map_err(|why| CliError::Failed(why.to_string()))?;
     for blob in &missing {
         if *blob != manifest.config {
-            let (id, size) = (
-                super::short_id(&blob.digest.hex()),
-                human::bytes(blob.size_bytes),
-            );
+            let (id, size) = (super::short_id(&blob.digest.hex()), human::bytes(blob.size_bytes));
             out::note(&format!("{name}: sending layer {id} ({size})"));
         }
         let content = archive.content(*blob).map_err(|why| unusable(name, why))?;
@@ -327,10 +319,7 @@ async fn send(mut content: impl Read, blob: Blob, sink: mpsc::Sender<BlobChunk>)
     loop {
         let mut data = Vec::with_capacity(CHUNK_BYTES as usize);
         let length = content.by_ref().take(CHUNK_BYTES).read_to_end(&mut data)?;
-        let chunk = BlobChunk {
-            blob: first.take(),
-            data: data.into(),
-        };
+        let chunk = BlobChunk { blob: first.take(), data: data.into() };
         if sink.send(chunk).await.is_err() || length == 0 {
             return Ok(());
         }

@@ -82,9 +82,7 @@ fn with_old_managers(error: CliError) -> CliError {
 }
 
 async fn remove(client: &Client, address: IpAddr) -> Result<()> {
-    let request = RemoveAddressRequest {
-        address: address.to_string(),
-    };
+    let request = RemoveAddressRequest { address: address.to_string() };
     let mut ingress = client.ingress();
     let removed = call("remove the address", ingress.remove_address(request)).await;
     removed.map(drop).map_err(with_old_managers)
@@ -133,9 +131,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
             }
             Err(CliError::Failed(format!("cannot add {address}: {why}")))
         }
-        _ => Err(CliError::Failed(format!(
-            "{address} was added, but does not answer yet: {why}"
-        ))),
+        _ => Err(CliError::Failed(format!("{address} was added, but does not answer yet: {why}"))),
     }
 }
 
@@ -221,10 +217,7 @@ fn problems(status: &IngressStatus) -> impl Iterator<Item = Risk> {
 pub(crate) fn risks(status: &IngressStatus) -> impl Iterator<Item = Risk> {
     let hosts = &status.unprotected_hosts;
     let named = &hosts[..hosts.len().min(HOSTS_NAMED_MAX)];
-    let subject = match (
-        named,
-        (status.unprotected_count as usize).saturating_sub(named.len()),
-    ) {
+    let subject = match (named, (status.unprotected_count as usize).saturating_sub(named.len())) {
         ([], _) => None,
         ([only], _) => Some(format!("{only} depends")),
         (_, 0) => Some(format!("{} depend", named.join(", "))),

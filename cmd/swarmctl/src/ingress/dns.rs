@@ -88,9 +88,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Rm { zone } => {
             let request = RemoveDnsZoneRequest { zone: zone.clone() };
             call("remove the zone", client.ingress().remove_dns_zone(request)).await?;
-            out::print(&format!(
-                "removed the zone {zone}; its records stay as they are"
-            ))
+            out::print(&format!("removed the zone {zone}; its records stay as they are"))
         }
         Command::Adopt { host } => Box::pin(adopt(client, host)).await,
     }
@@ -122,21 +120,14 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
         prefer_dns_challenge: args.challenge.map(|kind| kind == "dns"),
     };
     let mut ingress = client.ingress();
-    let added = call_within(
-        PROVIDER_TIMEOUT,
-        "add the zone",
-        ingress.set_dns_zone(request),
-    );
+    let added = call_within(PROVIDER_TIMEOUT, "add the zone", ingress.set_dns_zone(request));
     let name = added.await?.zone;
     out::print(&format!("the cluster can write to the zone {name}"))?;
     let is_pending = |name: &DnsName| name.addresses.is_empty() && name.problem.is_empty();
     let is_busy = |zone: &DnsZone| {
         zone.name == name && zone.problem.is_empty() && zone.names.iter().any(is_pending)
     };
-    let zones = wait(client, FIRST_RECORDS_TIMEOUT, |all| {
-        !all.iter().any(is_busy)
-    })
-    .await?;
+    let zones = wait(client, FIRST_RECORDS_TIMEOUT, |all| !all.iter().any(is_busy)).await?;
     for zone in zones.iter().filter(|zone| zone.name == name) {
         for name in &zone.names {
             if !name.problem.is_empty() {
@@ -163,11 +154,7 @@ fn find<'a>(zones: &'a [DnsZone], host: &str) -> Option<(&'a DnsZone, &'a DnsNam
 
 async fn adopt(client: &Client, host: String) -> Result<()> {
     let (mut ingress, request) = (client.ingress(), AdoptDnsNameRequest { host });
-    let adopted = call_within(
-        PROVIDER_TIMEOUT,
-        "adopt the name",
-        ingress.adopt_dns_name(request),
-    );
+    let adopted = call_within(PROVIDER_TIMEOUT, "adopt the name", ingress.adopt_dns_name(request));
     let adopted = adopted.await?;
     let host = adopted.host;
     for record in adopted.records {

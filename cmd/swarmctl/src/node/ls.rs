@@ -55,19 +55,11 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         })?,
         ..Default::default()
     };
-    let request = api::ListNodesRequest {
-        filters: Some(filters),
-    };
-    let mut nodes = call("list the nodes", client.control().list_nodes(request))
-        .await?
-        .nodes;
+    let request = api::ListNodesRequest { filters: Some(filters) };
+    let mut nodes = call("list the nodes", client.control().list_nodes(request)).await?.nodes;
     nodes.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
     let request = wire::swarm::v1::StatusRequest {};
-    let status = call(
-        "find out which node this is",
-        client.cluster().status(request),
-    )
-    .await;
+    let status = call("find out which node this is", client.cluster().status(request)).await;
     let status = status.unwrap_or_default();
     let encryption = encryption::status(client).await.unwrap_or_default();
     let mut listing = listing(&nodes, &status.node_id);
@@ -120,43 +112,26 @@ fn add_encryption(listing: &mut Listing, nodes: &[Node], status: &EncryptionStat
 fn row(node: &Node, own: &str) -> Row {
     let status = node.status.as_ref();
     let state = status.map(api::NodeStatus::state).unwrap_or_default();
-    let availability = node
-        .spec
-        .as_ref()
-        .map(api::NodeSpec::availability)
-        .unwrap_or_default();
+    let availability = node.spec.as_ref().map(api::NodeSpec::availability).unwrap_or_default();
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let itself = node.id == own;
     let mut row = Row::new();
     row.insert("ID".into(), json!(node.id));
     row.insert("Hostname".into(), node.name().into());
     row.insert("Status".into(), capital(state.as_str_name()).into());
-    row.insert(
-        "Availability".into(),
-        capital(availability.as_str_name()).into(),
-    );
+    row.insert("Availability".into(), capital(availability.as_str_name()).into());
     row.insert("ManagerStatus".into(), manager_status(node).into());
-    row.insert(
-        "EngineVersion".into(),
-        engine.map_or("", |e| e.engine_version.as_str()).into(),
-    );
+    row.insert("EngineVersion".into(), engine.map_or("", |e| e.engine_version.as_str()).into());
     let agent = engine.map(|e| match e.labels.get(types::node::OWN_AGENT_LABEL) {
         Some(version) => format!("swarmd {version}"),
         None => "dockerd".to_owned(),
     });
     row.insert("Agent".into(), agent.unwrap_or_default().into());
     row.insert("Self".into(), itself.into());
-    let issued = node
-        .certificate
-        .as_ref()
-        .and_then(|c| c.status.as_ref())
-        .map(|s| s.state());
+    let issued = node.certificate.as_ref().and_then(|c| c.status.as_ref()).map(|s| s.state());
     row.insert("TLSStatus".into(), tls_status(issued).into());
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());
-    row.insert(
-        "NetworkTrouble".into(),
-        problems::network_problem(node).unwrap_or_default().into(),
-    );
+    row.insert("NetworkTrouble".into(), problems::network_problem(node).unwrap_or_default().into());
     row
 }
 
@@ -197,21 +172,12 @@ mod tests {
     fn the_table_marks_the_leader_and_this_node() {
         let node = |id: &str, hostname: &str, manager_status| Node {
             id: id.into(),
-            description: Some(NodeDescription {
-                hostname: hostname.into(),
-                ..<_>::default()
-            }),
-            status: Some(NodeStatus {
-                state: node_status::State::Ready.into(),
-                ..<_>::default()
-            }),
+            description: Some(NodeDescription { hostname: hostname.into(), ..<_>::default() }),
+            status: Some(NodeStatus { state: node_status::State::Ready.into(), ..<_>::default() }),
             manager_status,
             ..<_>::default()
         };
-        let leader = ManagerStatus {
-            leader: true,
-            ..<_>::default()
-        };
+        let leader = ManagerStatus { leader: true, ..<_>::default() };
         let nodes = [node("n1", "alpha", Some(leader)), node("n2", "beta", None)];
         let text = listing(&nodes, "n1").render(&ListArgs::default()).unwrap();
         let expected = "\

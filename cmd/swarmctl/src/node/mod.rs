@@ -80,11 +80,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Inspect { nodes, args } => {
             let mut found = Vec::new();
             for name in &nodes {
-                found.push(
-                    resolve::node(client, name)
-                        .await
-                        .map(|n| show::node::node(&n)),
-                );
+                found.push(resolve::node(client, name).await.map(|n| show::node::node(&n)));
             }
             inspect::print(found, &args)
         }
@@ -132,10 +128,7 @@ async fn admit(client: &Client, request: AdmitRequest) -> Result<()> {
 
 async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let node = resolve::node(client, name).await?;
-    let request = api::RemoveNodeRequest {
-        node_id: node.id,
-        force,
-    };
+    let request = api::RemoveNodeRequest { node_id: node.id, force };
     let attempt = format!("remove node {name}");
     match call(&attempt, client.control().remove_node(request)).await {
         // The manager returns Docker's message, which has no hint.

@@ -25,9 +25,7 @@ pub(crate) fn network_problem(node: &Node) -> Option<&str> {
 
 /// Warns about the network problems of these nodes.
 pub(crate) fn warn(nodes: &[Node]) {
-    let mut affected = nodes
-        .iter()
-        .filter_map(|node| Some((node.name(), network_problem(node)?)));
+    let mut affected = nodes.iter().filter_map(|node| Some((node.name(), network_problem(node)?)));
     for (name, problem) in affected.by_ref().take(LINES_MAX) {
         out::note(&format!("warning: node {name}: {problem}"));
     }
@@ -41,14 +39,10 @@ pub(crate) fn warn(nodes: &[Node]) {
 pub(crate) fn warn_of_disks(names: &[String]) {
     for name in names.iter().take(LINES_MAX) {
         let name = out::escape::line(name);
-        out::note(&format!(
-            "warning: node {name}: the disk of its Docker Engine is almost full"
-        ));
+        out::note(&format!("warning: node {name}: the disk of its Docker Engine is almost full"));
     }
     if let more @ 1.. = names.len().saturating_sub(LINES_MAX) {
-        out::note(&format!(
-            "warning: the disks of {more} more nodes are almost full"
-        ));
+        out::note(&format!("warning: the disks of {more} more nodes are almost full"));
     }
 }
 
@@ -58,9 +52,7 @@ pub(crate) async fn warn_of_all(client: &Client) {
         labels: [(PROBLEM_LABEL.to_owned(), String::new())].into(),
         ..Default::default()
     };
-    let request = api::ListNodesRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListNodesRequest { filters: Some(filters) };
     let listed = tokio::time::timeout(REQUEST_TIMEOUT, client.control().list_nodes(request)).await;
     if let Ok(Ok(listed)) = listed {
         warn(&listed.into_inner().nodes);

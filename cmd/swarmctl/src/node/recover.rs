@@ -121,9 +121,7 @@ fn confirm(plan: &RecoveryPlan) -> Result<()> {
     );
     match crate::confirm::ask(&question) {
         true => Ok(()),
-        false => Err(CliError::Failed(
-            "nothing was changed; --yes does not ask".to_owned(),
-        )),
+        false => Err(CliError::Failed("nothing was changed; --yes does not ask".to_owned())),
     }
 }
 

@@ -112,11 +112,7 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
         return out::print(&format!("Node {name} is already a {word}."));
     }
     spec.set_desired_role(role);
-    let verb = if role == NodeRole::Manager {
-        "promote"
-    } else {
-        "demote"
-    };
+    let verb = if role == NodeRole::Manager { "promote" } else { "demote" };
     let is_own = own_id(client).await == node.id;
     send(client, &node, spec, verb).await?;
     if args.detach {
@@ -162,9 +158,7 @@ async fn wait_for_node(
 ) -> Result<bool> {
     let began = Instant::now();
     while began.elapsed() < timeout {
-        let request = api::GetNodeRequest {
-            node_id: id.to_owned(),
-        };
+        let request = api::GetNodeRequest { node_id: id.to_owned() };
         // Requests fail briefly during a leader change.
         match call("look at the node", client.control().get_node(request)).await {
             Ok(answer) => match &answer.node {
@@ -190,9 +184,7 @@ async fn rotate_one(client: &Client, name: &str, args: &RoleArgs) -> Result<()> 
     let chain = |node: &Node| node.certificate.as_ref().map(|c| c.certificate.clone());
     let old = chain(&node);
     let attempt = format!("ask node {name} for a new certificate");
-    let request = wire::swarm::v1::RotateCertificateRequest {
-        node_id: node.id.clone(),
-    };
+    let request = wire::swarm::v1::RotateCertificateRequest { node_id: node.id.clone() };
     call(&attempt, client.cluster().rotate_certificate(request)).await?;
     if args.detach {
         return out::print(&format!("Node {name} is to get a new certificate."));
@@ -228,10 +220,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     let node = update(client, args).await?;
     if args.wait {
-        let wait = WaitArgs {
-            timeout: args.timeout,
-            ..WaitArgs::default()
-        };
+        let wait = WaitArgs { timeout: args.timeout, ..WaitArgs::default() };
         let what = format!("node {}", args.node);
         wait_until_drained(client, vec![node.id], &what, &wait).await?;
     }
@@ -296,11 +285,7 @@ async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {
     });
     let node = node.await?;
     out::print(&args.node)?;
-    for meant in args
-        .label_add
-        .iter()
-        .filter_map(|label| label.strip_prefix("node.labels."))
-    {
+    for meant in args.label_add.iter().filter_map(|label| label.strip_prefix("node.labels.")) {
         out::note(&format!(
             "warning: constraints add node.labels. by themselves; the label meant may be {meant}"
         ));
@@ -318,20 +303,12 @@ fn updated_node_spec(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> 
     }
     if let Some(name) = &args.role {
         let manager = name == "manager";
-        spec.set_desired_role(if manager {
-            NodeRole::Manager
-        } else {
-            NodeRole::Worker
-        });
+        spec.set_desired_role(if manager { NodeRole::Manager } else { NodeRole::Worker });
     }
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     for key in &args.label_rm {
         if labels.remove(key).is_none() {
-            return Err(CliError::flag(
-                "label-rm",
-                key,
-                "the node has no such label",
-            ));
+            return Err(CliError::flag("label-rm", key, "the node has no such label"));
         }
     }
     for text in &args.label_add {
@@ -348,7 +325,5 @@ async fn send(client: &Client, node: &Node, spec: NodeSpec, verb: &str) -> Resul
         spec: Some(spec),
     };
     let attempt = format!("{verb} node {}", node.name());
-    call(&attempt, client.control().update_node(request))
-        .await
-        .map(drop)
+    call(&attempt, client.control().update_node(request)).await.map(drop)
 }

@@ -59,12 +59,7 @@ pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
         let (from, to) = (decision.from.to_string(), decision.to.to_string());
         json!({"ID": time(decision.at_ns), "From": from, "To": to, "Reason": decision.reason})
     });
-    let columns = &[
-        ("ID", "TIME"),
-        ("From", "FROM"),
-        ("To", "TO"),
-        ("Reason", "REASON"),
-    ];
+    let columns = &[("ID", "TIME"), ("From", "FROM"), ("To", "TO"), ("Reason", "REASON")];
     table(columns, rows, &args.list)?;
     out::note(&format!("now: {}", found.status));
     Ok(())

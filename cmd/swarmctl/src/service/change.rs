@@ -25,11 +25,7 @@ impl Update {
 
     /// Creates a rollback. The API requires a valid spec even though it does not use it.
     pub(crate) fn rollback(service: &api::Service) -> Self {
-        Self::new(
-            service,
-            service.spec.clone().unwrap_or_default(),
-            Rollback::Previous,
-        )
+        Self::new(service, service.spec.clone().unwrap_or_default(), Rollback::Previous)
     }
 
     fn new(service: &api::Service, spec: api::ServiceSpec, rollback: Rollback) -> Self {
@@ -39,10 +35,7 @@ impl Update {
             spec: Some(spec),
             rollback: rollback.into(),
         };
-        Self {
-            name: service.name().to_owned(),
-            request,
-        }
+        Self { name: service.name().to_owned(), request }
     }
 }
 
@@ -85,10 +78,5 @@ pub(crate) async fn follow(client: &Client, targets: Vec<Target>, args: &WaitArg
 
 async fn warnings(client: &Client, id: &str) -> Option<Vec<String>> {
     let spec = service(client, id).await.ok()?.spec?;
-    Some(
-        check(client, vec![Change::Service(spec)])
-            .await
-            .ok()?
-            .warnings,
-    )
+    Some(check(client, vec![Change::Service(spec)]).await.ok()?.warnings)
 }

@@ -70,10 +70,7 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
         ));
     }
     if args.plan.dry_run {
-        let request = PlanServiceRequest {
-            spec: Some(spec),
-            ..PlanServiceRequest::default()
-        };
+        let request = PlanServiceRequest { spec: Some(spec), ..PlanServiceRequest::default() };
         let attempt = format!("plan service {name}");
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
@@ -87,14 +84,7 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
 /// Returns the flag after the image if it was probably meant for `service create`.
 fn misplaced_flag(command: &[String]) -> Option<&str> {
     let flag = command.first()?.split('=').next()?;
-    let ours = [
-        "--name",
-        "--replicas",
-        "--publish",
-        "--mount",
-        "--constraint",
-        "--detach",
-    ];
+    let ours = ["--name", "--replicas", "--publish", "--mount", "--constraint", "--detach"];
     ours.contains(&flag).then_some(flag)
 }
 
@@ -139,18 +129,9 @@ impl CreateArgs {
     }
 
     fn build(&self, name: &str, ids: &Ids) -> Result<api::ServiceSpec> {
-        let changes = Changes {
-            spec: &self.spec,
-            policies: &self.policies,
-            edits: &self.lists.0,
-            ids,
-        };
-        let new = New {
-            name,
-            mode: &self.mode,
-            image: self.image(),
-            args: self.command(),
-        };
+        let changes =
+            Changes { spec: &self.spec, policies: &self.policies, edits: &self.lists.0, ids };
+        let new = New { name, mode: &self.mode, image: self.image(), args: self.command() };
         let mut spec = build::create(&new, &changes)?;
         docker_cli::spec::routes::default_order(&mut spec, changes.policies);
         Ok(spec)

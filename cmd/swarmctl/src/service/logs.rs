@@ -102,10 +102,7 @@ impl Tail {
 fn tail(text: &str) -> std::result::Result<Tail, String> {
     match text {
         "all" | "-1" => Ok(Tail::All),
-        _ => text
-            .parse()
-            .map(Tail::Last)
-            .map_err(|_| "expected a number of lines or all".into()),
+        _ => text.parse().map(Tail::Last).map_err(|_| "expected a number of lines or all".into()),
     }
 }
 
@@ -195,10 +192,7 @@ impl ProjectLogsArgs {
             details: false,
             target: String::new(),
         };
-        let selector = api::LogSelector {
-            service_ids,
-            ..<_>::default()
-        };
+        let selector = api::LogSelector { service_ids, ..<_>::default() };
         show(client, selector, &args).await
     }
 }
@@ -312,12 +306,9 @@ impl LogReader<'_> {
         let request = self.request();
         let mut logs = self.client.logs();
         let asked = tokio::time::timeout(CALL_TIMEOUT, logs.subscribe_logs(request));
-        let answer = asked
-            .await
-            .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
-        let mut stream = answer
-            .map_err(|e| StreamError::Status(map_transport_error(e)))?
-            .into_inner();
+        let answer = asked.await.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
+        let mut stream =
+            answer.map_err(|e| StreamError::Status(map_transport_error(e)))?.into_inner();
         self.is_first = false;
         loop {
             let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.message()).await
@@ -379,9 +370,7 @@ async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
     };
     let driver = spec.and_then(|spec| spec.log_driver);
     if driver.is_some_and(|driver| driver.name == "none") {
-        out::note(&format!(
-            "warning: {target} has the logging driver none, which keeps no output"
-        ));
+        out::note(&format!("warning: {target} has the logging driver none, which keeps no output"));
     }
     Ok(selector)
 }
@@ -436,11 +425,7 @@ impl Printer<'_> {
         if self.args.details && !line.attrs.is_empty() {
             text.extend_from_slice(format!("{} ", escape::line(&line.attrs)).as_bytes());
         }
-        let escapes = if line.stderr {
-            self.escapes_errors
-        } else {
-            self.escapes
-        };
+        let escapes = if line.stderr { self.escapes_errors } else { self.escapes };
         match escapes {
             true => text.extend(escape::coloured(&String::from_utf8_lossy(&line.data)).bytes()),
             false => text.extend_from_slice(&line.data),

@@ -52,16 +52,9 @@ pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let with_counts = services.iter().filter(|_| !args.list.quiet);
     let ids = with_counts.map(|s| s.id.clone()).collect();
     let request = api::ListServiceStatusesRequest { services: ids };
-    let counted = call(
-        "count the tasks",
-        client.control().list_service_statuses(request),
-    )
-    .await?;
-    let counts: BTreeMap<_, _> = counted
-        .statuses
-        .into_iter()
-        .map(|s| (s.service_id.clone(), s))
-        .collect();
+    let counted = call("count the tasks", client.control().list_service_statuses(request)).await?;
+    let counts: BTreeMap<_, _> =
+        counted.statuses.into_iter().map(|s| (s.service_id.clone(), s)).collect();
     out::print_rendered(&render(services, &counts, &args.list, now)?)
 }
 
@@ -126,11 +119,7 @@ fn render(
     let row = |service: ServiceRow| {
         let status = counts.get(&service.id).unwrap_or(&none);
         let replicas = with_next_run(replicas(&service, status), service.next_run, now);
-        let id = if args.no_trunc {
-            service.id
-        } else {
-            short(&service.id)
-        };
+        let id = if args.no_trunc { service.id } else { short(&service.id) };
         let mut row = Row::new();
         row.insert("ID".into(), id.into());
         row.insert("Name".into(), service.name.into());
@@ -194,12 +183,9 @@ fn image(service: &Service, no_trunc: bool) -> String {
     let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
     match task.and_then(|t| t.runtime.as_ref()) {
         Some(Runtime::Container(container)) if no_trunc => container.image.clone(),
-        Some(Runtime::Container(container)) => container
-            .image
-            .split('@')
-            .next()
-            .unwrap_or_default()
-            .to_owned(),
+        Some(Runtime::Container(container)) => {
+            container.image.split('@').next().unwrap_or_default().to_owned()
+        }
         _ => String::new(),
     }
 }
@@ -211,31 +197,19 @@ mod tests {
     use super::*;
 
     fn service(name: &str, mode: Mode) -> Service {
-        let container = ContainerSpec {
-            image: "nginx:1@sha256:aa".into(),
-            ..ContainerSpec::default()
-        };
+        let container =
+            ContainerSpec { image: "nginx:1@sha256:aa".into(), ..ContainerSpec::default() };
         let runtime = Some(Runtime::Container(container));
         Service {
             id: "0123456789abcdefghijklmno".into(),
             spec: Some(ServiceSpec {
-                annotations: Some(Annotations {
-                    name: name.into(),
-                    ..<_>::default()
-                }),
-                task: Some(TaskSpec {
-                    runtime,
-                    ..<_>::default()
-                }),
+                annotations: Some(Annotations { name: name.into(), ..<_>::default() }),
+                task: Some(TaskSpec { runtime, ..<_>::default() }),
                 mode: Some(mode),
                 ..<_>::default()
             }),
             endpoint: Some(Endpoint {
-                ports: vec![PortConfig {
-                    published_port: 8080,
-                    target_port: 80,
-                    ..<_>::default()
-                }],
+                ports: vec![PortConfig { published_port: 8080, target_port: 80, ..<_>::default() }],
                 ..<_>::default()
             }),
             ..<_>::default()
@@ -244,17 +218,10 @@ mod tests {
 
     #[test]
     fn the_table_has_dockers_columns() {
-        let services = [service(
-            "web",
-            Mode::Replicated(ReplicatedService { replicas: 3 }),
-        )];
+        let services = [service("web", Mode::Replicated(ReplicatedService { replicas: 3 }))];
         let counts = [(
             services[0].id.clone(),
-            ServiceStatus {
-                running_tasks: 2,
-                desired_tasks: 3,
-                ..<_>::default()
-            },
+            ServiceStatus { running_tasks: 2, desired_tasks: 3, ..<_>::default() },
         )];
         let now = Timestamp::ZERO;
         let listed = vec![ServiceRow::of(&services[0], false, now)];
@@ -271,19 +238,13 @@ mod tests {
         let now = Timestamp::from_secs(600);
         let next = Some(Timestamp::from_secs(840));
         let shown = |text: &str| with_next_run(text.to_owned(), next, now);
-        assert_eq!(
-            shown("0/1 (1/1 completed)"),
-            "0/1 (1/1 completed, next run in 4 minutes)"
-        );
+        assert_eq!(shown("0/1 (1/1 completed)"), "0/1 (1/1 completed, next run in 4 minutes)");
         assert_eq!(with_next_run("0/1".into(), None, now), "0/1");
     }
 
     #[test]
     fn jobs_show_completions() {
-        let job = ReplicatedJob {
-            max_concurrent: 2,
-            total_completions: 5,
-        };
+        let job = ReplicatedJob { max_concurrent: 2, total_completions: 5 };
         let status = ServiceStatus {
             running_tasks: 1,
             desired_tasks: 2,

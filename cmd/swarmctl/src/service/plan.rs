@@ -98,10 +98,7 @@ fn text(plan: &PlanServiceResponse) -> String {
         let changed = changes(plan);
         let more = changed.len().saturating_sub(FIELDS_MAX);
         let rows = changed.iter().take(FIELDS_MAX).map(|c| {
-            vec![
-                c.field.clone(),
-                format!("{} -> {}", format_value(&c.old), format_value(&c.new)),
-            ]
+            vec![c.field.clone(), format!("{} -> {}", format_value(&c.old), format_value(&c.new))]
         });
         let mut rows: Vec<_> = rows.collect();
         match (rows.is_empty(), more) {
@@ -133,11 +130,7 @@ fn tasks(plan: &PlanServiceResponse) -> String {
     ];
     let parts = parts.into_iter().filter(|(n, _)| *n > 0);
     let words: Vec<_> = parts.map(|(n, what)| format!("{n} {what}")).collect();
-    if words.is_empty() {
-        "none".to_owned()
-    } else {
-        words.join(", ")
-    }
+    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
 }
 
 fn placement(plan: &PlanServiceResponse) -> Vec<Vec<String>> {
@@ -235,9 +228,7 @@ fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
             out.insert(path.to_owned(), json!({}));
         }
         Value::Object(fields) => {
-            fields
-                .iter()
-                .for_each(|(name, v)| flatten(&join(name), v, out));
+            fields.iter().for_each(|(name, v)| flatten(&join(name), v, out));
         }
         Value::Array(items) if items.iter().any(Value::is_object) => {
             for (at, item) in items.iter().enumerate() {
@@ -261,9 +252,7 @@ fn value(plan: &PlanServiceResponse) -> Value {
         })
     };
     let waits = plan.waiting.iter();
-    let waits: Vec<_> = waits
-        .map(|w| json!({"Reason": w.reason, "Tasks": w.tasks}))
-        .collect();
+    let waits: Vec<_> = waits.map(|w| json!({"Reason": w.reason, "Tasks": w.tasks})).collect();
     let displaced = plan.displaced.iter().map(|d| {
         json!({
             "TaskID": d.task_id, "ServiceName": d.service_name, "Slot": d.slot,
@@ -297,10 +286,7 @@ mod tests {
     use super::*;
 
     fn spec(image: &str, labels: &[(&str, &str)]) -> Option<ServiceSpec> {
-        let container = ContainerSpec {
-            image: image.into(),
-            ..<_>::default()
-        };
+        let container = ContainerSpec { image: image.into(), ..<_>::default() };
         let labels = labels.iter().map(|(k, v)| ((*k).into(), (*v).into()));
         Some(ServiceSpec {
             annotations: Some(api::Annotations {
@@ -385,32 +371,15 @@ Warnings:
 
     #[test]
     fn check_version_rejects_a_changed_service() {
-        let meta = Some(api::Meta {
-            version: Some(Version { index: 43 }),
-            ..<_>::default()
-        });
-        let service = api::Service {
-            meta,
-            ..<_>::default()
-        };
-        let at = |check_version| PlanArgs {
-            check_version,
-            ..PlanArgs::default()
-        };
+        let meta = Some(api::Meta { version: Some(Version { index: 43 }), ..<_>::default() });
+        let service = api::Service { meta, ..<_>::default() };
+        let at = |check_version| PlanArgs { check_version, ..PlanArgs::default() };
         assert!(check_version(Some(&service), "web", &at(Some(43))).is_ok());
         assert!(check_version(Some(&service), "web", &at(None)).is_ok());
         let error = check_version(Some(&service), "web", &at(Some(42))).unwrap_err();
         let text = error.to_string();
-        assert!(
-            text.contains("changed since version 42") && text.contains("43 now"),
-            "{text}"
-        );
+        assert!(text.contains("changed since version 42") && text.contains("43 now"), "{text}");
         assert!(check_version(None, "", &at(Some(0))).is_ok());
-        assert_eq!(
-            check_version(None, "", &at(Some(1)))
-                .unwrap_err()
-                .exit_code(),
-            2
-        );
+        assert_eq!(check_version(None, "", &at(Some(1))).unwrap_err().exit_code(), 2);
     }
 }

@@ -23,14 +23,9 @@ pub(crate) struct PromoteArgs {
 /// If there is no such update, or the service does not converge.
 pub(crate) async fn run(client: &Client, args: &PromoteArgs) -> Result<()> {
     let mut target = Target::of(&resolve::service(client, &args.service).await?);
-    let request = PromoteServiceRequest {
-        service_id: target.id.clone(),
-        version: None,
-    };
+    let request = PromoteServiceRequest { service_id: target.id.clone(), version: None };
     let attempt = format!("promote service {}", target.name);
-    target.version = call(&attempt, client.scaling().promote(request))
-        .await?
-        .version;
+    target.version = call(&attempt, client.scaling().promote(request)).await?.version;
     out::print(&target.name)?;
     wait::converge(client, vec![target], &args.wait).await
 }

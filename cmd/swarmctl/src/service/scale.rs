@@ -24,9 +24,7 @@ pub(crate) struct ScaleArgs {
 fn pair(text: &str) -> std::result::Result<(String, u64), String> {
     let split = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, count) = split.ok_or("expected SERVICE=N such as web=3")?;
-    let count = count
-        .parse()
-        .map_err(|_| format!("\"{count}\" is not a number of tasks"))?;
+    let count = count.parse().map_err(|_| format!("\"{count}\" is not a number of tasks"))?;
     Ok((name.to_owned(), count))
 }
 

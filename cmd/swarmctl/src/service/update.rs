@@ -22,16 +22,8 @@ use crate::{out, resolve};
 
 /// The arguments that can be combined with `--rollback`. A rollback restores the whole previous
 /// spec, so flags that edit the spec are rejected.
-const ALLOWED_WITH_ROLLBACK: [&str; 8] = [
-    "rollback",
-    "service",
-    "detach",
-    "timeout",
-    "quiet",
-    "dry_run",
-    "format",
-    "check_version",
-];
+const ALLOWED_WITH_ROLLBACK: [&str; 8] =
+    ["rollback", "service", "detach", "timeout", "quiet", "dry_run", "format", "check_version"];
 
 fn unless_rollback(arg: Arg) -> Arg {
     if ALLOWED_WITH_ROLLBACK.contains(&arg.get_id().as_str()) {
@@ -87,10 +79,8 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     };
     let changed = async || changed(client, args, image.as_ref()).await;
     if args.plan.dry_run {
-        let (attempt, request) = (
-            format!("plan service {}", args.service),
-            changed().await?.plan(),
-        );
+        let (attempt, request) =
+            (format!("plan service {}", args.service), changed().await?.plan());
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
     let send = async || change::send(client, changed().await?).await;
@@ -113,12 +103,8 @@ async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> 
     }
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
-    let changes = Changes {
-        spec: &args.spec,
-        policies: &args.policies,
-        edits: &args.lists.0,
-        ids: &ids,
-    };
+    let changes =
+        Changes { spec: &args.spec, policies: &args.policies, edits: &args.lists.0, ids: &ids };
     let mut spec = service.spec.clone().unwrap_or_default();
     build::update(&mut spec, &changes)?;
     if args.spec.replicas.is_some() {
@@ -154,10 +140,7 @@ impl UpdateArgs {
             runtime: Some(Runtime::Container(container)),
             ..Default::default()
         };
-        let mut spec = ServiceSpec {
-            task: Some(task),
-            ..Default::default()
-        };
+        let mut spec = ServiceSpec { task: Some(task), ..Default::default() };
         edit::apply(&mut spec, &self.lists.0, &Ids::default())?;
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         Ok(options::lists(labels, &self.lists.0).map(drop)?)

@@ -66,10 +66,7 @@ impl DeployArgs {
         let switches = switches.into_iter().filter(|(is_on, _)| *is_on);
         let switches: Vec<_> = switches.map(|(_, flag)| flag.to_owned()).collect();
         let commands = stack.commands(&switches);
-        let options = deploy::Options {
-            pull: Some(Pull::Never),
-            ..self.options()
-        };
+        let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
         let plan = Plan::preview(client.as_ref(), stack, options).await?;
         for name in plan.orphans().filter(|_| self.prune) {
             out::note(&format!("--prune would remove service {name}"));
@@ -118,24 +115,13 @@ async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
     let host = Host::current();
     let options = compose::Options {
         dialect: Dialect::Stack,
-        files: args
-            .compose_files
-            .iter()
-            .flat_map(|given| split(given))
-            .collect(),
+        files: args.compose_files.iter().flat_map(|given| split(given)).collect(),
         name: Some(args.stack.clone()),
         profiles: args.profiles.clone(),
         ..<_>::default()
     };
     let mut project = Project::load(&host, &options).map_err(report::error)?;
-    report::unset(
-        &project,
-        if project.has_env_file() {
-            " (.env is not read)"
-        } else {
-            ""
-        },
-    );
+    report::unset(&project, if project.has_env_file() { " (.env is not read)" } else { "" });
     report::warnings(&project.differences(&host, &options));
     if let Some(client) = client {
         report::replace_traefik(client, &mut project, &host).await?;

@@ -44,10 +44,7 @@ pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
             most_relevant_task(client, &service).await?
         }
     };
-    let request = ExplainRequest {
-        task_id: task.id,
-        examples_max: args.examples,
-    };
+    let request = ExplainRequest { task_id: task.id, examples_max: args.examples };
     let attempt = format!("explain task {}", args.task);
     let explained = call(&attempt, client.cluster().explain(request)).await?;
     let text = |explained: &ExplainResponse| text(explained, human::now());
@@ -68,12 +65,7 @@ async fn most_relevant_task(client: &Client, service: &Service) -> Result<Task> 
         let state = task.status.as_ref()?.state();
         let is_over = task.desired_state() > TaskState::Complete || state > TaskState::Running;
         let created = human::to_timestamp(task.meta.as_ref()?.created_at.as_ref());
-        Some((
-            is_over,
-            state == TaskState::Running,
-            task.slot,
-            std::cmp::Reverse(created),
-        ))
+        Some((is_over, state == TaskState::Running, task.slot, std::cmp::Reverse(created)))
     };
     let first = list::first_task(client, &service.id, rank).await?;
     first.ok_or_else(|| CliError::Failed(format!("service {} has no tasks", service.name())))
@@ -102,32 +94,18 @@ fn text(e: &ExplainResponse, now: Timestamp) -> String {
         text.push_str(&format!("Next try:  in {left}\n"));
     }
     if !e.requirements.is_empty() {
-        text.push_str(&format!(
-            "Needs:     {}\n",
-            line(&e.requirements.join(", "))
-        ));
+        text.push_str(&format!("Needs:     {}\n", line(&e.requirements.join(", "))));
     }
     text.push_str(&placement(e));
-    section(
-        &mut text,
-        "Earlier tasks",
-        e.history.iter().map(|t| past(t, now)).collect(),
-    );
-    section(
-        &mut text,
-        "What you can do",
-        e.hints.iter().map(|h| vec![h.clone()]).collect(),
-    );
+    section(&mut text, "Earlier tasks", e.history.iter().map(|t| past(t, now)).collect());
+    section(&mut text, "What you can do", e.hints.iter().map(|h| vec![h.clone()]).collect());
     text
 }
 
 fn placement(e: &ExplainResponse) -> String {
     let mut text = String::new();
     if e.nodes_total > 0 {
-        text.push_str(&format!(
-            "Nodes:     {} of {} fit\n",
-            e.nodes_fit, e.nodes_total
-        ));
+        text.push_str(&format!("Nodes:     {} of {} fit\n", e.nodes_fit, e.nodes_total));
     }
     if !e.strategy.is_empty() {
         let priority = match e.priority {
@@ -137,11 +115,7 @@ fn placement(e: &ExplainResponse) -> String {
         text.push_str(&format!("Ranked by: {}{priority}\n", e.strategy));
     }
     if let Some(node) = e.nearest.as_ref().and_then(|n| n.node.as_ref()) {
-        text.push_str(&format!(
-            "Nearest:   {}: {}\n",
-            line(&node.hostname),
-            line(&node.reason)
-        ));
+        text.push_str(&format!("Nearest:   {}: {}\n", line(&node.hostname), line(&node.reason)));
     }
     let refused = |f: &&FilterVerdict| f.nodes_refused > 0;
     let refusals = e.filters.iter().filter(refused).map(|filter| {
@@ -163,17 +137,9 @@ fn placement(e: &ExplainResponse) -> String {
             "{} of the service, {} in all, {} recent failures",
             n.service_tasks, n.total_tasks, n.recent_failures
         );
-        vec![
-            n.hostname.clone(),
-            counts,
-            format!("{}{reported}", n.reason),
-        ]
+        vec![n.hostname.clone(), counts, format!("{}{reported}", n.reason)]
     };
-    section(
-        &mut text,
-        "Nodes that fit, best first",
-        e.candidates.iter().map(score).collect(),
-    );
+    section(&mut text, "Nodes that fit, best first", e.candidates.iter().map(score).collect());
     text
 }
 
@@ -189,18 +155,10 @@ fn section(text: &mut String, title: &str, rows: Vec<Vec<String>>) {
 
 fn past(task: &PastTask, now: Timestamp) -> Vec<String> {
     let at = Timestamp(u64::try_from(task.at_ns).unwrap_or(0));
-    let why = if task.err.is_empty() {
-        &task.message
-    } else {
-        &task.err
-    };
+    let why = if task.err.is_empty() { &task.message } else { &task.err };
     let state = show::task::state(task.state());
     let ended = format!("{state} {}", human::ago(at, now).to_lowercase());
-    vec![
-        short(&task.task_id),
-        ended.trim_end().to_owned(),
-        why.clone(),
-    ]
+    vec![short(&task.task_id), ended.trim_end().to_owned(), why.clone()]
 }
 
 fn stage(stage: Stage) -> &'static str {
@@ -248,11 +206,7 @@ fn value(e: &ExplainResponse) -> Value {
         let node = near.node.as_ref().map(refusal);
         json!({"Filter": near.filter, "Node": node})
     });
-    let stage = e
-        .waiting_for()
-        .as_str_name()
-        .trim_start_matches("STAGE_")
-        .to_lowercase();
+    let stage = e.waiting_for().as_str_name().trim_start_matches("STAGE_").to_lowercase();
     json!({
         "TaskID": e.task_id,
         "ServiceID": e.service_id,
@@ -293,16 +247,9 @@ mod tests {
                 message: "task t1 failed".into(),
                 ..<_>::default()
             };
-            paused_update(&Service {
-                update_status: Some(status),
-                ..<_>::default()
-            })
+            paused_update(&Service { update_status: Some(status), ..<_>::default() })
         };
-        assert!(
-            warning(UpdateState::Paused)
-                .unwrap()
-                .ends_with("task t1 failed")
-        );
+        assert!(warning(UpdateState::Paused).unwrap().ends_with("task t1 failed"));
         assert_eq!(warning(UpdateState::Completed), None);
     }
 
@@ -317,10 +264,7 @@ mod tests {
             waiting_for: Stage::Scheduler.into(),
             nodes_total: 3,
             filters: vec![
-                FilterVerdict {
-                    filter: "ready".into(),
-                    ..<_>::default()
-                },
+                FilterVerdict { filter: "ready".into(), ..<_>::default() },
                 FilterVerdict {
                     filter: "resources".into(),
                     nodes_refused: 3,

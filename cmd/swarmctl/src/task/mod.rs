@@ -47,11 +47,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Inspect { tasks, args } => {
             let mut found = Vec::new();
             for name in &tasks {
-                found.push(
-                    resolve::task(client, name)
-                        .await
-                        .map(|t| show::task::task(&t)),
-                );
+                found.push(resolve::task(client, name).await.map(|t| show::task::task(&t)));
             }
             inspect::print(found, &args)
         }
@@ -76,7 +72,5 @@ async fn remove(client: &Client, name: &str) -> Result<()> {
     let task = resolve::task(client, name).await?;
     let request = api::RemoveTaskRequest { task_id: task.id };
     let attempt = format!("remove task {name}");
-    call(&attempt, client.control().remove_task(request))
-        .await
-        .map(drop)
+    call(&attempt, client.control().remove_task(request)).await.map(drop)
 }

@@ -15,15 +15,8 @@ use crate::out::listing::ListArgs;
 use crate::parse::filter::Filters;
 use crate::resolve;
 
-const FILTERS: [&str; 7] = [
-    "id",
-    "name",
-    "label",
-    "node",
-    "service",
-    "desired-state",
-    "up-to-date",
-];
+const FILTERS: [&str; 7] =
+    ["id", "name", "label", "node", "service", "desired-state", "up-to-date"];
 
 /// Flags of every command that lists tasks.
 #[derive(Debug, Args)]
@@ -64,9 +57,7 @@ impl Query {
             filters.node_ids.push(resolve::node(client, name).await?.id);
         }
         for name in given.get("service") {
-            filters
-                .service_ids
-                .push(resolve::service(client, name).await?.id);
+            filters.service_ids.push(resolve::service(client, name).await?.id);
         }
         let up_to_date = given.each("up-to-date", |text| text.parse::<bool>().ok())?;
         filters.up_to_date = up_to_date == [true];
@@ -87,10 +78,8 @@ impl Query {
     async fn list(&self, client: &Client, args: &QueryArgs, spool: &Spool) -> Result<()> {
         let mut current = BTreeSet::new();
         if self.outdated_only {
-            let filters = api::list_tasks_request::Filters {
-                up_to_date: true,
-                ..self.filters.clone()
-            };
+            let filters =
+                api::list_tasks_request::Filters { up_to_date: true, ..self.filters.clone() };
             list::each_task(client, &filters, true, |task| _ = current.insert(task.id)).await?;
         }
         let mut rows = Rows::new(client, args, &self.names)?;

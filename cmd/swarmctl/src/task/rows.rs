@@ -83,9 +83,7 @@ impl<'a> Rows<'a> {
         let Some(last) = self.held.last() else {
             return Ok(String::new());
         };
-        let whole = self
-            .held
-            .partition_point(|task| !last.is_in_batch_with(task));
+        let whole = self.held.partition_point(|task| !last.is_in_batch_with(task));
         let whole = self.held.drain(..whole).collect();
         self.show(whole).await?;
         Ok(self.printer.take())
@@ -118,11 +116,8 @@ impl<'a> Rows<'a> {
             unsure.for_each(ListedTask::note_node_down);
         }
         if self.by_ids {
-            let nameless = TaskFormatter {
-                services: BTreeMap::new(),
-                nodes: BTreeMap::new(),
-                ..self.view
-            };
+            let nameless =
+                TaskFormatter { services: BTreeMap::new(), nodes: BTreeMap::new(), ..self.view };
             return Ok(nameless.show(&tasks, &mut self.printer)?);
         }
         Ok(self.view.show(&tasks, &mut self.printer)?)
@@ -177,8 +172,7 @@ fn unknown<'a, T>(
     known: &BTreeMap<String, T>,
     gone: &BTreeSet<String>,
 ) -> BTreeSet<&'a String> {
-    ids.filter(|id| !id.is_empty() && !known.contains_key(*id) && !gone.contains(*id))
-        .collect()
+    ids.filter(|id| !id.is_empty() && !known.contains_key(*id) && !gone.contains(*id)).collect()
 }
 
 fn missing<T>(

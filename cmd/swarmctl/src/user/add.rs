@@ -22,12 +22,7 @@ pub(crate) struct AddArgs {
     #[arg(long = "stack", value_name = "STACK")]
     stacks: Vec<String>,
     /// Allow the stack routes for a host, or for all hosts below *.DOMAIN (may be repeated)
-    #[arg(
-        long = "host",
-        id = "granted_host",
-        value_name = "HOST",
-        requires = "stacks"
-    )]
+    #[arg(long = "host", id = "granted_host", value_name = "HOST", requires = "stacks")]
     hosts: Vec<String>,
     /// Allow the stack a published port (may be repeated)
     #[arg(long = "port", value_name = "PORT", requires = "stacks")]
@@ -71,11 +66,7 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
         return out::print(&user.name);
     }
     let (name, expires) = (user.name, args.expires);
-    out::print(
-        &issue(client, IssueArgs { expires, name }, false)
-            .await?
-            .token,
-    )?;
+    out::print(&issue(client, IssueArgs { expires, name }, false).await?.token)?;
     Box::pin(port::ensure_open(client)).await;
     Ok(())
 }

@@ -162,15 +162,9 @@ mod tests {
             member("m2.example.com:2377", "0.0.0.0:2376"),
             member("10.0.0.3:2377", "192.0.2.3:443"),
         ];
-        let status = StatusResponse {
-            members,
-            ..<_>::default()
-        };
-        let expected = [
-            "https://192.0.2.3:443",
-            "https://[fd00::1]:2376",
-            "https://m2.example.com:2376",
-        ];
+        let status = StatusResponse { members, ..<_>::default() };
+        let expected =
+            ["https://192.0.2.3:443", "https://[fd00::1]:2376", "https://m2.example.com:2376"];
         assert_eq!(urls(&status), expected);
     }
 }

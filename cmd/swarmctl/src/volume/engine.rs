@@ -32,10 +32,7 @@ pub(super) async fn delete(
     let answer = send(client, delete, None).await?.into_inner();
     Ok(Response::new(match answer.status {
         204 | 404 => Ok(()),
-        status => Err(Refusal {
-            is_in_use: status == IN_USE,
-            why: answer.message(),
-        }),
+        status => Err(Refusal { is_in_use: status == IN_USE, why: answer.message() }),
     }))
 }
 

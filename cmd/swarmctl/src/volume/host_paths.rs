@@ -60,10 +60,8 @@ pub(super) async fn warn_of_move(client: &Client, volumes: &[String], node: &str
     if names.is_empty() {
         return;
     }
-    let filters = list_services_request::Filters {
-        names: names.into_iter().collect(),
-        ..<_>::default()
-    };
+    let filters =
+        list_services_request::Filters { names: names.into_iter().collect(), ..<_>::default() };
     for service in list::services(client, filters).await.unwrap_or_default() {
         warn(&service, node);
     }
@@ -76,9 +74,7 @@ pub(super) async fn warn_of_drain(client: &Client, node_ids: &[String]) {
         desired_states: vec![api::TaskState::Running.into()],
         ..<_>::default()
     };
-    let tasks = list::tasks(client, &running, true)
-        .await
-        .unwrap_or_default();
+    let tasks = list::tasks(client, &running, true).await.unwrap_or_default();
     if tasks.is_empty() {
         return;
     }

@@ -47,15 +47,9 @@ pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
         request.node_id = resolve::node(client, node).await?.id;
     }
     if request.slot <= 1 && !replication::list(client, &args.volume).await?.is_empty() {
-        let request = PromoteMirrorRequest {
-            volume: args.volume,
-            node_id: request.node_id,
-            force: false,
-        };
-        let wait = WaitArgs {
-            detach: args.detach,
-            ..WaitArgs::default()
-        };
+        let request =
+            PromoteMirrorRequest { volume: args.volume, node_id: request.node_id, force: false };
+        let wait = WaitArgs { detach: args.detach, ..WaitArgs::default() };
         return promote::promote(client, "move", request, &wait).await;
     }
     if args.detach {
@@ -68,10 +62,7 @@ pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
 
 /// Moves a volume to a node, together with the volumes that must be on the same node.
 pub(super) async fn move_group(client: &Client, volume: &str, slot: u64, to: &str) -> Result<()> {
-    let request = StartOperationRequest {
-        node_id: to.to_owned(),
-        ..request(volume, slot)
-    };
+    let request = StartOperationRequest { node_id: to.to_owned(), ..request(volume, slot) };
     move_and_wait(client, request).await
 }
 
@@ -80,9 +71,7 @@ async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Resul
     let done = perform(client, &attempt, request).await?;
     let (from, to) = (&done.source_hostname, &done.hostname);
     let volumes = done.moved_volumes.join(", ");
-    out::note(&format!(
-        "moved {volumes} to node {to}; the old copy stays on node {from}"
-    ));
+    out::note(&format!("moved {volumes} to node {to}; the old copy stays on node {from}"));
     let kept = done.outcome.unwrap_or_default().previous_volume;
     if !kept.is_empty() {
         out::note(&format!("what node {to} had before is kept in {kept}"));

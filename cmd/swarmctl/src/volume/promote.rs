@@ -32,11 +32,8 @@ pub(crate) struct PromoteArgs {
 }
 
 pub(super) async fn run(client: &Client, args: PromoteArgs) -> Result<()> {
-    let mut request = PromoteMirrorRequest {
-        volume: args.volume,
-        node_id: String::new(),
-        force: args.force,
-    };
+    let mut request =
+        PromoteMirrorRequest { volume: args.volume, node_id: String::new(), force: args.force };
     let mut hostname = String::new();
     if let Some(name) = &args.node {
         let node = resolve::node(client, name).await?;
@@ -52,10 +49,7 @@ pub(super) async fn run(client: &Client, args: PromoteArgs) -> Result<()> {
         // Two current copies exchange their roles without loss. Without a node, the leader refuses.
         request.force = group.state != REPLICATED && !request.node_id.is_empty();
         if request.force {
-            out::note(&format!(
-                "warning: {}",
-                loss(&group, &request.node_id, &hostname)
-            ));
+            out::note(&format!("warning: {}", loss(&group, &request.node_id, &hostname)));
             if !args.yes && !confirm::ask("Continue?") {
                 let text = "nothing was changed; --yes does not ask";
                 return Err(CliError::Failed(text.to_owned()));
@@ -106,10 +100,8 @@ pub(super) async fn promote(
 
 /// How the promotion of a node has ended, or `None` while it is under way.
 fn outcome(attempt: &str, target: &str, group: &MirrorStatus) -> Option<Result<String>> {
-    let (names, primary) = (
-        replication::names(group),
-        replication::hostname(group.primary.as_ref()),
-    );
+    let (names, primary) =
+        (replication::names(group), replication::hostname(group.primary.as_ref()));
     if is_primary(group, target) {
         return is_serving(group).then(|| Ok(format!("node {primary} is the primary of {names}")));
     }

@@ -55,10 +55,7 @@ pub(super) async fn find(client: &Client, volume: &str) -> Result<MirrorStatus> 
 }
 
 fn no_such(volume: &str) -> CliError {
-    CliError::NoSuch {
-        kind: "replicated volume",
-        wanted: volume.to_owned(),
-    }
+    CliError::NoSuch { kind: "replicated volume", wanted: volume.to_owned() }
 }
 
 /// Follows the group of a volume until `judge` returns a result, and prints each new state.
@@ -100,9 +97,7 @@ pub(super) async fn watch<T>(
 
 async fn verify(client: &Client, args: &VerifyArgs) -> Result<()> {
     let volume = &args.volume;
-    let request = VerifyMirrorRequest {
-        volume: volume.clone(),
-    };
+    let request = VerifyMirrorRequest { volume: volume.clone() };
     let attempt = format!("verify volume {volume}");
     let started = call(&attempt, client.mirrors().verify(request)).await?;
     if !args.wait.detach {

@@ -61,11 +61,7 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
 /// # Errors
 /// If a copy cannot be deleted; the other volumes are deleted nevertheless.
 pub(crate) async fn from_all_nodes(client: &Client, volumes: Vec<String>) -> Result<()> {
-    let args = RmArgs {
-        all_nodes: true,
-        volumes,
-        ..RmArgs::default()
-    };
+    let args = RmArgs { all_nodes: true, volumes, ..RmArgs::default() };
     run(client, &args).await
 }
 
@@ -102,9 +98,7 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
                 if is_in_use {
                     why.push_str("\nhint: remove these containers on that node first");
                 }
-                return Err(CliError::Failed(format!(
-                    "cannot {attempt} on node {node}: {why}"
-                )));
+                return Err(CliError::Failed(format!("cannot {attempt} on node {node}: {why}")));
             }
             Err(_) if args.force => out::note(&format!(
                 "warning: the data of volume {name} was not deleted on node {}",
@@ -167,9 +161,7 @@ fn select_locations(
     match (all.len(), &args.node) {
         (0, Some(node)) => Err(format!("node {node} does not have it")),
         (0, None) => Err("no node has it".to_owned()),
-        (2.., Some(node)) => Err(format!(
-            "several nodes are named {node}\nhint: use the node ID"
-        )),
+        (2.., Some(node)) => Err(format!("several nodes are named {node}\nhint: use the node ID")),
         (2.., None)
             if !args.all_nodes
                 && let Some(at) = current =>

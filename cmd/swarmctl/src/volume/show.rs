@@ -33,9 +33,8 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     for volume in &mut volumes {
         volume.locations.sort_by(|a, b| a.hostname.cmp(&b.hostname));
         let listed = volume.locations.iter().filter(|at| {
-            passes("node", &|node| {
-                at.hostname == node || at.node_id.starts_with(node)
-            }) && passes("status", &|wanted| status(at) == wanted)
+            passes("node", &|node| at.hostname == node || at.node_id.starts_with(node))
+                && passes("status", &|wanted| status(at) == wanted)
         });
         let most = if args.quiet { 1 } else { usize::MAX };
         rows.extend(listed.take(most).map(|at| row(volume, at, &backups)));

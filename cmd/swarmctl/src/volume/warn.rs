@@ -21,10 +21,7 @@ const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --vol
 /// Lists the volumes. Returns an empty list if the request times out or fails, as it does on an
 /// older leader.
 pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
-    let request = ListLocalVolumesRequest {
-        problems_only,
-        ..<_>::default()
-    };
+    let request = ListLocalVolumesRequest { problems_only, ..<_>::default() };
     let listed = tokio::time::timeout(LIST_TIMEOUT, super::list(client, request)).await;
     listed.ok().and_then(Result::ok).unwrap_or_default()
 }

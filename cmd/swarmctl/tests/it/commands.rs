@@ -34,28 +34,14 @@ fn version(index: u64) -> Option<Version> {
 }
 
 fn service(spec: Option<ServiceSpec>) -> Service {
-    let meta = Some(Meta {
-        version: version(10),
-        ..Meta::default()
-    });
-    Service {
-        id: ID.into(),
-        meta,
-        spec,
-        ..Service::default()
-    }
+    let meta = Some(Meta { version: version(10), ..Meta::default() });
+    Service { id: ID.into(), meta, spec, ..Service::default() }
 }
 
 fn web() -> Service {
-    let container = ContainerSpec {
-        image: "nginx:1".into(),
-        ..ContainerSpec::default()
-    };
+    let container = ContainerSpec { image: "nginx:1".into(), ..ContainerSpec::default() };
     service(Some(ServiceSpec {
-        annotations: Some(Annotations {
-            name: "web".into(),
-            ..Annotations::default()
-        }),
+        annotations: Some(Annotations { name: "web".into(), ..Annotations::default() }),
         task: Some(TaskSpec {
             runtime: Some(Runtime::Container(container)),
             ..TaskSpec::default()
@@ -67,23 +53,16 @@ fn web() -> Service {
 
 pub(crate) fn creates() -> Script {
     Script::default().unary(CREATE, |request: CreateServiceRequest| {
-        Ok(CreateServiceResponse {
-            service: Some(service(request.spec)),
-        })
+        Ok(CreateServiceResponse { service: Some(service(request.spec)) })
     })
 }
 
 pub(crate) fn with_web(script: Script) -> Script {
-    let script = script.unary(GET, |_: GetServiceRequest| {
-        Ok(GetServiceResponse {
-            service: Some(web()),
-        })
-    });
+    let script =
+        script.unary(GET, |_: GetServiceRequest| Ok(GetServiceResponse { service: Some(web()) }));
     script.unary(LIST, |request: ListServicesRequest| {
         let named = request.filters.unwrap_or_default().names == ["web"];
-        Ok(ListServicesResponse {
-            services: named.then(web).into_iter().collect(),
-        })
+        Ok(ListServicesResponse { services: named.then(web).into_iter().collect() })
     })
 }
 
@@ -104,33 +83,12 @@ pub(crate) fn progress(phase: Phase, running: u64) -> ServiceProgress {
 async fn create_waits_until_the_service_is_stable() {
     let script = creates().stream(WATCH, |request: WatchServiceRequest, _| {
         assert_eq!(request.service_id, ID);
-        open(vec![
-            progress(Phase::Converging, 1),
-            progress(Phase::Converged, 2),
-        ])
+        open(vec![progress(Phase::Converging, 1), progress(Phase::Converged, 2)])
     });
-    let CommandOutput {
-        code,
-        stdout,
-        stderr,
-    } = run(
-        script,
-        &[
-            "service",
-            "create",
-            "--name",
-            "web",
-            "--replicas",
-            "2",
-            "nginx",
-        ],
-    )
-    .await;
+    let CommandOutput { code, stdout, stderr } =
+        run(script, &["service", "create", "--name", "web", "--replicas", "2", "nginx"]).await;
     assert_eq!((code, stdout.trim()), (0, ID), "{stderr}");
-    assert_eq!(
-        stderr,
-        "web: 1/2 running\nweb: verify: 2/2 running\nweb: converged, 2/2 running\n"
-    );
+    assert_eq!(stderr, "web: 1/2 running\nweb: verify: 2/2 running\nweb: converged, 2/2 running\n");
 }
 
 /// Adds a registry that has only the tag `1`.
@@ -172,23 +130,12 @@ async fn pins_an_image_to_its_current_digest() {
     for (line, message) in [
         ([&create[..], &["app:1"]].concat(), "app:1@sha256:00 for 1"),
         ([&create[..], &["app"]].concat(), "app for 0"),
-        (
-            [&create[..], &["--no-resolve-image", "app:1"]].concat(),
-            "app:1 for 0",
-        ),
-        (
-            [&update[..], &["app:1", "web"]].concat(),
-            "app:1@sha256:00 for 1",
-        ),
+        ([&create[..], &["--no-resolve-image", "app:1"]].concat(), "app:1 for 0"),
+        ([&update[..], &["app:1", "web"]].concat(), "app:1@sha256:00 for 1"),
     ] {
         let outcome = run(script(), &line).await;
-        assert!(
-            outcome.stderr.ends_with(&format!("{message}\n")),
-            "{outcome:?}"
-        );
-        let warned = outcome
-            .stderr
-            .contains("warning: cannot look up image app: manifest unknown");
+        assert!(outcome.stderr.ends_with(&format!("{message}\n")), "{outcome:?}");
+        let warned = outcome.stderr.contains("warning: cannot look up image app: manifest unknown");
         assert_eq!(warned, message == "app for 0", "{outcome:?}");
     }
 }
@@ -202,9 +149,7 @@ async fn keeps_the_digest_when_the_lookup_fails() {
             image: "app:latest@sha256:aa".into(),
             ..ContainerSpec::default()
         }));
-        Ok(ListServicesResponse {
-            services: vec![web],
-        })
+        Ok(ListServicesResponse { services: vec![web] })
     });
     let script = with_registry(script).unary(UPDATE, |request: UpdateServiceRequest| {
         Err::<UpdateServiceResponse, _>(Status::aborted(sent(&request.spec.unwrap())))
@@ -212,10 +157,7 @@ async fn keeps_the_digest_when_the_lookup_fails() {
     let outcome = run(script, &["service", "update", "--image", "app", "web"]).await;
     let message = "app:latest@sha256:aa for 0\n";
     assert!(outcome.stderr.ends_with(message), "{outcome:?}");
-    assert!(
-        outcome.stderr.contains("keeps the one it has"),
-        "{outcome:?}"
-    );
+    assert!(outcome.stderr.contains("keeps the one it has"), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -223,34 +165,23 @@ async fn retries_an_update_after_a_version_conflict() {
     let calls = Arc::new(AtomicUsize::new(0));
     let script = with_web(Script::default()).unary(UPDATE, move |request: UpdateServiceRequest| {
         if calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
-            return Err(Status::failed_precondition(
-                "it changed; read it again and repeat",
-            ));
+            return Err(Status::failed_precondition("it changed; read it again and repeat"));
         }
-        Ok(UpdateServiceResponse {
-            service: Some(service(request.spec)),
-        })
+        Ok(UpdateServiceResponse { service: Some(service(request.spec)) })
     });
     for line in [
         &["service", "scale", "-d", "web=3"][..],
         &["service", "update", "-d", "--env-add", "A=1", "web"],
     ] {
         let outcome = run(script.clone(), line).await;
-        assert_eq!(
-            (outcome.code, outcome.stderr.as_str()),
-            (0, ""),
-            "{outcome:?}"
-        );
+        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, ""), "{outcome:?}");
     }
 }
 
 #[tokio::test]
 async fn create_survives_a_manager_that_goes_away() {
     let script = creates().stream(WATCH, |_: WatchServiceRequest, call| match call {
-        0 => ended(
-            vec![progress(Phase::Converging, 1)],
-            Status::unavailable("shutting down"),
-        ),
+        0 => ended(vec![progress(Phase::Converging, 1)], Status::unavailable("shutting down")),
         _ => open(vec![progress(Phase::Converged, 2)]),
     });
     let outcome = run(script, &["service", "create", "--name", "web", "nginx"]).await;
@@ -261,20 +192,9 @@ async fn create_survives_a_manager_that_goes_away() {
 async fn create_that_runs_out_of_time_says_what_it_waits_for() {
     let script = creates().stream(WATCH, |_: WatchServiceRequest, _| {
         let blocked_by = "no suitable node (insufficient memory on 2 nodes)".into();
-        open(vec![ServiceProgress {
-            blocked_by,
-            ..progress(Phase::Converging, 0)
-        }])
+        open(vec![ServiceProgress { blocked_by, ..progress(Phase::Converging, 0) }])
     });
-    let line = [
-        "service",
-        "create",
-        "--name",
-        "web",
-        "--timeout",
-        "3s",
-        "nginx",
-    ];
+    let line = ["service", "create", "--name", "web", "--timeout", "3s", "nginx"];
     let outcome = run(script, &line).await;
     assert_eq!(outcome.code, 3, "{outcome:?}");
     assert!(
@@ -291,11 +211,7 @@ async fn create_that_runs_out_of_time_says_what_it_waits_for() {
 async fn detach_does_not_wait() {
     let line = ["service", "create", "--detach", "--name", "web", "nginx"];
     let outcome = run(creates(), &line).await;
-    assert_eq!(
-        (outcome.code, outcome.stdout.trim()),
-        (0, ID),
-        "{outcome:?}"
-    );
+    assert_eq!((outcome.code, outcome.stdout.trim()), (0, ID), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -338,23 +254,14 @@ async fn an_update_that_is_paused_fails_with_its_reason() {
             if container.image != "nginx:2" || request.service_version != version(10) {
                 return Err(Status::invalid_argument("another update was expected"));
             }
-            Ok(UpdateServiceResponse {
-                service: Some(service(request.spec)),
-            })
+            Ok(UpdateServiceResponse { service: Some(service(request.spec)) })
         })
         .stream(WATCH, |_: WatchServiceRequest, _| {
             let failure = "task x failed: exit code 1".into();
-            let paused = ServiceProgress {
-                failure,
-                ..progress(Phase::Paused, 1)
-            };
+            let paused = ServiceProgress { failure, ..progress(Phase::Paused, 1) };
             open(vec![progress(Phase::Updating, 2), paused])
         });
-    let outcome = run(
-        script,
-        &["service", "update", "-q", "--image", "nginx:2", "web"],
-    )
-    .await;
+    let outcome = run(script, &["service", "update", "-q", "--image", "nginx:2", "web"]).await;
     assert_eq!(outcome.code, 1);
     assert_eq!(
         outcome.stderr,
@@ -394,10 +301,7 @@ async fn bad_values_are_refused_before_a_manager_is_contacted() {
 #[tokio::test]
 async fn logs_are_joined_to_lines_and_missing_ones_are_a_warning() {
     let message = |stream: LogStream, data: &str| LogMessage {
-        context: Some(LogContext {
-            task_id: "t1".into(),
-            ..LogContext::default()
-        }),
+        context: Some(LogContext { task_id: "t1".into(), ..LogContext::default() }),
         stream: stream.into(),
         data: data.as_bytes().to_vec().into(),
         ..LogMessage::default()
@@ -412,35 +316,17 @@ async fn logs_are_joined_to_lines_and_missing_ones_are_a_warning() {
             ];
             let text = "warning: incomplete log stream. some logs could not be retrieved for the \
                     following reasons: node b is not available";
-            ended(
-                vec![SubscribeLogsMessage { messages }],
-                Status::unavailable(text),
-            )
+            ended(vec![SubscribeLogsMessage { messages }], Status::unavailable(text))
         });
     let outcome = run(script, &["service", "logs", "--raw", "--tail", "2", "web"]).await;
-    assert_eq!(
-        (outcome.code, outcome.stdout.as_str()),
-        (0, "hello\n"),
-        "{outcome:?}"
-    );
-    assert!(
-        outcome
-            .stderr
-            .starts_with("oops\nwarning: incomplete log stream"),
-        "{outcome:?}"
-    );
+    assert_eq!((outcome.code, outcome.stdout.as_str()), (0, "hello\n"), "{outcome:?}");
+    assert!(outcome.stderr.starts_with("oops\nwarning: incomplete log stream"), "{outcome:?}");
 }
 
 pub(crate) fn line(task: &str, secs: i64, data: &str) -> LogMessage {
     LogMessage {
-        context: Some(LogContext {
-            task_id: task.into(),
-            ..LogContext::default()
-        }),
-        timestamp: Some(prost_types::Timestamp {
-            seconds: 2_000_000_000 + secs,
-            nanos: 0,
-        }),
+        context: Some(LogContext { task_id: task.into(), ..LogContext::default() }),
+        timestamp: Some(prost_types::Timestamp { seconds: 2_000_000_000 + secs, nanos: 0 }),
         stream: LogStream::Stdout.into(),
         data: data.as_bytes().to_vec().into(),
         ..LogMessage::default()
@@ -475,10 +361,7 @@ async fn follow_resumes_a_broken_stream_without_duplicates() {
     let outcome = run(script, &command).await;
     assert_eq!(outcome.stdout, "1\n2\n3\n", "{outcome:?}");
     assert_eq!(outcome.code, 1);
-    assert!(
-        outcome.stderr.contains("the service was removed"),
-        "{outcome:?}"
-    );
+    assert!(outcome.stderr.contains("the service was removed"), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -494,11 +377,7 @@ async fn exits_silently_on_a_closed_pipe() {
         (Script::default(), &["service", "create", "--help"]),
     ] {
         let outcome = run_unread(script, command).await;
-        assert_eq!(
-            (outcome.code, outcome.stderr.as_str()),
-            (0, ""),
-            "{command:?}"
-        );
+        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, ""), "{command:?}");
     }
 }
 
@@ -506,13 +385,9 @@ async fn exits_silently_on_a_closed_pipe() {
 async fn scaling_a_service_that_does_not_exist_leaves_the_others_scaled() {
     let script = with_web(Script::default())
         .unary(UPDATE, |request: UpdateServiceRequest| {
-            Ok(UpdateServiceResponse {
-                service: Some(service(request.spec)),
-            })
+            Ok(UpdateServiceResponse { service: Some(service(request.spec)) })
         })
-        .stream(WATCH, |_: WatchServiceRequest, _| {
-            open(vec![progress(Phase::Converged, 2)])
-        });
+        .stream(WATCH, |_: WatchServiceRequest, _| open(vec![progress(Phase::Converged, 2)]));
     let outcome = run(script, &["service", "scale", "-q", "web=5", "nope=1"]).await;
     assert_eq!(outcome.code, 1);
     assert_eq!(outcome.stdout, "web scaled to 5\n");
@@ -524,15 +399,11 @@ async fn a_wait_that_ends_early_gives_the_cause_of_a_paused_update() {
     let watches = Arc::new(AtomicUsize::new(0));
     let script = with_web(Script::default())
         .unary(UPDATE, |request: UpdateServiceRequest| {
-            Ok(UpdateServiceResponse {
-                service: Some(service(request.spec)),
-            })
+            Ok(UpdateServiceResponse { service: Some(service(request.spec)) })
         })
         .stream(WATCH, move |_: WatchServiceRequest, _| {
-            let paused = ServiceProgress {
-                failure: "task x failed".into(),
-                ..progress(Phase::Paused, 1)
-            };
+            let paused =
+                ServiceProgress { failure: "task x failed".into(), ..progress(Phase::Paused, 1) };
             match watches.fetch_add(1, Ordering::SeqCst) {
                 0 => open(vec![paused]),
                 _ => open(vec![progress(Phase::Converging, 1)]),
@@ -548,17 +419,10 @@ async fn a_wait_that_ends_early_gives_the_cause_of_a_paused_update() {
 #[tokio::test]
 async fn the_version_of_the_manager_is_shown() {
     let script = Script::default().unary(STATUS, |_: StatusRequest| {
-        Ok(StatusResponse {
-            version: "9.8.7".into(),
-            ..StatusResponse::default()
-        })
+        Ok(StatusResponse { version: "9.8.7".into(), ..StatusResponse::default() })
     });
     let outcome = run(script, &["version", "--format", "{{.Server.Version}}"]).await;
-    assert_eq!(
-        (outcome.code, outcome.stdout.as_str()),
-        (0, "9.8.7\n"),
-        "{outcome:?}"
-    );
+    assert_eq!((outcome.code, outcome.stdout.as_str()), (0, "9.8.7\n"), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -566,9 +430,7 @@ async fn host_network_is_sent_by_name_without_a_lookup() {
     let script = Script::default().unary(CREATE, |request: CreateServiceRequest| {
         let task = request.spec.clone().unwrap().task.unwrap();
         assert_eq!(task.networks[0].target, "host");
-        Ok(CreateServiceResponse {
-            service: Some(service(request.spec)),
-        })
+        Ok(CreateServiceResponse { service: Some(service(request.spec)) })
     });
     let line = "service create --detach --name web --network host nginx";
     let line: Vec<_> = line.split(' ').collect();
@@ -578,12 +440,7 @@ async fn host_network_is_sent_by_name_without_a_lookup() {
 
 #[tokio::test]
 async fn rollback_conflicts_with_other_flags() {
-    for flag in [
-        "--replicas=10",
-        "--env-add=A=1",
-        "--update-delay=1s",
-        "--force",
-    ] {
+    for flag in ["--replicas=10", "--env-add=A=1", "--update-delay=1s", "--force"] {
         let line = ["service", "update", "--rollback", flag, "web"];
         let outcome = run(Script::default(), &line).await;
         assert_eq!(outcome.code, 2, "{flag}: {outcome:?}");
@@ -607,10 +464,7 @@ pub(crate) fn task(id: &str, slot: u64) -> Task {
 pub(crate) fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
     script.stream(TASKS, move |_: StreamTasksRequest, _| {
         let tasks = tasks.clone();
-        Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse {
-            tasks,
-            ..<_>::default()
-        })]))
+        Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse { tasks, ..<_>::default() })]))
     })
 }
 
@@ -670,17 +524,10 @@ async fn quiet_prints_full_ids_and_applies_the_name_filter() {
     let tasks = vec![task("first", 1), task("second-longer-than-12", 2)];
     let line = ["service", "ps", "-q", "-f", "name=web.2", "web"];
     let script = with_tasks(Script::default(), tasks);
-    let script = script.unary(LIST, |_: ListServicesRequest| {
-        Ok(ListServicesResponse {
-            services: vec![web()],
-        })
-    });
+    let script = script
+        .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse { services: vec![web()] }));
     let outcome = run(script, &line).await;
-    assert_eq!(
-        (outcome.code, outcome.stdout.trim()),
-        (0, "second-longer-than-12"),
-        "{outcome:?}"
-    );
+    assert_eq!((outcome.code, outcome.stdout.trim()), (0, "second-longer-than-12"), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -692,9 +539,7 @@ async fn requests_only_the_tasks_of_the_named_slot() {
             let filters = request.filters.unwrap();
             assert_eq!(filters.service_ids, [ID]);
             assert_eq!(filters.name_prefixes, [prefix]);
-            Ok(ListTasksResponse {
-                tasks: vec![task("newest", 0)],
-            })
+            Ok(ListTasksResponse { tasks: vec![task("newest", 0)] })
         });
         let line = ["task", "inspect", "-f", "{{.ID}}", &name];
         let outcome = run(script, &line).await;
@@ -705,16 +550,11 @@ async fn requests_only_the_tasks_of_the_named_slot() {
 #[tokio::test]
 async fn removing_does_not_wait_for_nodes_that_are_down() {
     let script = with_tasks(with_web(Script::default()), vec![task("first", 1)]);
-    let script = script.unary(REMOVE, |_: RemoveServiceRequest| {
-        Ok(RemoveServiceResponse {})
-    });
+    let script = script.unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}));
     let script = script.unary(NODES, |_: ListNodesRequest| {
         let mut status = NodeStatus::default();
         status.set_state(node_status::State::Down);
-        let description = NodeDescription {
-            hostname: "w1".into(),
-            ..NodeDescription::default()
-        };
+        let description = NodeDescription { hostname: "w1".into(), ..NodeDescription::default() };
         Ok(ListNodesResponse {
             nodes: vec![Node {
                 id: "w1id".into(),
@@ -739,9 +579,8 @@ async fn rm_follows_progress_across_a_leader_change() {
         down_hostnames: vec!["w1".into()],
         ..<_>::default()
     };
-    let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
-        Ok(RemoveServiceResponse {})
-    });
+    let script = with_web(Script::default())
+        .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}));
     let updates = move |request: WatchRemovalRequest, call| {
         assert_eq!(request.service_ids, [ID]);
         match call {
@@ -769,10 +608,7 @@ async fn drain_follows_progress_or_polls_an_older_leader() {
                 node w1id: all tasks have stopped\n";
     for (counts_nodes, message) in [(true, kept), (false, "")] {
         let nodes = |_: ListNodesRequest| {
-            let node = Node {
-                id: "w1id".into(),
-                ..<_>::default()
-            };
+            let node = Node { id: "w1id".into(), ..<_>::default() };
             Ok(ListNodesResponse { nodes: vec![node] })
         };
         let updates = move |request: WatchRemovalRequest, _| {
@@ -791,10 +627,9 @@ async fn drain_follows_progress_or_polls_an_older_leader() {
         };
         let script = with_tasks(Script::default(), Vec::new())
             .unary(NODES, nodes)
-            .unary(
-                "/docker.swarmkit.v1.Control/UpdateNode",
-                |_: UpdateNodeRequest| Ok(UpdateNodeResponse::default()),
-            )
+            .unary("/docker.swarmkit.v1.Control/UpdateNode", |_: UpdateNodeRequest| {
+                Ok(UpdateNodeResponse::default())
+            })
             .stream("/swarm.v1.Cluster/WatchRemoval", updates);
         let outcome = run(script, &["node", "drain", "w1id"]).await;
         assert_eq!((outcome.code, outcome.stderr.as_str()), (0, message));
@@ -803,17 +638,11 @@ async fn drain_follows_progress_or_polls_an_older_leader() {
 
 #[tokio::test]
 async fn wait_reports_a_missing_leader_and_continues() {
-    let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
-        Ok(RemoveServiceResponse {})
-    });
+    let script = with_web(Script::default())
+        .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}));
     let script = script.stream(TASKS, |_: StreamTasksRequest, call| match call {
-        0 => ended(
-            Vec::new(),
-            Status::unavailable("no manager leads the cluster"),
-        ),
-        _ => Box::pin(futures_util::stream::iter([Ok(
-            StreamTasksResponse::default(),
-        )])),
+        0 => ended(Vec::new(), Status::unavailable("no manager leads the cluster")),
+        _ => Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse::default())])),
     });
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
@@ -823,29 +652,18 @@ async fn wait_reports_a_missing_leader_and_continues() {
 #[tokio::test]
 async fn rm_handles_many_tasks_without_quadratic_cost() {
     let script = with_web(Script::default())
-        .unary(REMOVE, |_: RemoveServiceRequest| {
-            Ok(RemoveServiceResponse {})
-        })
-        .unary(
-            NODES,
-            |_: ListNodesRequest| Ok(ListNodesResponse::default()),
-        )
+        .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}))
+        .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
         .stream(TASKS, |_: StreamTasksRequest, call| {
             let slots = (0..20_000).filter(|_| call < 2);
             let tasks = slots.map(|slot| task(&slot.to_string(), slot)).collect();
-            let page = StreamTasksResponse {
-                tasks,
-                ..<_>::default()
-            };
+            let page = StreamTasksResponse { tasks, ..<_>::default() };
             Box::pin(futures_util::stream::iter([Ok(page)]))
         });
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(
         (outcome.code, outcome.stderr.as_str()),
-        (
-            0,
-            "stopping: 20000 tasks still run\nstopping: all tasks have stopped\n"
-        )
+        (0, "stopping: 20000 tasks still run\nstopping: all tasks have stopped\n")
     );
 }
 
@@ -868,9 +686,8 @@ const CREATE_SECRET: &str = "/docker.swarmkit.v1.Control/CreateSecret";
 #[tokio::test]
 async fn a_secret_with_a_driver_is_refused_even_if_the_manager_would_accept_it() {
     use wire::api::{CreateSecretRequest, CreateSecretResponse};
-    let script = Script::default().unary(CREATE_SECRET, |_: CreateSecretRequest| {
-        Ok(CreateSecretResponse::default())
-    });
+    let script = Script::default()
+        .unary(CREATE_SECRET, |_: CreateSecretRequest| Ok(CreateSecretResponse::default()));
     let outcome = run(script, &["secret", "create", "--driver=vault", "pw"]).await;
     assert_eq!(outcome.code, 1, "{outcome:?}");
     assert!(outcome.stderr.contains("an empty file"), "{outcome:?}");
@@ -892,10 +709,7 @@ async fn creating_a_secret_again_says_how_to_rotate_it() {
 async fn the_table_of_problems_is_followed_by_each_hint_once() {
     use wire::swarm::v1::{ListProblemsRequest, ListProblemsResponse, Problem};
     let problems = |_: ListProblemsRequest| {
-        let with = |hint: &str| Problem {
-            hint: hint.into(),
-            ..<_>::default()
-        };
+        let with = |hint: &str| Problem { hint: hint.into(), ..<_>::default() };
         Ok(ListProblemsResponse {
             problems: vec![with("start it"), with(""), with("start it")],
             ..<_>::default()
@@ -922,9 +736,6 @@ async fn a_manager_that_cannot_be_reached_comes_with_a_hint() {
             .output();
         let stderr = String::from_utf8(output.await.unwrap().stderr).unwrap();
         let last = stderr.lines().last().unwrap();
-        assert!(
-            last.starts_with("hint: ") && last.contains(hint),
-            "{stderr}"
-        );
+        assert!(last.starts_with("hint: ") && last.contains(hint), "{stderr}");
     }
 }

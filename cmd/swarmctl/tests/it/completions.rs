@@ -18,11 +18,7 @@ async fn manual_pages_are_written_for_every_command() {
     let target = dir.path().to_str().unwrap();
     let outcome = run_at(&dir.path().join("none.sock"), &["man", target]).await;
     assert_eq!(outcome.code, 0, "{}", outcome.stderr);
-    for page in [
-        "swarmctl.1",
-        "swarmctl-service-create.1",
-        "swarmctl-node-promote.1",
-    ] {
+    for page in ["swarmctl.1", "swarmctl-service-create.1", "swarmctl-node-promote.1"] {
         assert!(dir.path().join(page).exists(), "{page}");
     }
 }

@@ -149,10 +149,7 @@ pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> CommandOutput {
         .stdin(std::process::Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(DEADLINE, output)
-        .await
-        .expect("the command ends")
-        .unwrap();
+    let output = tokio::time::timeout(DEADLINE, output).await.expect("the command ends").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     CommandOutput {
         code: output.status.code().unwrap(),

@@ -39,14 +39,7 @@ async fn an_invalid_schedule_is_reported_with_its_compose_key() {
     for schedule in ["nightly", "{cron: '@daily', timezone: Mars/Base}"] {
         let job = format!("{{image: a, deploy: {{mode: replicated-job, x-schedule: {schedule}}}}}");
         std::fs::write(&file, format!("services: {{a: {job}}}")).unwrap();
-        let line = [
-            "stack",
-            "deploy",
-            "--dry-run",
-            "-c",
-            file.to_str().unwrap(),
-            "s",
-        ];
+        let line = ["stack", "deploy", "--dry-run", "-c", file.to_str().unwrap(), "s"];
         let outcome = run_at(&dir.path().join("none.sock"), &line).await;
         let is_named = outcome.stderr.contains("(set by deploy.x-schedule)");
         assert!(outcome.code == 1 && is_named, "{outcome:?}");
@@ -56,16 +49,9 @@ async fn an_invalid_schedule_is_reported_with_its_compose_key() {
 fn empty_cluster() -> Script {
     const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
     Script::default()
-        .unary(LIST, |_: ListServicesRequest| {
-            Ok(ListServicesResponse::default())
-        })
-        .unary(
-            NODES,
-            |_: ListNodesRequest| Ok(ListNodesResponse::default()),
-        )
-        .unary(NETWORKS, |_: ListNetworksRequest| {
-            Ok(ListNetworksResponse::default())
-        })
+        .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse::default()))
+        .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
+        .unary(NETWORKS, |_: ListNetworksRequest| Ok(ListNetworksResponse::default()))
 }
 
 #[tokio::test]
@@ -87,10 +73,9 @@ async fn services_that_share_an_image_cost_one_lookup() {
 async fn validates_locally_for_older_managers() {
     let script = empty_cluster();
     let file = tempfile::NamedTempFile::new().unwrap();
-    for (port, text) in [
-        ("80", "nothing was changed: service s_b"),
-        ("81", "cannot create network"),
-    ] {
+    for (port, text) in
+        [("80", "nothing was changed: service s_b"), ("81", "cannot create network")]
+    {
         std::fs::write(&file, FILE.replace("81", port)).unwrap();
         let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
         let outcome = run(script.clone(), &line).await;
@@ -101,11 +86,7 @@ async fn validates_locally_for_older_managers() {
 #[test]
 fn credentials_in_the_environment_are_read_for_the_registry_of_the_image() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(
-        dir.path().join("compose.yaml"),
-        "services: {a: {image: one.test/a}}",
-    )
-    .unwrap();
+    std::fs::write(dir.path().join("compose.yaml"), "services: {a: {image: one.test/a}}").unwrap();
     for (registry, is_read) in [("one.test", true), ("other.test", false)] {
         let damaged = serde_json::json!({"auths": {registry: {"auth": "%"}}});
         let done = std::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
@@ -116,10 +97,6 @@ fn credentials_in_the_environment_are_read_for_the_registry_of_the_image() {
             .output()
             .unwrap();
         let text = String::from_utf8_lossy(&done.stderr);
-        assert_eq!(
-            text.contains("DOCKER_AUTH_CONFIG: the entry"),
-            is_read,
-            "{text}"
-        );
+        assert_eq!(text.contains("DOCKER_AUTH_CONFIG: the entry"), is_read, "{text}");
     }
 }

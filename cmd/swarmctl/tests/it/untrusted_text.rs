@@ -14,28 +14,16 @@ fn script() -> Script {
     let mut failed = task("t1", 1);
     failed.meta = Some(Meta::default());
     failed.status.get_or_insert_default().err = TEXT.into();
-    let mut node = Node {
-        id: "w1id".into(),
-        ..Node::default()
-    };
+    let mut node = Node { id: "w1id".into(), ..Node::default() };
     let description = node.description.get_or_insert_default();
     description.hostname = TEXT.into();
     description.engine.get_or_insert_default().labels = [(TEXT.into(), TEXT.into())].into();
     let nodes = vec![node.clone()];
     with_tasks(with_web(creates()), vec![failed])
-        .unary(NODES, move |_: ListNodesRequest| {
-            Ok(ListNodesResponse {
-                nodes: nodes.clone(),
-            })
+        .unary(NODES, move |_: ListNodesRequest| Ok(ListNodesResponse { nodes: nodes.clone() }))
+        .unary("/docker.swarmkit.v1.Control/GetNode", move |_: GetNodeRequest| {
+            Ok(GetNodeResponse { node: Some(node.clone()) })
         })
-        .unary(
-            "/docker.swarmkit.v1.Control/GetNode",
-            move |_: GetNodeRequest| {
-                Ok(GetNodeResponse {
-                    node: Some(node.clone()),
-                })
-            },
-        )
         .unary("/swarm.v1.Cluster/Explain", |_: ExplainRequest| {
             Ok(ExplainResponse {
                 node_id: "w1id".into(),
@@ -52,10 +40,7 @@ fn script() -> Script {
         })
         .stream(LOGS, |_: SubscribeLogsRequest, _| {
             let messages = vec![line("t1", 0, "hello\n")];
-            ended(
-                vec![SubscribeLogsMessage { messages }],
-                Status::unknown(TEXT),
-            )
+            ended(vec![SubscribeLogsMessage { messages }], Status::unknown(TEXT))
         })
 }
 
@@ -90,9 +75,7 @@ async fn escaping_preserves_json_values_and_template_colours() {
     let json = run(script(), &["node", "ls", "--format", "{{json .Hostname}}"]).await;
     assert_eq!(serde_json::from_str::<String>(&json.stdout).unwrap(), TEXT);
     let red = "\x1b[31m{{.Description.Hostname}}";
-    let text = run(script(), &["node", "inspect", "-f", red, "w1id"])
-        .await
-        .stdout;
+    let text = run(script(), &["node", "inspect", "-f", red, "w1id"]).await.stdout;
     assert!(text.starts_with("\x1b[31mw1\\u001b"), "{text:?}");
     assert!(text.ends_with("\nFORGED\n"), "{text:?}");
 }

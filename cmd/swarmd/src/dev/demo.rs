@@ -33,33 +33,25 @@ pub(super) enum DemoOutcome {
 }
 
 async fn connect(nodes: &Nodes) -> anyhow::Result<Client> {
-    Client::connect(&nodes.control_socket())
-        .await
-        .context("cannot reach the first manager")
+    Client::connect(&nodes.control_socket()).await.context("cannot reach the first manager")
 }
 
 fn spec(image: &str) -> api::ServiceSpec {
     let container = api::ContainerSpec {
         image: image.to_owned(),
         command: ["sh", "-c", SCRIPT].map(str::to_owned).to_vec(),
-        env: vec![
-            "TASK={{.Task.Name}}".to_owned(),
-            "NODE={{.Node.Hostname}}".to_owned(),
-        ],
+        env: vec!["TASK={{.Task.Name}}".to_owned(), "NODE={{.Node.Hostname}}".to_owned()],
         ..Default::default()
     };
     api::ServiceSpec {
-        annotations: Some(api::Annotations {
-            name: NAME.to_owned(),
-            ..Default::default()
-        }),
+        annotations: Some(api::Annotations { name: NAME.to_owned(), ..Default::default() }),
         task: Some(api::TaskSpec {
             runtime: Some(api::task_spec::Runtime::Container(container)),
             ..Default::default()
         }),
-        mode: Some(api::service_spec::Mode::Replicated(
-            api::ReplicatedService { replicas: REPLICAS },
-        )),
+        mode: Some(api::service_spec::Mode::Replicated(api::ReplicatedService {
+            replicas: REPLICAS,
+        })),
         ..Default::default()
     }
 }
@@ -83,16 +75,12 @@ pub(super) async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<Demo
 
 /// Returns the ID of the service. An attempt that an election interrupted may have created it.
 async fn find_or_create(client: &Client, image: &str) -> Result<String, CliError> {
-    let filters = api::list_services_request::Filters {
-        names: vec![NAME.to_owned()],
-        ..Default::default()
-    };
+    let filters =
+        api::list_services_request::Filters { names: vec![NAME.to_owned()], ..Default::default() };
     if let Some(service) = list::services(client, filters).await?.pop() {
         return Ok(service.id);
     }
-    let request = api::CreateServiceRequest {
-        spec: Some(spec(image)),
-    };
+    let request = api::CreateServiceRequest { spec: Some(spec(image)) };
     let attempt = format!("create {NAME}");
     let created = call(&attempt, client.control().create_service(request)).await?;
     Ok(created.service.unwrap_or_default().id)
@@ -108,14 +96,10 @@ async fn show_progress(
         let progress = progress?;
         blocked.clone_from(&progress.blocked_by);
         let line = match progress.blocked_by.as_str() {
-            "" => format!(
-                "{} of {} running",
-                progress.tasks_running, progress.tasks_desired
-            ),
-            why => format!(
-                "{} of {} running; {why}",
-                progress.tasks_running, progress.tasks_desired
-            ),
+            "" => format!("{} of {} running", progress.tasks_running, progress.tasks_desired),
+            why => {
+                format!("{} of {} running; {why}", progress.tasks_running, progress.tasks_desired)
+            }
         };
         if line != shown {
             say!("  {line}");
@@ -138,9 +122,7 @@ pub(super) async fn remove(nodes: &Nodes) -> anyhow::Result<()> {
 async fn remove_all(client: &Client) -> Result<(), CliError> {
     let mut control = client.control();
     for service in list::services(client, <_>::default()).await? {
-        let request = api::RemoveServiceRequest {
-            service_id: service.id,
-        };
+        let request = api::RemoveServiceRequest { service_id: service.id };
         call("remove a service", control.remove_service(request)).await?;
     }
     while !list::tasks(client, &<_>::default(), true).await?.is_empty() {
@@ -178,9 +160,8 @@ mod tests {
             panic!("another command");
         };
         // Run the manager in this process instead of in a child process.
-        let (mut first, ..) = crate::engine_api::begin(args.node, Start::Init.into())
-            .await
-            .unwrap();
+        let (mut first, ..) =
+            crate::engine_api::begin(args.node, Start::Init.into()).await.unwrap();
         first.ready(|_| {}).await.unwrap();
         let mut control = connect(&nodes).await.unwrap().control();
         for name in [NAME, "another"] {

@@ -33,8 +33,7 @@ impl DevExecutor {
 fn ports(task: &Task) -> Vec<(u32, u32)> {
     let all = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let tcp = all.filter(|port| port.protocol == Protocol::Tcp && port.published_port > 0);
-    tcp.map(|port| (port.published_port, port.target_port))
-        .collect()
+    tcp.map(|port| (port.published_port, port.target_port)).collect()
 }
 
 /// Returns a container that answers HTTP requests on the task's published ports and routes.
@@ -54,19 +53,13 @@ fn placeholder(task: &Task, given: &ContainerSpec, program: &str) -> ContainerSp
         args.push("--exit".to_owned());
     }
     args.extend(served.map(|port| format!("--serve={port}")));
-    ContainerSpec {
-        command: vec![program.to_owned()],
-        args,
-        ..ContainerSpec::default()
-    }
+    ContainerSpec { command: vec![program.to_owned()], args, ..ContainerSpec::default() }
 }
 
 /// Starts a forwarder beside the task's command, for the ports that it does not listen on itself.
 fn forward_ports(task: &Task, container: &mut ContainerSpec, program: &str) {
     let differing = ports(task).into_iter().filter(|(from, to)| from != to);
-    let flags: Vec<_> = differing
-        .map(|(from, to)| format!("--forward={from}:{to}"))
-        .collect();
+    let flags: Vec<_> = differing.map(|(from, to)| format!("--forward={from}:{to}")).collect();
     if !flags.is_empty() {
         let script = format!("\"$0\" placeholder {} & exec \"$@\"", flags.join(" "));
         let launcher = ["sh".to_owned(), "-c".to_owned(), script, program.to_owned()];

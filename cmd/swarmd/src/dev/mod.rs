@@ -30,12 +30,8 @@ use nodes::Nodes;
 
 /// Starts the cluster, shows it converge, and takes it down again.
 pub(crate) fn dev(args: &DevArgs) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    runtime
-        .context("cannot start the runtime")?
-        .block_on(run(args))
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    runtime.context("cannot start the runtime")?.block_on(run(args))
 }
 
 async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
@@ -64,20 +60,12 @@ async fn run_demo(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode>
     match &outcome {
         DemoOutcome::Converged => say!("{}: {} of {1} running", demo::NAME, demo::REPLICAS),
         DemoOutcome::TimedOut(why) => {
-            say!(
-                "{} did not converge within {} s: {why}",
-                demo::NAME,
-                args.timeout
-            );
+            say!("{} did not converge within {} s: {why}", demo::NAME, args.timeout);
         }
     }
     if args.exit {
         let converged = matches!(outcome, DemoOutcome::Converged);
-        return Ok(if converged {
-            exit::DONE
-        } else {
-            ExitCode::from(exit::NOT_READY)
-        });
+        return Ok(if converged { exit::DONE } else { ExitCode::from(exit::NOT_READY) });
     }
     let client = Client::connect(&nodes.control_socket()).await?;
     // Only host processes are adapted to serve a route here.

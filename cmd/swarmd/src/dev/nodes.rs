@@ -71,29 +71,20 @@ impl Nodes {
 
     /// Starts all nodes, one after the other.
     pub(super) async fn start(&mut self) -> anyhow::Result<()> {
-        say!(
-            "starting {} managers and {} workers",
-            self.managers,
-            self.workers
-        );
+        say!("starting {} managers and {} workers", self.managers, self.workers);
         say!("everything is in {}", self.root.display());
         let listen = free_address(0)?;
         let mut output = self.spawn("manager-1", &["init", "--listen-addr", &listen])?;
         let lines = self.until_ready("manager-1", &mut output).await?;
         let token = |role: &str| -> anyhow::Result<String> {
-            let line = lines
-                .iter()
-                .find(|l| l.starts_with(&format!("to add a {role}:")));
+            let line = lines.iter().find(|l| l.starts_with(&format!("to add a {role}:")));
             let token =
                 line.and_then(|l| l.split_whitespace().skip_while(|w| *w != "--token").nth(1));
-            token
-                .map(str::to_owned)
-                .context("the first manager printed no join token")
+            token.map(str::to_owned).context("the first manager printed no join token")
         };
         let (worker, manager) = (token("worker")?, token("manager")?);
         for n in 2..=self.managers {
-            self.join(&format!("manager-{n}"), &manager, &listen)
-                .await?;
+            self.join(&format!("manager-{n}"), &manager, &listen).await?;
         }
         for n in 1..=self.workers {
             self.join(&format!("worker-{n}"), &worker, &listen).await?;
@@ -135,10 +126,7 @@ impl Nodes {
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
         let output = child.stdout.take().context("the child has no output")?;
-        self.running.push(NodeProcess {
-            name: name.to_owned(),
-            child,
-        });
+        self.running.push(NodeProcess { name: name.to_owned(), child });
         Ok(BufReader::new(output).lines())
     }
 
@@ -175,10 +163,7 @@ impl Nodes {
             signal(&node.child, Signal::SIGTERM);
         }
         for node in &mut self.running {
-            if tokio::time::timeout(STOP_TIMEOUT, node.child.wait())
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(STOP_TIMEOUT, node.child.wait()).await.is_err() {
                 say!("{} did not end in time and is killed", node.name);
                 node.child.kill().await?;
             }
@@ -207,10 +192,7 @@ fn signal(child: &Child, what: Signal) {
 
 fn last_line(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    text.lines()
-        .next_back()
-        .unwrap_or("it said nothing")
-        .to_owned()
+    text.lines().next_back().unwrap_or("it said nothing").to_owned()
 }
 
 /// Returns a free port of 127.0.0.1. If another process takes it first, its user reports an error.

@@ -53,9 +53,7 @@ pub(crate) fn main(args: &PlaceholderArgs) -> anyhow::Result<ExitCode> {
     if args.exit {
         return Ok(exit::DONE);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
     runtime.block_on(serve(args, page.into()))
 }
@@ -106,11 +104,7 @@ async fn answer(mut stream: TcpStream, page: Arc<str>) -> Option<()> {
     let request = lines.next_line().await.ok()??;
     while !lines.next_line().await.ok()??.is_empty() {}
     say!("{request} 200");
-    let body = if request.starts_with("HEAD ") {
-        ""
-    } else {
-        &*page
-    };
+    let body = if request.starts_with("HEAD ") { "" } else { &*page };
     let response = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\n\
          Connection: close\r\n\r\n{body}",

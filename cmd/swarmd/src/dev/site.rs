@@ -38,10 +38,7 @@ fn service(
         mode: Some(mode),
         ..Default::default()
     };
-    pb::ServiceToRelease {
-        spec: Some(spec),
-        ..Default::default()
-    }
+    pb::ServiceToRelease { spec: Some(spec), ..Default::default() }
 }
 
 fn services(image: &str, port: u16) -> Vec<pb::ServiceToRelease> {
@@ -51,10 +48,7 @@ fn services(image: &str, port: u16) -> Vec<pb::ServiceToRelease> {
         ..Default::default()
     };
     let replicas = Mode::Replicated(api::ReplicatedService { replicas: 3 });
-    let job = Mode::ReplicatedJob(api::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 1,
-    });
+    let job = Mode::ReplicatedJob(api::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
     // Without HTTPS, the browser shows no warning about the local CA.
     let route = format!("host={HOST},port={port},scheme=http");
     let report = container(&["echo", "the report is done"]);
@@ -76,10 +70,7 @@ pub(super) async fn deploy(
         https_port: free_port()?.into(),
         ..Default::default()
     };
-    let request = pb::EnableIngressRequest {
-        settings: Some(settings),
-        ..Default::default()
-    };
+    let request = pb::EnableIngressRequest { settings: Some(settings), ..Default::default() };
     call("enable the ingress", client.ingress().enable(request)).await?;
     let request = pb::StartReleaseRequest {
         stack: STACK.to_owned(),
@@ -99,10 +90,7 @@ pub(super) async fn deploy(
 /// Returns the last state of a release.
 async fn watch(client: &Client, started: &pb::Release) -> Result<pb::Release, CliError> {
     const ATTEMPT: &str = "watch the release";
-    let request = pb::WatchReleaseRequest {
-        stack: STACK.to_owned(),
-        number: started.number,
-    };
+    let request = pb::WatchReleaseRequest { stack: STACK.to_owned(), number: started.number };
     let mut states = call(ATTEMPT, client.releases().watch(request)).await?;
     let failed = |status| CliError::call(ATTEMPT, &status);
     let mut release = started.clone();

@@ -24,9 +24,7 @@ pub(super) fn directives(level: &str) -> String {
     let mut all = Vec::new();
     for (old, new) in RENAMED {
         all.push(format!("{new}={}", level_of(old, &filter)));
-        let rests = filter
-            .split(',')
-            .filter_map(|one| one.trim().strip_prefix(old));
+        let rests = filter.split(',').filter_map(|one| one.trim().strip_prefix(old));
         let narrower = rests.filter(|rest| rest.starts_with([':', '[']));
         all.extend(narrower.map(|rest| format!("{new}{rest}")));
     }
@@ -38,19 +36,14 @@ pub(super) fn directives(level: &str) -> String {
 /// Returns the level that a filter gives to a crate. A target matches every name that begins with
 /// it, so `manager` selected `manager_store`, and `raft` must not silence `raft_node`.
 fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
-    let directives = filter
-        .split(',')
-        .map(str::trim)
-        .filter(|one| !one.is_empty());
+    let directives = filter.split(',').map(str::trim).filter(|one| !one.is_empty());
     let directives = directives.map(|one| match one.split_once('=') {
         Some(target_and_level) => target_and_level,
         None if one.parse::<LevelFilter>().is_ok() => ("", one),
         None => (one, "trace"),
     });
     let matching = directives.filter(|(target, _)| name.starts_with(target));
-    matching
-        .max_by_key(|(target, _)| target.len())
-        .map_or("off", |(_, level)| level)
+    matching.max_by_key(|(target, _)| target.len()).map_or("off", |(_, level)| level)
 }
 
 #[cfg(test)]

@@ -55,9 +55,7 @@ fn forbid<T>(text: String) -> Result<T> {
 }
 
 fn not_yours<T>(kind: &str, name: &str) -> Result<T> {
-    forbid(format!(
-        "{kind} {name:?} does not belong to any of your stacks"
-    ))
+    forbid(format!("{kind} {name:?} does not belong to any of your stacks"))
 }
 
 /// On whose behalf the cluster state is read or changed.
@@ -140,9 +138,7 @@ impl Principal {
         if stacks.any(|stack| self.has(stack) && image_volumes::is_owned(state, stack, name)) {
             return Ok(());
         }
-        self.require(state, ("volume", name), |owned| {
-            owned.volumes.contains(name)
-        })
+        self.require(state, ("volume", name), |owned| owned.volumes.contains(name))
     }
 
     /// Refuses to show the logs of other stacks.
@@ -153,11 +149,7 @@ impl Principal {
         if !self.is_confined() {
             return Ok(());
         }
-        let api::LogSelector {
-            service_ids,
-            node_ids,
-            task_ids,
-        } = selector;
+        let api::LogSelector { service_ids, node_ids, task_ids } = selector;
         if !node_ids.is_empty() {
             return forbid("only an admin may select logs by node".to_owned());
         }
@@ -228,8 +220,7 @@ fn runs_host_processes(node: &types::Node) -> bool {
 }
 
 fn has_task(owned: &Owned, task: &Task) -> bool {
-    task.service_id
-        .is_some_and(|id| owned.services.contains(&id))
+    task.service_id.is_some_and(|id| owned.services.contains(&id))
 }
 
 /// Returns whether a stack may give this name to a new object.
@@ -269,15 +260,8 @@ fn copies_files(request: &pb::EngineRequest) -> bool {
 
 /// The volume that a request deletes, if it does nothing else.
 fn deleted_volume(request: &pb::EngineRequest) -> Option<&str> {
-    let pb::EngineRequest {
-        task_id,
-        method,
-        operation,
-        query,
-        headers,
-        api_minor: _,
-        node_id: _,
-    } = request;
+    let pb::EngineRequest { task_id, method, operation, query, headers, api_minor: _, node_id: _ } =
+        request;
     let is_plain = task_id.is_empty() && query.is_empty() && headers.is_empty();
     let name = operation.strip_prefix("volumes/")?;
     (is_plain && method == "DELETE" && types::claim::is_volume_name(name)).then_some(name)

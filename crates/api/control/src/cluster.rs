@@ -32,11 +32,7 @@ pub fn list(state: &State, filters: &api::list_clusters_request::Filters) -> Vec
         id_prefixes: &filters.id_prefixes,
         labels: Some(&filters.labels),
     };
-    common
-        .select(state.clusters())
-        .into_iter()
-        .map(|c| to_api(c))
-        .collect()
+    common.select(state.clusters()).into_iter().map(|c| to_api(c)).collect()
 }
 
 /// The cluster as API clients see it: join tokens are shown, keys are not.
@@ -89,16 +85,8 @@ pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
 /// Rejects changes to the raft ticks, which are fixed. A client may omit them.
 fn keep_ticks(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
     let ticks = [
-        (
-            "heartbeat_tick",
-            old.raft.heartbeat_tick,
-            &mut new.raft.heartbeat_tick,
-        ),
-        (
-            "election_tick",
-            old.raft.election_tick,
-            &mut new.raft.election_tick,
-        ),
+        ("heartbeat_tick", old.raft.heartbeat_tick, &mut new.raft.heartbeat_tick),
+        ("election_tick", old.raft.election_tick, &mut new.raft.election_tick),
     ];
     for (name, old, new) in ticks {
         if *new == 0 {
@@ -130,10 +118,7 @@ fn check_user_port(state: &State, old: &ClusterSpec, new: &ClusterSpec) -> Resul
         Some(Ok(UserPort::At(_))) => {
             crud::require_level(state, types::level::USER_PORT, "--user-port")
         }
-        Some(Err(why)) => Err(ControlError::Argument(format!(
-            "label {}: {why}",
-            user_port::LABEL
-        ))),
+        Some(Err(why)) => Err(ControlError::Argument(format!("label {}: {why}", user_port::LABEL))),
     }
 }
 

@@ -22,15 +22,7 @@ pub fn create(
     validate::config(&spec)?;
     let id = ConfigId::random(entropy);
     let id = crud::id_neighborhood(draft, State::configs).map_or(id, |place| id.near(place));
-    crud::create(
-        draft,
-        Config {
-            id,
-            meta: Meta::default(),
-            spec,
-        },
-        State::configs,
-    )
+    crud::create(draft, Config { id, meta: Meta::default(), spec }, State::configs)
 }
 
 /// Changes the labels of a config; nothing else of it can change.
@@ -38,10 +30,7 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Re
     let old = crud::find(draft.state().configs(), id)?;
     let mut config = Config::clone(old);
     validate::counts(&spec, Some(&config.spec))?;
-    let given = ConfigSpec {
-        annotations: config.spec.annotations.clone(),
-        ..spec.clone()
-    };
+    let given = ConfigSpec { annotations: config.spec.annotations.clone(), ..spec.clone() };
     crud::check_only_labels_change(
         "config",
         given == config.spec,

@@ -24,13 +24,9 @@ where
     T::Id: FromStr,
 {
     if text.is_empty() {
-        return Err(ControlError::Argument(format!(
-            "{} id is required",
-            T::KIND
-        )));
+        return Err(ControlError::Argument(format!("{} id is required", T::KIND)));
     }
-    text.parse()
-        .map_err(|_| ControlError::not_found(T::KIND, text))
+    text.parse().map_err(|_| ControlError::not_found(T::KIND, text))
 }
 
 /// The object that a caller names by id.
@@ -42,9 +38,7 @@ where
     T::Id: FromStr,
 {
     let key = parse_id::<T>(id)?;
-    table
-        .get(key)
-        .ok_or_else(|| ControlError::not_found(T::KIND, id))
+    table.get(key).ok_or_else(|| ControlError::not_found(T::KIND, id))
 }
 
 /// Adds an action to the draft.
@@ -112,10 +106,7 @@ fn stored<T: Record>(
     id: T::Id,
     table: fn(&State) -> &Table<T>,
 ) -> Result<Arc<T>, ControlError> {
-    table(draft.state())
-        .get(id)
-        .cloned()
-        .ok_or_else(|| ControlError::not_found(T::KIND, id))
+    table(draft.state()).get(id).cloned().ok_or_else(|| ControlError::not_found(T::KIND, id))
 }
 
 /// Requires a version and returns it.
@@ -174,11 +165,7 @@ pub(crate) fn check_unused(kind: &str, name: &str, users: &[String]) -> Result<(
     if users.is_empty() {
         return Ok(());
     }
-    let services = if users.len() == 1 {
-        "service"
-    } else {
-        "services"
-    };
+    let services = if users.len() == 1 { "service" } else { "services" };
     Err(ControlError::Argument(format!(
         "{kind} '{name}' is in use by the following {services}: {}",
         users.join(", ")

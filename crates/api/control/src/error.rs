@@ -65,10 +65,7 @@ pub enum ControlError {
 impl ControlError {
     /// Returns the error for a missing object.
     pub fn not_found(kind: Kind, id: impl ToString) -> Self {
-        Self::NotFound {
-            kind,
-            id: id.to_string(),
-        }
+        Self::NotFound { kind, id: id.to_string() }
     }
 }
 

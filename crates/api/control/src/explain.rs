@@ -36,17 +36,11 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         requirements: requirements(task),
         history: history(state, task),
         not_before_ns: until.map_or(0, |at| i64::try_from(at.0).unwrap_or(i64::MAX)),
-        version: Some(api::Version {
-            index: state.version(),
-        }),
+        version: Some(api::Version { index: state.version() }),
         ..Default::default()
     };
     if let Some(mut explanation) = explanation {
-        let examples = if examples_max == 0 {
-            scheduling::EXAMPLES_MAX
-        } else {
-            examples_max
-        };
+        let examples = if examples_max == 0 { scheduling::EXAMPLES_MAX } else { examples_max };
         reply.nodes_total = count(explanation.evaluated);
         reply.nodes_fit = count(explanation.suitable);
         reply.hints = advice::hints(state, task, &explanation);
@@ -54,16 +48,8 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         reply.priority = u32::from(explanation.priority);
         reply.nearest = explanation.nearest.take().map(nearest);
         let strategy = explanation.strategy;
-        reply.filters = explanation
-            .filtered
-            .into_iter()
-            .map(|f| verdict(f, examples))
-            .collect();
-        reply.candidates = explanation
-            .ranked
-            .into_iter()
-            .map(|r| score(r, strategy))
-            .collect();
+        reply.filters = explanation.filtered.into_iter().map(|f| verdict(f, examples)).collect();
+        reply.candidates = explanation.ranked.into_iter().map(|r| score(r, strategy)).collect();
     }
     reply.hints.splice(..0, network_advice::hints(state, task));
     reply.hints.extend(advice::termination_hint(state, task));
@@ -97,11 +83,7 @@ fn summary(view: &State, task: &Task, now: Timestamp) -> String {
     let state = task.status.state;
     let held = orchestrator::delayed_until(view, task, now);
     if let Some(until) = held.filter(|_| state == TaskState::Ready && task.status.err.is_empty()) {
-        let what = if until > now {
-            "the restart delay"
-        } else {
-            "the task it replaces to stop"
-        };
+        let what = if until > now { "the restart delay" } else { "the task it replaces to stop" };
         return format!("{state}: waiting for {what}");
     }
     let reason = crate::task::stranded(view, task).unwrap_or_else(|| progress::reason(task));
@@ -142,12 +124,7 @@ fn requirements(task: &Task) -> Vec<String> {
         all.extend(generic.map(|one| format!("{} {}", one.units(), one.kind())));
     }
     if let Some(placement) = &task.spec().placement {
-        all.extend(
-            placement
-                .constraints
-                .iter()
-                .map(|c| format!("constraint {c}")),
-        );
+        all.extend(placement.constraints.iter().map(|c| format!("constraint {c}")));
         if placement.max_replicas > 0 {
             all.push(format!("at most {} per node", placement.max_replicas));
         }
@@ -156,12 +133,7 @@ fn requirements(task: &Task) -> Vec<String> {
     all.extend(options.affinities.iter().map(|a| format!("affinity {a}")));
     let owner = types::shared_network::joined(&task.service_spec);
     all.extend(owner.map(|owner| format!("the network namespace of service {owner}")));
-    all.extend(
-        options
-            .depends_on
-            .iter()
-            .map(|d| format!("service {d} first")),
-    );
+    all.extend(options.depends_on.iter().map(|d| format!("service {d} first")));
     all
 }
 
@@ -220,12 +192,7 @@ fn verdict(filtered: scheduling::Filtered, examples_max: usize) -> pb::FilterVer
     pb::FilterVerdict {
         filter: filtered.filter.name().to_owned(),
         nodes_refused: count(filtered.nodes),
-        examples: filtered
-            .examples
-            .into_iter()
-            .take(examples_max)
-            .map(refusal)
-            .collect(),
+        examples: filtered.examples.into_iter().take(examples_max).map(refusal).collect(),
     }
 }
 
@@ -249,9 +216,8 @@ fn score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
 /// Describes what ranks a node, apart from its task counts.
 fn ranks(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
     let branches = ranked.branches.iter();
-    let mut parts: Vec<String> = branches
-        .map(|(name, tasks)| format!("{tasks} in branch {name:?}"))
-        .collect();
+    let mut parts: Vec<String> =
+        branches.map(|(name, tasks)| format!("{tasks} in branch {name:?}")).collect();
     if !ranked.missed.is_empty() {
         parts.push(format!("does not fulfil {}", ranked.missed.join(", ")));
     }
@@ -299,10 +265,7 @@ mod tests {
         let task = state.tasks().get(id).unwrap();
         let hints = of(&state, task, 0, Timestamp::from_secs(181)).hints;
         let skipped_runs = "left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over";
-        assert!(
-            hints.iter().any(|h| h.starts_with(skipped_runs)),
-            "{hints:?}"
-        );
+        assert!(hints.iter().any(|h| h.starts_with(skipped_runs)), "{hints:?}");
         assert!(hints.iter().any(|h| h.contains("--schedule-concurrency")));
     }
 

@@ -20,12 +20,7 @@ pub fn create(
 ) -> Result<Arc<Extension>> {
     required_name(&annotations)?;
     let id = ExtensionId::random(entropy);
-    let extension = Extension {
-        id,
-        meta: Meta::default(),
-        annotations,
-        description,
-    };
+    let extension = Extension { id, meta: Meta::default(), annotations, description };
     crud::create(draft, extension, State::extensions)
 }
 

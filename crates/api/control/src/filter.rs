@@ -92,11 +92,9 @@ pub fn any<T>(alternatives: &[T], holds: impl Fn(&T) -> bool) -> bool {
 
 /// Whether all wanted labels are there; an empty value matches every value.
 pub fn has_labels(labels: &Labels, wanted: &BTreeMap<String, String>) -> bool {
-    wanted.iter().all(|(key, value)| {
-        labels
-            .get(key)
-            .is_some_and(|have| value.is_empty() || have == value)
-    })
+    wanted
+        .iter()
+        .all(|(key, value)| labels.get(key).is_some_and(|have| value.is_empty() || have == value))
 }
 
 /// Returns the name of a service's runtime, as filters spell it.
@@ -113,19 +111,14 @@ mod tests {
     use super::*;
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
-        pairs
-            .iter()
-            .map(|(k, v)| (k.to_string(), v.to_string()))
-            .collect()
+        pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
     }
 
     #[test]
     fn objects_must_match_one_value_of_every_field() {
         let service = |(name, id)| {
-            let spec = ServiceSpec {
-                annotations: types::Annotations::named(name),
-                ..<_>::default()
-            };
+            let spec =
+                ServiceSpec { annotations: types::Annotations::named(name), ..<_>::default() };
             types::Service::new(types::ServiceId::from_u128(id).unwrap(), spec).into()
         };
         let all = [("web", 1), ("Web2", 2), ("db", u128::MAX)].map(service);
@@ -133,12 +126,7 @@ mod tests {
         let found = |given: [&[&str]; 3]| {
             let [names, name_prefixes, id_prefixes] =
                 &given.map(|texts| texts.iter().map(ToString::to_string).collect::<Vec<_>>());
-            let filter = CommonFilters {
-                names,
-                name_prefixes,
-                id_prefixes,
-                labels: None,
-            };
+            let filter = CommonFilters { names, name_prefixes, id_prefixes, labels: None };
             let found = filter.select(state.services());
             found.iter().map(|s| s.name()).collect::<Vec<_>>().join(" ")
         };

@@ -79,12 +79,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
 /// Refuses an image that could not be recorded, before its blobs are sent.
 pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
     crud::require_level(state, STORED_IMAGES, "storing an image")?;
-    let Manifest {
-        name,
-        platform,
-        config,
-        layers,
-    } = manifest;
+    let Manifest { name, platform, config, layers } = manifest;
     let invalid = validate::parse_image(name).and(validate::parse_image(&manifest.reference()));
     let is_word = |text: &str| {
         text.len() <= PLATFORM_BYTES_MAX && text.bytes().all(|b| b.is_ascii_alphanumeric())
@@ -131,12 +126,8 @@ pub fn commit(
 ) -> Result<String> {
     let state = draft.state().clone();
     check_manifest(&state, &manifest)?;
-    let mut new = StoredImage {
-        id: ImageId::random(entropy),
-        meta: Meta::default(),
-        kind,
-        manifest,
-    };
+    let mut new =
+        StoredImage { id: ImageId::random(entropy), meta: Meta::default(), kind, manifest };
     let reference = new.reference();
     if kind == ImageKind::Tagged
         && let Some(old) = named(&state, &new.manifest.name)
@@ -157,10 +148,7 @@ pub fn commit(
 }
 
 fn untag(draft: &mut Draft, image: &StoredImage) -> Result<()> {
-    let untagged = StoredImage {
-        kind: ImageKind::Untagged,
-        ..image.clone()
-    };
+    let untagged = StoredImage { kind: ImageKind::Untagged, ..image.clone() };
     crud::run(draft, Action::Update(untagged.into()))
 }
 
@@ -248,10 +236,7 @@ pub fn set_policy(draft: &mut Draft, keep_images: bool) -> Result<bool> {
         return Ok(false);
     }
     crud::require_level(&state, STORED_IMAGES, "keeping registry images")?;
-    let cluster = Cluster {
-        keep_images,
-        ..Cluster::clone(cluster)
-    };
+    let cluster = Cluster { keep_images, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))?;
     let images = state.stored_images().iter();
     delete(draft, images.filter(|image| image.kind == ImageKind::Copy))?;
@@ -300,10 +285,7 @@ pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary>
             name: manifest.name.clone(),
             digest: manifest.config.digest.to_string(),
             kind: pb::ImageKind::from(image.kind).into(),
-            platform: format!(
-                "{}/{}",
-                manifest.platform.os, manifest.platform.architecture
-            ),
+            platform: format!("{}/{}", manifest.platform.os, manifest.platform.architecture),
             size_bytes: blobs.iter().map(|blob| blob.size_bytes).sum(),
             pushed_at_ns: image.meta.created_at.0,
             copies: u32::try_from(copies.count()).unwrap_or(u32::MAX),

@@ -112,10 +112,7 @@ fn secret_certificate<'a>(
     host: &str,
 ) -> std::result::Result<(&'a SecretBytes, Validity), String> {
     let secret = state.secrets().by_name(name).next();
-    let data = &secret
-        .ok_or_else(|| format!("secret {name:?} does not exist"))?
-        .spec
-        .data;
+    let data = &secret.ok_or_else(|| format!("secret {name:?} does not exist"))?.spec.data;
     let validity = inspect(data.expose(), host).map_err(|why| format!("secret {name:?} {why}"))?;
     Ok((data, validity))
 }
@@ -139,10 +136,7 @@ fn examine_secret(
     let [from, until] = [validity.not_before, validity.not_after].map(Timestamp::from_secs);
     let is_early = from.since(now) > CLOCK_SKEW_MAX;
     let expired = (until <= now).then_some(Untimely::ExpiredAt(until));
-    Ok((
-        until,
-        expired.or(is_early.then_some(Untimely::NotBefore(from))),
-    ))
+    Ok((until, expired.or(is_early.then_some(Untimely::NotBefore(from)))))
 }
 
 /// Refuses a secret that would take a site down if it replaced the host's certificate.
@@ -156,10 +150,7 @@ fn check_replacement(state: &State, name: &str, host: &str) -> std::result::Resu
         Some(Untimely::NotBefore(at)) => ("is not valid before", at),
         None => return Ok(()),
     };
-    Err(format!(
-        "the certificate in secret {name:?} {defect} {:.19}Z",
-        at.to_string()
-    ))
+    Err(format!("the certificate in secret {name:?} {defect} {:.19}Z", at.to_string()))
 }
 
 /// The services whose routes take their certificates from a secret.
@@ -192,14 +183,9 @@ fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     if let Err(why) = constraint::parse_all(&settings.constraints) {
         return invalid(format!("invalid constraint: {why}"));
     }
-    if let Some(text) = settings
-        .trusted_proxies
-        .iter()
-        .find(|text| network::parse(text).is_none())
+    if let Some(text) = settings.trusted_proxies.iter().find(|text| network::parse(text).is_none())
     {
-        return invalid(format!(
-            "trusted proxy {text:?} is not an address or a CIDR network"
-        ));
+        return invalid(format!("trusted proxy {text:?} is not an address or a CIDR network"));
     }
     if settings.has_proxy_protocol && settings.trusted_proxies.is_empty() {
         return invalid("the PROXY protocol needs a trusted proxy to accept it from".to_owned());
@@ -299,11 +285,7 @@ pub fn keep_external_account(state: &State, settings: &mut IngressSettings) {
 
 /// Disables the ingress. Its settings and certificates stay.
 pub fn disable(draft: &mut Draft) -> Result<()> {
-    let Some(mut ingress) = draft
-        .state()
-        .enabled_ingress()
-        .map(|row| Ingress::clone(row))
-    else {
+    let Some(mut ingress) = draft.state().enabled_ingress().map(|row| Ingress::clone(row)) else {
         return Ok(());
     };
     ingress.is_enabled = false;
@@ -332,9 +314,7 @@ pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Resul
         return invalid("the report has an invalid address or fingerprint".to_owned());
     };
     if draft.state().enabled_ingress().is_none() || !draft.state().nodes().contains(node) {
-        return Err(ControlError::Precondition(
-            "this node is to run no proxy".to_owned(),
-        ));
+        return Err(ControlError::Precondition("this node is to run no proxy".to_owned()));
     }
     let old = draft.state().proxies().get(node).cloned();
     let new = Proxy {
@@ -342,12 +322,7 @@ pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Resul
         meta: old.as_ref().map(|old| old.meta).unwrap_or_default(),
         address,
         fingerprint: report.fingerprint,
-        problems: report
-            .problems
-            .iter()
-            .take(PROBLEMS_MAX)
-            .map(|text| printable(text))
-            .collect(),
+        problems: report.problems.iter().take(PROBLEMS_MAX).map(|text| printable(text)).collect(),
         addresses: self::address::read_reports(draft.state(), report.addresses),
     };
     match old {
@@ -368,9 +343,7 @@ fn check_certificate(
     };
     // A service can still be scaled and rolled back with a certificate that has since expired.
     let service = id.and_then(|id| state.services().get(id));
-    let specs = service
-        .iter()
-        .flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
+    let specs = service.iter().flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
     let mut known = specs.flat_map(|spec| spec.options.routes.values());
     let is_known = known.any(|r| r.host == route.host && r.certificate == route.certificate);
     match is_known && !names_local_ca(state, name) {
@@ -378,16 +351,10 @@ fn check_certificate(
         false => check_replacement(state, name, &route.host)?,
     }
     let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
-    let all = others
-        .map(|(_, route)| route)
-        .chain(spec.options.routes.values());
-    let mut named = all
-        .filter(|r| r.host == route.host)
-        .filter_map(|r| r.certificate.as_ref());
+    let all = others.map(|(_, route)| route).chain(spec.options.routes.values());
+    let mut named = all.filter(|r| r.host == route.host).filter_map(|r| r.certificate.as_ref());
     match named.find(|other| *other != name) {
-        Some(other) => Err(format!(
-            "another route of this host names the secret {other:?}"
-        )),
+        Some(other) => Err(format!("another route of this host names the secret {other:?}")),
         None => Ok(()),
     }
 }

@@ -42,9 +42,7 @@ pub fn find<'a>(state: &'a State, id: &str, name: &str) -> Result<&'a Arc<Networ
         return crud::find(state.networks(), id);
     }
     if name.is_empty() {
-        return Err(ControlError::Argument(
-            "network id or name is required".into(),
-        ));
+        return Err(ControlError::Argument("network id or name is required".into()));
     }
     let found = state.networks().by_name(name).next();
     found.ok_or_else(|| ControlError::not_found(cluster_state::Kind::Network, name))
@@ -102,9 +100,7 @@ pub fn survey(state: &State) -> Vec<SurveyedNetwork> {
     let surveyed = |network: &Arc<Network>| SurveyedNetwork {
         name: network.name().to_owned(),
         mtu: network.mtu().into(),
-        overhead_bytes: allocator::encapsulation(state, &network.spec)
-            .overhead_bytes()
-            .into(),
+        overhead_bytes: allocator::encapsulation(state, &network.spec).overhead_bytes().into(),
         is_dual_stack: network.dual_stack().is_some(),
     };
     let networks = state.networks().iter();

@@ -59,9 +59,7 @@ pub fn list<'a>(
         (filters.labels.is_empty()
             || engine.is_some_and(|labels| has_labels(labels, &filters.labels)))
             && has_labels(own, &filters.node_labels)
-            && any(&filters.roles, |r| {
-                *r == api::NodeRole::from(node.role) as i32
-            })
+            && any(&filters.roles, |r| *r == api::NodeRole::from(node.role) as i32)
             && any(&filters.memberships, |m| {
                 *m == api::node_spec::Membership::from(node.spec.membership) as i32
             })
@@ -128,10 +126,7 @@ pub fn apply_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
     if node.role == role || node.spec.desired_role != role {
         return Ok(());
     }
-    let mut node = Node {
-        role,
-        ..Node::clone(node)
-    };
+    let mut node = Node { role, ..Node::clone(node) };
     node.certificate.state = IssuanceState::Rotate;
     crud::update(draft, node, State::nodes).map(drop)
 }
@@ -151,9 +146,7 @@ pub fn membership(state: &State, id: NodeId) -> NodeMembership {
         return NodeMembership::Removed;
     }
     let node = state.nodes().get(id);
-    node.map_or(NodeMembership::Unknown, |node| {
-        NodeMembership::Known(node.role)
-    })
+    node.map_or(NodeMembership::Unknown, |node| NodeMembership::Known(node.role))
 }
 
 /// Rejects the promotion of a stock Docker Engine, whose managers use a different protocol. Its
@@ -163,10 +156,7 @@ fn check_promotion(node: &Node) -> Result<()> {
         _ if node.spec.membership != Membership::Accepted => {
             "the node is not accepted into the cluster yet; accept it first".to_owned()
         }
-        None => format!(
-            "node {} has not reported in yet; promote it when it is ready",
-            node.id
-        ),
+        None => format!("node {} has not reported in yet; promote it when it is ready", node.id),
         Some(d) if d.runs_swarmd() => return Ok(()),
         Some(_) => format!(
             "node {} runs a stock Docker Engine, which can only be a worker here; run swarmd on \
@@ -178,10 +168,7 @@ fn check_promotion(node: &Node) -> Result<()> {
 }
 
 fn check_demotion(state: &State, node: &Node, members: &[Member]) -> Result<()> {
-    let managers = state
-        .nodes()
-        .iter()
-        .filter(|n| n.spec.desired_role == NodeRole::Manager);
+    let managers = state.nodes().iter().filter(|n| n.spec.desired_role == NodeRole::Manager);
     if managers.count() <= 1 {
         let text = "attempting to demote the last manager of the swarm; promote another node first";
         return Err(ControlError::Precondition(text.into()));
@@ -254,12 +241,8 @@ fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
     let life = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
     let longest = now.plus(life.max(types::defaults::NODE_CERT_EXPIRY));
     let expiry = certificate_expiry(node).map_or(longest, |newest| newest.max(longest));
-    cluster
-        .blacklisted_certificates
-        .retain(|_, e| e.plus(BLACKLIST_MARGIN) > now);
-    cluster
-        .blacklisted_certificates
-        .insert(node.id.to_string(), expiry);
+    cluster.blacklisted_certificates.retain(|_, e| e.plus(BLACKLIST_MARGIN) > now);
+    cluster.blacklisted_certificates.insert(node.id.to_string(), expiry);
     crud::update(draft, cluster, State::clusters).map(drop)
 }
 
@@ -320,14 +303,8 @@ mod tests {
 
     #[test]
     fn a_demoted_manager_that_still_votes_is_not_removed_while_the_others_need_its_vote() {
-        let demoted = NodeSpec {
-            desired_role: NodeRole::Worker,
-            ..NodeSpec::default()
-        };
-        let node = Node {
-            role: NodeRole::Manager,
-            ..Node::new(id(2), demoted)
-        };
+        let demoted = NodeSpec { desired_role: NodeRole::Worker, ..NodeSpec::default() };
+        let node = Node { role: NodeRole::Manager, ..Node::new(id(2), demoted) };
         let now = Timestamp::from_secs(1);
         let state = state_with(now, [node.into()]);
         let removed = |members: &[Member]| {

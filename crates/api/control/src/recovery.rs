@@ -53,10 +53,7 @@ pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<Clu
     let leader = member(&status.leader_node_id).filter(|_| status.has_quorum)?;
     Some(match member(&own.to_string()) {
         None => ClusterAlive::Excluded(addr.to_owned()),
-        Some(_) => ClusterAlive::Led {
-            name: leader.hostname.clone(),
-            addr: leader.addr.clone(),
-        },
+        Some(_) => ClusterAlive::Led { name: leader.hostname.clone(), addr: leader.addr.clone() },
     })
 }
 
@@ -102,11 +99,7 @@ pub fn restored(
         }
     }
     if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
-        let cluster = Cluster {
-            id,
-            root_ca,
-            ..Cluster::clone(old)
-        };
+        let cluster = Cluster { id, root_ca, ..Cluster::clone(old) };
         crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
@@ -122,11 +115,8 @@ pub fn restored(
 }
 
 fn merge_manager(known: &Node, manager: Node) -> Node {
-    let mut node = Node {
-        role: NodeRole::Manager,
-        certificate: manager.certificate,
-        ..known.clone()
-    };
+    let mut node =
+        Node { role: NodeRole::Manager, certificate: manager.certificate, ..known.clone() };
     node.spec.desired_role = NodeRole::Manager;
     node.spec.membership = manager.spec.membership;
     if manager.spec.availability != Availability::Active {

@@ -116,10 +116,6 @@ pub(crate) fn interrupt(draft: &mut Draft, stack: &str, why: &str) -> Result<()>
     };
     let mut release = Release::clone(active);
     why.clone_into(&mut release.message);
-    close(
-        &mut release,
-        ReleaseState::Interrupted,
-        draft.state().time(),
-    );
+    close(&mut release, ReleaseState::Interrupted, draft.state().time());
     crud::run(draft, Action::Update(release.into()))
 }

@@ -21,12 +21,7 @@ pub fn create(
     crate::ingress::check_new_secret(draft.state(), &spec.annotations.name)?;
     let id = SecretId::random(entropy);
     let id = crud::id_neighborhood(draft, State::secrets).map_or(id, |place| id.near(place));
-    let secret = Secret {
-        id,
-        meta: Meta::default(),
-        spec,
-        internal: false,
-    };
+    let secret = Secret { id, meta: Meta::default(), spec, internal: false };
     crud::create(draft, secret, State::secrets)
 }
 
@@ -35,15 +30,9 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: SecretSpec) -> Re
     let old = crud::find(draft.state().secrets(), id)?;
     let mut secret = Secret::clone(old);
     validate::counts(&spec, Some(&secret.spec))?;
-    let given = SecretSpec {
-        annotations: secret.spec.annotations.clone(),
-        ..spec.clone()
-    };
+    let given = SecretSpec { annotations: secret.spec.annotations.clone(), ..spec.clone() };
     let same_data = spec.data.is_empty() || spec.data == secret.spec.data;
-    let given = SecretSpec {
-        data: secret.spec.data.clone(),
-        ..given
-    };
+    let given = SecretSpec { data: secret.spec.data.clone(), ..given };
     crud::check_only_labels_change(
         "secret",
         same_data && given == secret.spec,

@@ -71,16 +71,11 @@ pub fn create(
     crate::ingress::check(draft.state(), None, &spec)?;
     scaling::check(&spec)?;
     warn(draft.state(), None, &spec);
-    let job = JobStatus {
-        iteration: 0,
-        last_execution: now,
-    };
+    let job = JobStatus { iteration: 0, last_execution: now };
     let id = ServiceId::random(entropy);
     let id = crud::id_neighborhood(draft, State::services).map_or(id, |place| id.near(place));
-    let service = Service {
-        job_status: spec.mode.is_job().then_some(job),
-        ..Service::new(id, spec)
-    };
+    let service =
+        Service { job_status: spec.mode.is_job().then_some(job), ..Service::new(id, spec) };
     let before = draft.state().clone();
     let created = crud::create(draft, service, State::services)?;
     traefik::follow(draft, &before, created.id)?;
@@ -103,20 +98,12 @@ pub struct ServiceUpdate {
 impl ServiceUpdate {
     /// Returns an update of the service's current version to a new spec.
     pub fn to(service: &Service, spec: ServiceSpec) -> Self {
-        Self {
-            id: service.id.to_string(),
-            version: service.meta.version,
-            spec,
-            rollback: false,
-        }
+        Self { id: service.id.to_string(), version: service.meta.version, spec, rollback: false }
     }
 
     /// Returns a rollback of the service's current version.
     pub fn roll_back(service: &Service) -> Self {
-        Self {
-            rollback: true,
-            ..Self::to(service, ServiceSpec::clone(&service.spec))
-        }
+        Self { rollback: true, ..Self::to(service, ServiceSpec::clone(&service.spec)) }
     }
 }
 
@@ -315,9 +302,7 @@ fn with_defaults(spec: &ServiceSpec) -> ServiceSpec {
     restart.delay.get_or_insert(defaults::RESTART_DELAY);
     spec.endpoint.get_or_insert_default();
     if let Some(container) = spec.task.container_mut() {
-        container
-            .stop_grace_period
-            .get_or_insert(defaults::STOP_GRACE_PERIOD);
+        container.stop_grace_period.get_or_insert(defaults::STOP_GRACE_PERIOD);
     }
     if !spec.mode.is_job() {
         for policy in [&mut spec.update, &mut spec.rollback] {
@@ -344,10 +329,7 @@ pub fn select(state: &State, filters: &api::list_services_request::Filters) -> V
         labels: Some(&labels),
     };
     let found = common.select(state.services()).into_iter();
-    found
-        .filter(|s| any(&filters.runtimes, |r| r == runtime_name(&s.spec)))
-        .cloned()
-        .collect()
+    found.filter(|s| any(&filters.runtimes, |r| r == runtime_name(&s.spec))).cloned().collect()
 }
 
 /// How many tasks each service has and wants; unknown services have zeros.
@@ -357,12 +339,7 @@ pub fn statuses(
 ) -> Vec<api::list_service_statuses_response::ServiceStatus> {
     // Counting visits every task, and callers may name a service many times.
     let mut counted = BTreeMap::new();
-    let once = |id| {
-        counted
-            .entry(id)
-            .or_insert_with(|| status(state, id))
-            .clone()
-    };
+    let once = |id| counted.entry(id).or_insert_with(|| status(state, id)).clone();
     services.iter().map(String::as_str).map(once).collect()
 }
 
@@ -371,10 +348,7 @@ fn status(state: &State, id: &str) -> api::list_service_statuses_response::Servi
         service_id: id.to_owned(),
         ..Default::default()
     };
-    let found = id
-        .parse()
-        .ok()
-        .and_then(|id: ServiceId| state.services().get(id));
+    let found = id.parse().ok().and_then(|id: ServiceId| state.services().get(id));
     let Some(service) = found else { return status };
     let counts = TaskCounts::of(state, service);
     status.desired_tasks = counts.desired;
@@ -412,10 +386,7 @@ impl TaskCounts {
             ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
             ServiceMode::Global | ServiceMode::GlobalJob => 0,
         };
-        Self {
-            desired,
-            ..Self::default()
-        }
+        Self { desired, ..Self::default() }
     }
 
     /// Counts one task of the service.
@@ -452,10 +423,8 @@ mod tests {
     }
 
     fn web(configs: Vec<ConfigReference>) -> ServiceSpec {
-        let mut spec = ServiceSpec {
-            annotations: Annotations::named("web"),
-            ..ServiceSpec::default()
-        };
+        let mut spec =
+            ServiceSpec { annotations: Annotations::named("web"), ..ServiceSpec::default() };
         spec.task.runtime = Runtime::Container(Box::new(ContainerSpec {
             image: "nginx:1".into(),
             configs,
@@ -467,10 +436,8 @@ mod tests {
     #[test]
     fn an_update_that_is_scaled_meanwhile_still_goes_back_to_the_spec_before_it() {
         let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
-        let created = edited(&mut state, |d| {
-            create(d, web(Vec::new()), NOW, &mut entropy)
-        })
-        .unwrap();
+        let created =
+            edited(&mut state, |d| create(d, web(Vec::new()), NOW, &mut entropy)).unwrap();
         let now = |state: &State| state.services().get(created.id).unwrap().clone();
         let mut broken = web(Vec::new());
         broken.task.force_update = 1;
@@ -483,11 +450,8 @@ mod tests {
             UpdateState::RollbackPaused,
         ] {
             let mut service = Service::clone(&now(&state));
-            service.update_status = Some(UpdateStatus {
-                state: status,
-                started_at: NOW,
-                ..UpdateStatus::default()
-            });
+            service.update_status =
+                Some(UpdateStatus { state: status, started_at: NOW, ..UpdateStatus::default() });
             edited(&mut state, |d| crud::update(d, service, State::services)).unwrap();
             let replicas = 5 + status as u64;
             broken.mode = ServiceMode::Replicated { replicas };
@@ -556,9 +520,7 @@ mod tests {
         let gone = site.id.to_string();
         edited(&mut state, |d| config::remove(d, &gone)).unwrap();
         let before = to(&state);
-        let refused = edited(&mut state, |d| {
-            update(d, ServiceUpdate::roll_back(&before), NOW)
-        });
+        let refused = edited(&mut state, |d| update(d, ServiceUpdate::roll_back(&before), NOW));
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains("config not found: site"), "{refused}");
         assert!(refused.contains("update the service instead"), "{refused}");

@@ -23,10 +23,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// A task by id.
 pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
     let key = crud::parse_id::<Task>(id)?;
-    state
-        .tasks()
-        .get(key)
-        .ok_or_else(|| ControlError::not_found(Kind::Task, id))
+    state.tasks().get(key).ok_or_else(|| ControlError::not_found(Kind::Task, id))
 }
 
 /// Removes a task. Its node stops it, and the orchestrator replaces it.
@@ -73,16 +70,8 @@ impl TaskFilter {
     /// Reads the filters of a request.
     pub fn new(mut filters: api::list_tasks_request::Filters) -> Self {
         // An invalid ID matches nothing, like an unknown one.
-        let services = filters
-            .service_ids
-            .iter()
-            .filter_map(|id| id.parse().ok())
-            .collect();
-        let nodes = filters
-            .node_ids
-            .iter()
-            .filter_map(|id| id.parse().ok())
-            .collect();
+        let services = filters.service_ids.iter().filter_map(|id| id.parse().ok()).collect();
+        let nodes = filters.node_ids.iter().filter_map(|id| id.parse().ok()).collect();
         let known = |s: &i32| TaskState::from_number(*s);
         let desired = filters.desired_states.iter().filter_map(known).collect();
         wire::labels::escape(&mut filters.labels);
@@ -142,11 +131,7 @@ impl TaskFilter {
                 }
                 ([], []) => Box::new(state.tasks().iter()),
                 ([], _) => Box::new(self.nodes.iter().flat_map(|id| state.tasks().on_node(*id))),
-                _ => Box::new(
-                    self.services
-                        .iter()
-                        .flat_map(|id| state.tasks().of_service(*id)),
-                ),
+                _ => Box::new(self.services.iter().flat_map(|id| state.tasks().of_service(*id))),
             };
         self.passing(state, candidates).collect()
     }
@@ -230,10 +215,7 @@ mod tests {
         task.status.state = TaskState::Running;
         let mut spec = ServiceSpec::clone(&task.service_spec);
         edit(&mut spec);
-        let service = Service {
-            spec_version: 2,
-            ..Service::new(task.service_id.unwrap(), spec)
-        };
+        let service = Service { spec_version: 2, ..Service::new(task.service_id.unwrap(), spec) };
         let state = state_with(Timestamp::ZERO, [Object::from(service), Object::from(task)]);
         let filter = TaskFilter::new(api::list_tasks_request::Filters {
             up_to_date: true,

@@ -56,10 +56,7 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
         // next restart would switch it to a different copy of the data.
         return refuse(&problem.message, &problem.hint);
     }
-    let cluster = Cluster {
-        volume_policy: policy,
-        ..Cluster::clone(cluster)
-    };
+    let cluster = Cluster { volume_policy: policy, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))
 }
 
@@ -119,9 +116,7 @@ pub fn pin(
     let (state, name) = (draft.state().clone(), request.name.as_str());
     crud::require_level(&state, VOLUME_CLAIMS, "volume pinning")?;
     if !is_volume_name(name) {
-        return Err(ControlError::Argument(format!(
-            "invalid volume name {name:?}"
-        )));
+        return Err(ControlError::Argument(format!("invalid volume name {name:?}")));
     }
     let node = crud::find(state.nodes(), &request.node_id)?.id;
     let slot = slot_to_pin(&state, request)?;
@@ -132,10 +127,7 @@ pub fn pin(
     let has_path = || volume_claims::earlier_writers(&state, name).contains(&node);
     if has_it == Some(false) && stays.is_none() && !request.allow_empty && !has_path() {
         return refuse(
-            &format!(
-                "node {} does not have volume {name:?}",
-                state.node_name(node)
-            ),
+            &format!("node {} does not have volume {name:?}", state.node_name(node)),
             "pinning copies no data; create the volume on that node and copy the data into it \
              first, or use --allow-empty",
         );
@@ -165,15 +157,10 @@ pub fn pin(
     // forbid the node to create the missing volume, so they would keep waiting for it.
     let waits = |task: &Task| request.allow_empty && task.status.state < TaskState::Ready;
     let users = Users::of(&state, name).tasks.into_iter();
-    let users = users
-        .filter(|user| user.slot == Some(slot))
-        .map(|user| user.task);
+    let users = users.filter(|user| user.slot == Some(slot)).map(|user| user.task);
     let misplaced = users.filter(|t| t.is_active() && (t.node_id != Some(node) || waits(t)));
     let replaced_tasks = evict(draft, misplaced)?;
-    Ok(pb::PinVolumeResponse {
-        replaced_tasks,
-        warning,
-    })
+    Ok(pb::PinVolumeResponse { replaced_tasks, warning })
 }
 
 fn slot_to_pin(state: &State, request: &pb::PinVolumeRequest) -> Result<u64> {
@@ -208,10 +195,7 @@ pub fn release(draft: &mut Draft, request: &pb::ReleaseVolumeRequest) -> Result<
     let users = Users::of(&state, name);
     let is_there = |task: &&Arc<Task>| task.node_id.is_some_and(|node| nodes.contains(&node));
     let tasks = users.tasks.iter().map(|user| user.task);
-    let tasks: Vec<_> = tasks
-        .filter(|task| task.is_active())
-        .filter(is_there)
-        .collect();
+    let tasks: Vec<_> = tasks.filter(|task| task.is_active()).filter(is_there).collect();
     let is_live = |task: &Task| task.node_id.is_some_and(|node| !state.is_node_lost(node));
     let writer = (tasks.iter()).find(|t| t.status.state >= TaskState::Ready && is_live(t));
     if let Some(task) = writer {
@@ -247,10 +231,7 @@ fn check_release(state: &State, name: &str, nodes: &BTreeSet<NodeId>, users: &Us
             _ => "forget the volume without deleting its data",
         };
         return refuse(
-            &format!(
-                "the volume is on node {}, which is unavailable",
-                state.node_name(*node)
-            ),
+            &format!("the volume is on node {}, which is unavailable", state.node_name(*node)),
             &format!("bring the node back, or use --force to {effect}"),
         );
     }

@@ -28,15 +28,8 @@ impl WatchFilter {
             let filters = entry.filters.into_iter().filter_map(|f| f.by).collect();
             Ok::<_, ControlError>((kind, entry.action, filters))
         };
-        let entries = request
-            .entries
-            .into_iter()
-            .map(entry)
-            .collect::<Result<_, _>>()?;
-        Ok(Self {
-            entries,
-            include_old: request.include_old_object,
-        })
+        let entries = request.entries.into_iter().map(entry).collect::<Result<_, _>>()?;
+        Ok(Self { entries, include_old: request.include_old_object })
     }
 
     fn event(&self, change: &Change) -> Option<api::watch_message::Event> {
@@ -53,12 +46,8 @@ impl WatchFilter {
         let latest = new.or_else(|| old.clone())?;
         Some(api::watch_message::Event {
             action: action.into(),
-            object: Some(api::Object {
-                object: Some(latest),
-            }),
-            old_object: old
-                .filter(|_| self.include_old)
-                .map(|o| api::Object { object: Some(o) }),
+            object: Some(api::Object { object: Some(latest) }),
+            old_object: old.filter(|_| self.include_old).map(|o| api::Object { object: Some(o) }),
         })
     }
 
@@ -85,10 +74,7 @@ fn batch(
                 bytes += size;
             }
             _ => {
-                messages.push(api::WatchMessage {
-                    events: vec![event],
-                    version: None,
-                });
+                messages.push(api::WatchMessage { events: vec![event], version: None });
                 bytes = size;
             }
         }
@@ -129,10 +115,7 @@ fn action_of(change: &Change) -> api::WatchActionKind {
 }
 
 fn both<T, W>(diff: &Diff<T>, show: impl Fn(&T) -> W) -> (Option<W>, Option<W>) {
-    (
-        diff.old.as_ref().map(|o| show(o)),
-        diff.new.as_ref().map(|n| show(n)),
-    )
+    (diff.old.as_ref().map(|o| show(o)), diff.new.as_ref().map(|n| show(n)))
 }
 
 /// The object before and after, as clients may see it: no secret data, no keys.
@@ -142,12 +125,10 @@ fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
         Change::Service(d) => both(d, |s| ApiObject::Service(s.into())),
         Change::Network(d) => both(d, |n| ApiObject::Network(n.into())),
         Change::Task(d) => both(d, |t| ApiObject::Task(t.into())),
-        Change::Cluster(d) => both(d, |c| {
-            ApiObject::Cluster(wire::convert::cluster_without_secrets(c))
-        }),
-        Change::Secret(d) => both(d, |s| {
-            ApiObject::Secret(wire::convert::secret_without_data(s))
-        }),
+        Change::Cluster(d) => {
+            both(d, |c| ApiObject::Cluster(wire::convert::cluster_without_secrets(c)))
+        }
+        Change::Secret(d) => both(d, |s| ApiObject::Secret(wire::convert::secret_without_data(s))),
         Change::Resource(d) => both(d, |r| ApiObject::Resource(r.into())),
         Change::Extension(d) => both(d, |e| ApiObject::Extension(e.into())),
         Change::Config(d) => both(d, |c| ApiObject::Config(c.into())),
@@ -221,9 +202,7 @@ fn selects_more(by: &api::select_by::By, change: &Change) -> bool {
         (By::Slot(slot), Change::Task(d)) => {
             let task = d.latest();
             task.slot == slot.slot
-                && task
-                    .service_id
-                    .is_some_and(|s| s.to_string() == slot.service_id)
+                && task.service_id.is_some_and(|s| s.to_string() == slot.service_id)
         }
         (By::DesiredState(state), Change::Task(d)) => d.latest().desired_state.number() == *state,
         (By::Role(role), Change::Node(d)) => api::NodeRole::from(d.latest().role) as i32 == *role,
@@ -249,14 +228,9 @@ mod tests {
     use super::*;
 
     fn event(bytes: usize) -> api::watch_message::Event {
-        let config = api::Config {
-            id: "x".repeat(bytes),
-            ..api::Config::default()
-        };
+        let config = api::Config { id: "x".repeat(bytes), ..api::Config::default() };
         api::watch_message::Event {
-            object: Some(api::Object {
-                object: Some(ApiObject::Config(config)),
-            }),
+            object: Some(api::Object { object: Some(ApiObject::Config(config)) }),
             ..api::watch_message::Event::default()
         }
     }

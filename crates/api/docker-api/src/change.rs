@@ -106,10 +106,7 @@ impl Input<'_> {
         Ok(api::UpdateNodeRequest {
             node_id: node.id.to_string(),
             node_version: Some(self.query.version()?),
-            spec: Some(read::node_spec(
-                &Json::new(self.body),
-                &(&node.spec).into(),
-            )?),
+            spec: Some(read::node_spec(&Json::new(self.body), &(&node.spec).into())?),
         })
     }
 

@@ -65,12 +65,7 @@ fn of_slot<'a>(state: &'a State, wanted: &str) -> Option<&'a Arc<Task>> {
     let tasks = state.tasks().of_slot(service.id, slot.parse().ok()?);
     tasks
         .filter(|task| task.slot.to_string() == slot && !id(task).is_empty())
-        .max_by_key(|task| {
-            (
-                task.status.state == TaskState::Running,
-                task.meta.created_at,
-            )
-        })
+        .max_by_key(|task| (task.status.state == TaskState::Running, task.meta.created_at))
 }
 
 /// Returns whether `wanted` is the container's full ID or name.
@@ -166,6 +161,5 @@ pub fn exec_id(engine_id: &str, task: &Task) -> String {
 
 /// Splits an ID from [`exec_id`] into the exec's ID and the container's ID.
 pub fn split_exec_id(id: &str) -> Option<(&str, &str)> {
-    id.split_at_checked(ID_LEN)
-        .filter(|(_, container)| container.len() == ID_LEN)
+    id.split_at_checked(ID_LEN).filter(|(_, container)| container.len() == ID_LEN)
 }

@@ -26,10 +26,7 @@ pub struct ApiError {
 impl ApiError {
     /// Creates an error with the given status.
     pub fn new(status: StatusCode, message: impl Display) -> Self {
-        Self {
-            status,
-            message: message.to_string(),
-        }
+        Self { status, message: message.to_string() }
     }
 
     /// Creates a 400 error for an invalid request.
@@ -49,10 +46,7 @@ impl ApiError {
 
     /// Creates an error from an engine's error response.
     pub fn from_engine(status: StatusCode, response: &serde_json::Value) -> Self {
-        Self::new(
-            status,
-            response["message"].as_str().unwrap_or("the engine refused"),
-        )
+        Self::new(status, response["message"].as_str().unwrap_or("the engine refused"))
     }
 
     /// Creates a 404 error for the named object.

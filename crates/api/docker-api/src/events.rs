@@ -16,14 +16,7 @@ const CLUSTER_TYPES: [&str; 4] = ["node", "service", "secret", "config"];
 
 /// The types of events that engines send. Each type is also a filter key, which selects objects by
 /// name or ID.
-const ENGINE_TYPES: [&str; 6] = [
-    "network",
-    "container",
-    "image",
-    "volume",
-    "plugin",
-    "daemon",
-];
+const ENGINE_TYPES: [&str; 6] = ["network", "container", "image", "volume", "plugin", "daemon"];
 
 /// The container events that can be derived from a task, in order.
 const CONTAINER_ACTIONS: [&str; 4] = ["create", "start", "die", "destroy"];
@@ -59,13 +52,7 @@ impl EventFilter {
         if until.is_some() && since > until {
             return Err(ApiError::invalid("since cannot be after until"));
         }
-        Ok(Self {
-            since,
-            until,
-            filters: Filters::of(query)?,
-            hides_secrets,
-            tasks: None,
-        })
+        Ok(Self { since, until, filters: Filters::of(query)?, hides_secrets, tasks: None })
     }
 
     /// Includes container events derived from tasks, except for the tasks on `except_on`.
@@ -84,9 +71,7 @@ impl EventFilter {
     /// Returns whether the filters can match an engine event.
     pub fn wants_engine(&self) -> bool {
         self.filters.allows("scope", "local")
-            && any(self.filters.get("type"), |kind| {
-                !CLUSTER_TYPES.contains(&kind.as_str())
-            })
+            && any(self.filters.get("type"), |kind| !CLUSTER_TYPES.contains(&kind.as_str()))
     }
 
     /// Returns whether the filters can match a cluster event.
@@ -112,11 +97,7 @@ impl EventFilter {
 
     /// Returns the time from which remote engines replay events.
     pub fn start(&self, requested_at: Timestamp) -> Timestamp {
-        let default_start = if self.until.is_some() {
-            Timestamp(1)
-        } else {
-            requested_at
-        };
+        let default_start = if self.until.is_some() { Timestamp(1) } else { requested_at };
         self.since.unwrap_or(default_start)
     }
 
@@ -126,10 +107,7 @@ impl EventFilter {
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("since", &timestamp(since))
             .append_pair("until", &self.until.map(timestamp).unwrap_or_default())
-            .append_pair(
-                "filters",
-                &self.filters.of_standalone().text_without("node"),
-            )
+            .append_pair("filters", &self.filters.of_standalone().text_without("node"))
             .finish();
         format!("/events?{query}")
     }

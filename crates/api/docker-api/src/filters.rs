@@ -32,20 +32,12 @@ impl Filters {
             list => Ok((key, serde_json::from_value(list).map_err(|_| wrong())?)),
         };
         let given: BTreeMap<String, Value> = serde_json::from_str(text).map_err(|_| wrong())?;
-        given
-            .into_iter()
-            .map(values)
-            .collect::<Result<_>>()
-            .map(Self)
+        given.into_iter().map(values).collect::<Result<_>>().map(Self)
     }
 
     /// Rejects keys that are not in the space-separated list `known`.
     pub(crate) fn only(self, known: &str) -> Result<Self> {
-        match self
-            .0
-            .keys()
-            .find(|key| !known.split(' ').any(|k| k == *key))
-        {
+        match self.0.keys().find(|key| !known.split(' ').any(|k| k == *key)) {
             Some(key) => Err(ApiError::invalid(format!(
                 "invalid filter '{key}': use one of {}",
                 known.replace(' ', ", ")
@@ -82,10 +74,7 @@ impl Filters {
     /// Parses the `KEY` and `KEY=VALUE` entries of a label filter. A bare key gets an empty value,
     /// which matches any value.
     pub(crate) fn labels(&self, key: &str) -> Labels {
-        let pairs = self
-            .get(key)
-            .iter()
-            .map(|l| l.split_once('=').unwrap_or((l, "")));
+        let pairs = self.get(key).iter().map(|l| l.split_once('=').unwrap_or((l, "")));
         pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
     }
 
@@ -93,9 +82,7 @@ impl Filters {
     pub(crate) fn parsed<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>> {
         let wrong = |value| ApiError::invalid(format!("invalid filter '{key}={value}'"));
         let values = self.get(key).iter();
-        values
-            .map(|value| read(value).ok_or_else(|| wrong(value)))
-            .collect()
+        values.map(|value| read(value).ok_or_else(|| wrong(value))).collect()
     }
 
     pub(crate) fn booleans(&self, key: &str) -> Result<Vec<bool>> {
@@ -112,12 +99,7 @@ impl Filters {
                 "filter '{key}' takes at most {PATTERNS_MAX} values"
             )));
         }
-        self.parsed(key, |text| {
-            RegexBuilder::new(text)
-                .size_limit(PATTERN_BYTES_MAX)
-                .build()
-                .ok()
-        })
+        self.parsed(key, |text| RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build().ok())
     }
 
     /// Parses each value of a key as a protobuf enum.
@@ -126,8 +108,6 @@ impl Filters {
         key: &str,
         by_proto_name: fn(&str) -> Option<E>,
     ) -> Result<Vec<i32>> {
-        self.parsed(key, |word| {
-            by_proto_name(&word.to_uppercase()).map(Into::into)
-        })
+        self.parsed(key, |word| by_proto_name(&word.to_uppercase()).map(Into::into))
     }
 }

@@ -10,10 +10,7 @@ use types::{Cluster, Task};
 use crate::{ApiError, Result};
 
 pub(crate) fn object<'a, T: Record>(table: &'a Table<T>, wanted: &str) -> Result<&'a Arc<T>> {
-    one(
-        wanted,
-        table.by_name(wanted).chain(table.by_id_prefix(wanted)),
-    )
+    one(wanted, table.by_name(wanted).chain(table.by_id_prefix(wanted)))
 }
 
 pub(crate) fn task<'a>(state: &'a State, wanted: &str) -> Result<&'a Arc<Task>> {

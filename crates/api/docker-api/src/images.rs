@@ -106,9 +106,7 @@ fn is_same(one: &Value, other: &Value) -> bool {
             && layers(one) == layers(other)
             && created(one) == created(other)
             && agree(&one["Architecture"], &other["Architecture"])
-            && CONFIG_KEYS
-                .iter()
-                .all(|key| agree(&one["Config"][key], &other["Config"][key])))
+            && CONFIG_KEYS.iter().all(|key| agree(&one["Config"][key], &other["Config"][key])))
 }
 
 /// Returns whether two rows are the same image in different stores. Lists have no layers, so this
@@ -163,13 +161,10 @@ pub fn summary(failures: &[(String, String)]) -> String {
     for (node, why) in failures {
         nodes.entry(why).or_default().push(node);
     }
-    let messages = nodes
-        .into_iter()
-        .take(3)
-        .map(|(why, nodes)| match nodes[..] {
-            [node] => format!("{why} (on {node})"),
-            _ => format!("{why} (on {} nodes)", nodes.len()),
-        });
+    let messages = nodes.into_iter().take(3).map(|(why, nodes)| match nodes[..] {
+        [node] => format!("{why} (on {node})"),
+        _ => format!("{why} (on {} nodes)", nodes.len()),
+    });
     messages.collect::<Vec<_>>().join("; ")
 }
 
@@ -182,10 +177,7 @@ mod tests {
     #[test]
     fn an_image_is_listed_once_with_all_its_names() {
         let row = |id: &str, tag: &str| json!({"Id": id, "RepoTags": [tag], "Created": id.len()});
-        let all = merged([
-            json!([row("a", "x:1"), row("bb", "y:1")]),
-            json!([row("a", "x:2"), 7]),
-        ]);
+        let all = merged([json!([row("a", "x:1"), row("bb", "y:1")]), json!([row("a", "x:2"), 7])]);
         assert_eq!(all[0]["RepoTags"], json!(["y:1"]));
         assert_eq!(all[1]["RepoTags"], json!(["x:1", "x:2"]));
         assert!(all[2].is_null());

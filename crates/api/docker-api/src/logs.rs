@@ -133,16 +133,8 @@ impl LogReader {
         let details = self.details.then(|| format!("{} ", line.attrs));
         let prefix: String = time.into_iter().chain(details).collect();
         let end = if self.tty { "\r\n" } else { "\n" };
-        let channel = if line.stderr {
-            Channel::Stderr
-        } else {
-            Channel::Stdout
-        };
-        self.frame(
-            channel,
-            &[prefix.as_bytes(), &line.data, end.as_bytes()],
-            out,
-        );
+        let channel = if line.stderr { Channel::Stderr } else { Channel::Stdout };
+        self.frame(channel, &[prefix.as_bytes(), &line.data, end.as_bytes()], out);
     }
 
     fn frame(&self, channel: Channel, parts: &[&[u8]], out: &mut Vec<u8>) {
@@ -161,9 +153,7 @@ fn options(query: &Query) -> Result<api::LogSubscriptionOptions> {
     let wanted = streams.into_iter().filter(|(name, _)| query.flag(name));
     let streams: Vec<i32> = wanted.map(|(_, stream)| stream.into()).collect();
     if streams.is_empty() {
-        return Err(ApiError::invalid(
-            "choose at least one stream: stdout=1 or stderr=1",
-        ));
+        return Err(ApiError::invalid("choose at least one stream: stdout=1 or stderr=1"));
     }
     let lines: i64 = match query.text("tail") {
         "" | "all" => -1,
@@ -186,15 +176,11 @@ fn details(message: &api::LogMessage) -> Vec<api::LogAttr> {
     let own = message.attrs.iter();
     let mut all: Labels = own.map(|a| (escaped(&a.key), escaped(&a.value))).collect();
     if let Some(of) = &message.context {
-        for (kind, id) in [
-            ("node", &of.node_id),
-            ("service", &of.service_id),
-            ("task", &of.task_id),
-        ] {
+        for (kind, id) in
+            [("node", &of.node_id), ("service", &of.service_id), ("task", &of.task_id)]
+        {
             all.insert(format!("com.docker.swarm.{kind}.id"), escaped(id));
         }
     }
-    all.into_iter()
-        .map(|(key, value)| api::LogAttr { key, value })
-        .collect()
+    all.into_iter().map(|(key, value)| api::LogAttr { key, value }).collect()
 }

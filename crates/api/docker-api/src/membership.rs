@@ -73,9 +73,7 @@ pub fn init(body: &Value) -> Result<Command> {
     let port: u32 = json.get("DataPathPort")?;
     let is_allowed = |port: &u16| matches!(port, 0 | 1_024..=49_151);
     let data_path_port = u16::try_from(port).ok().filter(is_allowed).ok_or_else(|| {
-        ApiError::invalid(format!(
-            "DataPathPort: {port} is not between 1024 and 49151"
-        ))
+        ApiError::invalid(format!("DataPathPort: {port} is not between 1024 and 49151"))
     })?;
     Ok(Command::Init {
         sets_root: validate_settings(body)?,
@@ -109,9 +107,7 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     let cluster = control::cluster::to_api(find::cluster(state)?);
     let (json, current) = (Json::new(init), cluster.spec.unwrap_or_default());
     // Clients send `false` by default, which must not disable autolock.
-    let is_locked = current
-        .encryption_config
-        .is_some_and(|e| e.auto_lock_managers);
+    let is_locked = current.encryption_config.is_some_and(|e| e.auto_lock_managers);
     let initial = current.task_defaults.clone();
     let mut spec = read::cluster_spec(&json.field("Spec")?, current)?;
     if let Some(ca) = &mut spec.ca_config
@@ -160,10 +156,7 @@ fn validate_settings(init: &Value) -> Result<bool> {
     let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
     let created = crud::create(
         &mut draft,
-        Cluster {
-            feature_level: types::level::NEWEST,
-            ..Cluster::new(ClusterId::MAX, initial)
-        },
+        Cluster { feature_level: types::level::NEWEST, ..Cluster::new(ClusterId::MAX, initial) },
         State::clusters,
     );
     let version = created.map_err(refused)?.meta.version;
@@ -176,16 +169,9 @@ fn validate_settings(init: &Value) -> Result<bool> {
         ));
     }
     let (rotation, entropy) = (api::KeyRotation::default(), &mut SeededEntropy::new(0));
-    control::cluster::update(
-        &mut draft,
-        CLUSTER_NAME,
-        version,
-        Some(spec),
-        rotation,
-        entropy,
-    )
-    .map(|_| sets_root)
-    .map_err(refused)
+    control::cluster::update(&mut draft, CLUSTER_NAME, version, Some(spec), rotation, entropy)
+        .map(|_| sets_root)
+        .map_err(refused)
 }
 
 fn node_options(json: &Json<'_>) -> Result<NodeOptions> {

@@ -26,9 +26,7 @@ pub fn is_cluster_only(query: &Query) -> bool {
 /// # Errors
 /// Fails if a filter is invalid.
 pub fn list(state: &State, query: &Query) -> Result<Vec<Value>> {
-    select(state.networks().iter(), query, |network| {
-        is_unused(state, network)
-    })
+    select(state.networks().iter(), query, |network| is_unused(state, network))
 }
 
 /// Like [`list`], for a worker, which knows only the networks that its containers use.
@@ -47,9 +45,7 @@ fn select<'a>(
     let filters = Filters::of(query)?.only("dangling driver id label name scope type")?;
     let (names, ids) = (filters.patterns("name")?, filters.patterns("id")?);
     let labels = filters.labels("label");
-    filters.parsed("type", |word| {
-        ["custom", "builtin"].contains(&word).then_some(())
-    })?;
+    filters.parsed("type", |word| ["custom", "builtin"].contains(&word).then_some(()))?;
     let dangling = filters.booleans("dangling")?;
     let passes = |network: &&Arc<Network>| {
         filters.allows("scope", "swarm")
@@ -82,12 +78,7 @@ pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
             && has_labels(labels, &with)
             && (without.is_empty() || !has_labels(labels, &without))
     };
-    Ok(state
-        .networks()
-        .iter()
-        .filter(is_prunable)
-        .cloned()
-        .collect())
+    Ok(state.networks().iter().filter(is_prunable).cloned().collect())
 }
 
 fn is_unused(state: &State, network: &Network) -> bool {
@@ -164,12 +155,7 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
         return String::new();
     };
     let is_foreign = |key: &String| key.starts_with("com.docker.network.") && key != MTU_OPTION;
-    let foreign: Vec<_> = driver
-        .options
-        .keys()
-        .filter(|key| is_foreign(key))
-        .cloned()
-        .collect();
+    let foreign: Vec<_> = driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
     driver.options.retain(|key, _| !is_foreign(key));
     match foreign.is_empty() {
         true => String::new(),
@@ -179,14 +165,9 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
 
 /// Finds one of a worker's networks by name, ID or ID prefix.
 pub fn find_on_worker<'a>(known: &'a [Arc<Network>], wanted: &str) -> Option<&'a Arc<Network>> {
-    let mut by_id = known
-        .iter()
-        .filter(|n| n.id.to_string().starts_with(wanted));
+    let mut by_id = known.iter().filter(|n| n.id.to_string().starts_with(wanted));
     let by_id = by_id.next().filter(|_| by_id.next().is_none());
-    known
-        .iter()
-        .find(|network| network.name() == wanted)
-        .or(by_id)
+    known.iter().find(|network| network.name() == wanted).or(by_id)
 }
 
 /// Renders a network on a worker, with the containers of the `local` networks that implement it.
@@ -198,10 +179,7 @@ pub fn of_worker(network: &Network, local: &[Value]) -> Value {
 
 /// Renders a network with the containers on `local_node`. `verbose` adds the tasks of all nodes.
 pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bool) -> Value {
-    let running = state
-        .tasks()
-        .iter()
-        .filter(|t| t.status.state == TaskState::Running);
+    let running = state.tasks().iter().filter(|t| t.status.state == TaskState::Running);
     let attached = running.filter_map(|task| Some((task, address(task, network.id)?)));
     let (mut containers, mut peers) = (Map::new(), BTreeMap::new());
     let mut by_service = BTreeMap::<_, Vec<Value>>::new();
@@ -250,14 +228,9 @@ fn address(task: &Task, network: NetworkId) -> Option<&String> {
 
 fn service(service: &Service, network: &Network, tasks: Vec<Value>) -> Value {
     let mut ips = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
-    let ip = ips
-        .find(|ip| ip.network_id == network.id)
-        .and_then(|ip| ipv4_without_prefix(&ip.addr));
-    let ports = service
-        .endpoint
-        .iter()
-        .filter(|_| network.spec.ingress)
-        .flat_map(|e| &e.ports);
+    let ip =
+        ips.find(|ip| ip.network_id == network.id).and_then(|ip| ipv4_without_prefix(&ip.addr));
+    let ports = service.endpoint.iter().filter(|_| network.spec.ingress).flat_map(|e| &e.ports);
     let ports = ports.map(|p| format!("Target: {}, Publish: {}", p.target_port, p.published_port));
     Fields::default()
         .maybe("VIP", ip.map(|ip| json!(ip)))
@@ -275,10 +248,7 @@ fn summary(network: &Network) -> Fields {
             .unless_empty("AuxiliaryAddresses", texts(&config.reserved))
             .done()
     };
-    let subnets = network
-        .ipam
-        .as_ref()
-        .map(|ipam| each(&ipam.configs, subnet));
+    let subnets = network.ipam.as_ref().map(|ipam| each(&ipam.configs, subnet));
     let spec = &network.spec;
     Fields::default()
         .with("Name", network.name())
@@ -288,19 +258,13 @@ fn summary(network: &Network) -> Fields {
         .with("Driver", OVERLAY)
         .with("EnableIPv4", true)
         .with("EnableIPv6", spec.ipv6_enabled)
-        .with(
-            "IPAM",
-            json!({"Driver": "default", "Options": null, "Config": subnets}),
-        )
+        .with("IPAM", json!({"Driver": "default", "Options": null, "Config": subnets}))
         .with("Internal", spec.internal)
         .with("Attachable", spec.attachable)
         .with("Ingress", spec.ingress)
         .with("ConfigFrom", json!({"Network": ""}))
         .with("ConfigOnly", false)
         .with("Containers", Value::Null)
-        .with(
-            "Options",
-            network.driver_state.as_ref().map(|d| texts(&d.options)),
-        )
+        .with("Options", network.driver_state.as_ref().map(|d| texts(&d.options)))
         .with("Labels", texts(&spec.annotations.labels))
 }

@@ -46,29 +46,23 @@ impl View {
                 let counted = query.flag("status");
                 items(services(state, filters)?, move |found| {
                     let status = counted.then(|| service_status(&view.state, found));
-                    service(control::service::to_api(found))
-                        .maybe("ServiceStatus", status)
-                        .done()
+                    service(control::service::to_api(found)).maybe("ServiceStatus", status).done()
                 })
             }
             Kind::Task => {
                 let filter = task_filter(state, filters)?;
                 let mut found = filter.select(state);
                 found.retain(|found| !is_leftover(state, found));
-                let shown: Vec<_> = found
-                    .into_iter()
-                    .map(|t| control::task::for_clients(state, t))
-                    .collect();
+                let shown: Vec<_> =
+                    found.into_iter().map(|t| control::task::for_clients(state, t)).collect();
                 items(shown.iter().map(AsRef::as_ref).collect(), task)
             }
-            Kind::Secret => items(
-                named(state.secrets(), &filters.only("id label name names")?),
-                secret,
-            ),
-            Kind::Config => items(
-                named(state.configs(), &filters.only("id label name names")?),
-                config,
-            ),
+            Kind::Secret => {
+                items(named(state.secrets(), &filters.only("id label name names")?), secret)
+            }
+            Kind::Config => {
+                items(named(state.configs(), &filters.only("id label name names")?), config)
+            }
         })
     }
 
@@ -87,20 +81,15 @@ impl View {
                 };
                 service(control::service::get(state, &request).map_err(ApiError::invalid)?).done()
             }
-            Kind::Task => task(&control::task::for_clients(
-                state,
-                find::task(state, wanted)?,
-            )),
+            Kind::Task => task(&control::task::for_clients(state, find::task(state, wanted)?)),
             Kind::Secret => secret(find::object(state.secrets(), wanted)?),
             Kind::Config => config(find::object(state.configs(), wanted)?),
         })
     }
 
     fn node(&self, node: &Node) -> Value {
-        let mut node = api::Node {
-            manager_status: self.managers.get(&node.id).cloned(),
-            ..node.into()
-        };
+        let mut node =
+            api::Node { manager_status: self.managers.get(&node.id).cloned(), ..node.into() };
         // Clients expect these fields even before the node has registered.
         let description = node.description.get_or_insert_default();
         description.platform.get_or_insert_default();
@@ -181,9 +170,7 @@ fn task_filter(state: &State, filters: Filters) -> Result<TaskFilter> {
 }
 
 fn ids<T: Record>(table: &Table<T>, wanted: &[String]) -> Result<Vec<String>> {
-    let ids = wanted
-        .iter()
-        .map(|name| Ok(find::object(table, name)?.id()));
+    let ids = wanted.iter().map(|name| Ok(find::object(table, name)?.id()));
     let ids: BTreeSet<_> = ids.collect::<Result<_>>()?;
     Ok(ids.iter().map(ToString::to_string).collect())
 }
@@ -197,11 +184,7 @@ fn is_leftover(state: &State, task: &Task) -> bool {
 
 fn service(mut service: api::Service) -> Fields {
     // The Docker CLI always sets these fields, and Traefik skips services without them.
-    service
-        .endpoint
-        .get_or_insert_default()
-        .spec
-        .get_or_insert_default();
+    service.endpoint.get_or_insert_default().spec.get_or_insert_default();
     for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
         spec.endpoint.get_or_insert_default();
         let task = spec.task.get_or_insert_default();
@@ -212,10 +195,7 @@ fn service(mut service: api::Service) -> Fields {
         }
     }
     let mut shown = show::service::service(&service);
-    for (key, spec) in [
-        ("Spec", &service.spec),
-        ("PreviousSpec", &service.previous_spec),
-    ] {
+    for (key, spec) in [("Spec", &service.spec), ("PreviousSpec", &service.previous_spec)] {
         if let Some(spec) = spec.as_ref().and_then(as_sent) {
             shown = shown.with(key, spec);
         }
@@ -232,9 +212,7 @@ fn as_sent(spec: &api::ServiceSpec) -> Option<Value> {
         _ => return None,
     };
     let mut shown = show::service::spec(spec).done();
-    let resources = shown
-        .pointer_mut("/TaskTemplate/Resources")?
-        .as_object_mut()?;
+    let resources = shown.pointer_mut("/TaskTemplate/Resources")?.as_object_mut()?;
     resources.retain(|key, value| key != unsent || printed(value) != json!({}));
     Some(shown)
 }
@@ -271,10 +249,7 @@ fn service_status(state: &State, service: &Service) -> Value {
 
 fn task(task: &Task) -> Value {
     let mut task = api::Task::from(task);
-    task.status
-        .get_or_insert_default()
-        .port_status
-        .get_or_insert_default();
+    task.status.get_or_insert_default().port_status.get_or_insert_default();
     fill(task.spec.get_or_insert_default());
     show::task::task(&task).done()
 }

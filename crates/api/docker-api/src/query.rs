@@ -12,11 +12,7 @@ pub struct Query(Vec<(String, String)>);
 impl Query {
     /// Decodes a query string, without its question mark.
     pub fn parse(text: &str) -> Self {
-        Self(
-            form_urlencoded::parse(text.as_bytes())
-                .into_owned()
-                .collect(),
-        )
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
     /// The first value of a parameter; empty if there is none.
@@ -39,9 +35,7 @@ impl Query {
                 "invalid version {given:?}: give the Version.Index of the object that was read"
             ))
         };
-        Ok(api::Version {
-            index: given.parse().map_err(wrong)?,
-        })
+        Ok(api::Version { index: given.parse().map_err(wrong)? })
     }
 
     /// Parses a parameter as a Unix timestamp with an optional fraction.

@@ -164,9 +164,7 @@ impl Route {
         let (given, parts) = split(&path);
         let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;
         let (min, max) = (Version::MIN, Version::MAX);
-        let version = given
-            .map_or(Some(max), Version::parse)
-            .unwrap_or(Version(0, 0));
+        let version = given.map_or(Some(max), Version::parse).unwrap_or(Version(0, 0));
         match route {
             Self::Engine | Self::CreateContainer | Self::ListContainers => Ok((route, version)),
             Self::Container(..) | Self::Exec(..) => Ok((route, version)),

@@ -103,22 +103,18 @@ impl PlacementRequest {
             |name: &str| matches!(name, "" | "default") || NODE_NETWORKS.contains(&name);
         let endpoints = json.field("NetworkingConfig")?.field("EndpointsConfig")?;
         let mode = json.field("HostConfig")?.get("NetworkMode")?;
-        for target in endpoints
-            .keys()
-            .cloned()
-            .chain([mode])
-            .collect::<BTreeSet<_>>()
-        {
+        for target in endpoints.keys().cloned().chain([mode]).collect::<BTreeSet<_>>() {
             if is_everywhere(&target) || target.starts_with(host::CONTAINER_MODE_PREFIX) {
                 continue;
             }
             // A cluster network that is not attachable is kept here. The node rejects it later.
             match control::network::attachment::find(state, &target) {
                 Ok(None) => self.engine_networks.push(target),
-                _ => self.spec.task.networks.push(NetworkAttachmentConfig {
-                    target,
-                    ..NetworkAttachmentConfig::default()
-                }),
+                _ => self
+                    .spec
+                    .task
+                    .networks
+                    .push(NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }),
             }
         }
         Ok(())
@@ -131,8 +127,7 @@ impl PlacementRequest {
 
     /// Restricts placement to `nodes`. `what` names the reason in error messages.
     pub fn restrict_to(&mut self, state: &State, nodes: &BTreeSet<NodeId>, what: &str) {
-        self.constraints()
-            .extend(node_constraints(state, nodes, ""));
+        self.constraints().extend(node_constraints(state, nodes, ""));
         self.requirements.push(match nodes.len() {
             0 => format!("{what} (on no node)"),
             1..=3 => {
@@ -145,8 +140,7 @@ impl PlacementRequest {
 
     /// Ranks these nodes before the others.
     pub fn prefer(&mut self, state: &State, nodes: &BTreeSet<NodeId>) {
-        self.constraints()
-            .extend(node_constraints(state, nodes, "~"));
+        self.constraints().extend(node_constraints(state, nodes, "~"));
     }
 
     /// Returns the request to send to the leader.
@@ -190,10 +184,7 @@ impl PlacementRequest {
     pub fn unschedulable(&self, reason: &str) -> ApiError {
         ApiError::unavailable(match self.requirements.is_empty() {
             true => reason.to_owned(),
-            false => format!(
-                "{reason}; the container needs {}",
-                self.requirements.join(", ")
-            ),
+            false => format!("{reason}; the container needs {}", self.requirements.join(", ")),
         })
     }
 }

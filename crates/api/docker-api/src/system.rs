@@ -35,10 +35,8 @@ pub fn version(engine: Option<Value>, api: Version) -> Value {
     });
     let oldest = shown["MinAPIVersion"].as_str().and_then(Version::parse);
     shown["ApiVersion"] = api.to_string().into();
-    shown["MinAPIVersion"] = oldest
-        .map_or(Version::MIN, |v| v.max(Version::MIN))
-        .to_string()
-        .into();
+    shown["MinAPIVersion"] =
+        oldest.map_or(Version::MIN, |v| v.max(Version::MIN)).to_string().into();
     let mut components = shown["Components"].as_array().cloned().unwrap_or_default();
     components.push(json!({"Name": "swarmd", "Version": PROGRAM_VERSION}));
     shown["Components"] = components.into();

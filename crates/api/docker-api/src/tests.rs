@@ -15,16 +15,11 @@ use crate::route::{Change, Kind, Route};
 use crate::{Filters, Query, Result};
 
 fn with_credentials(auth: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("web"),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { annotations: Annotations::named("web"), ..ServiceSpec::default() };
     spec.task.resources.limits = Some(Resources::default());
     let container = spec.task.container_mut().unwrap();
     container.dns = Some(DnsConfig::default());
-    container.pull_options = Some(PullOptions {
-        registry_auth: auth.to_owned(),
-    });
+    container.pull_options = Some(PullOptions { registry_auth: auth.to_owned() });
     spec
 }
 
@@ -35,18 +30,11 @@ fn view() -> View {
     };
     let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
     crud::create(&mut draft, service, State::services).unwrap();
-    View {
-        state: draft.state().clone().into(),
-        managers: Default::default(),
-    }
+    View { state: draft.state().clone().into(), managers: Default::default() }
 }
 
 fn inspected() -> Value {
-    docker_json::object::printed(
-        &view()
-            .inspect(Kind::Service, "web", &Query::default())
-            .unwrap(),
-    )
+    docker_json::object::printed(&view().inspect(Kind::Service, "web", &Query::default()).unwrap())
 }
 
 fn written_back(query: &str, registry_auth: &str) -> Result<ServiceSpec> {
@@ -78,10 +66,7 @@ fn legacy_networks_survive_an_update_from_a_new_client() {
     let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
     let service = Service::new(ServiceId::MAX, spec.clone());
     crud::create(&mut draft, service, State::services).unwrap();
-    let view = View {
-        state: draft.state().clone().into(),
-        managers: Default::default(),
-    };
+    let view = View { state: draft.state().clone().into(), managers: Default::default() };
     let shown = view.inspect(Kind::Service, "web", &Query::default());
     let mut body = docker_json::object::printed(&shown.unwrap())["Spec"].take();
     body["Networks"] = Value::Null;
@@ -107,29 +92,17 @@ fn legacy_networks_survive_an_update_from_a_new_client() {
 fn credentials_are_never_shown_and_come_from_the_header_or_the_named_spec() {
     assert!(!inspected().to_string().contains("login"));
     let previous = "version=1&registryAuthFrom=previous-spec";
-    assert_eq!(
-        written_back(previous, ""),
-        Ok(with_credentials("old-login"))
-    );
+    assert_eq!(written_back(previous, ""), Ok(with_credentials("old-login")));
     assert_eq!(written_back(previous, "new"), Ok(with_credentials("new")));
     assert!(written_back("version=1&registryAuthFrom=x", "").is_err());
 }
 
 #[test]
 fn never_forwards_an_encoded_cluster_path() {
-    for path in [
-        "/swarm/init",
-        "/v1.41.0/%73warm/init",
-        "//v1.24//swarm%2Finit/",
-    ] {
+    for path in ["/swarm/init", "/v1.41.0/%73warm/init", "//v1.24//swarm%2Finit/"] {
         assert_eq!(Route::parse(&Method::POST, path).unwrap().0, Route::Init);
     }
-    for path in [
-        "/v1./swarm/init",
-        "/v9/swarm/init",
-        "/swarm/x",
-        "/services/a/b/update",
-    ] {
+    for path in ["/v1./swarm/init", "/v9/swarm/init", "/swarm/x", "/services/a/b/update"] {
         assert!(Route::parse(&Method::POST, path).is_err(), "{path}");
     }
     for path in ["/volumes/create", "/v1.99/images/a/swarm/tag"] {

@@ -183,19 +183,11 @@ mod tests {
             json!({"Volumes": volumes})
         };
         let lists = vec![
-            (
-                "n1".into(),
-                list(&["a.swarm-pending", "b.swarm-pending", "c"]),
-            ),
+            ("n1".into(), list(&["a.swarm-pending", "b.swarm-pending", "c"])),
             ("n2".into(), list(&["b", "c"])),
         ];
         let all = merged(lists, &[]);
-        let names: Vec<_> = all["Volumes"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|v| &v["Name"])
-            .collect();
+        let names: Vec<_> = all["Volumes"].as_array().unwrap().iter().map(|v| &v["Name"]).collect();
         assert_eq!(names, ["a", "b", "n1/c", "n2/c"]);
         assert_eq!(all["Volumes"][1]["Labels"][LABEL_NODE_NAME], "n2");
     }

@@ -105,14 +105,8 @@ mod tests {
         let page = "Run `tool\n[ls]`, not `tool` or `other x`.\n\
             ```sh\necho a | tool add \\\n  'b; c' \"\" > out # tool comment\n```\n\
             ```console\nm1$ tool stop && tool leave\ntool output\n```\n```yaml\ntool: 1\n```";
-        let found: Vec<_> = find(page, "tool")
-            .iter()
-            .map(|e| e.words.join(","))
-            .collect();
-        assert_eq!(
-            found,
-            ["tool,ls", "tool,add,b; c,", "tool,stop", "tool,leave"]
-        );
+        let found: Vec<_> = find(page, "tool").iter().map(|e| e.words.join(",")).collect();
+        assert_eq!(found, ["tool,ls", "tool,add,b; c,", "tool,stop", "tool,leave"]);
     }
 
     #[test]

@@ -9,10 +9,7 @@ pub(crate) fn page(mut command: Command) -> String {
     let name = command.get_name().to_owned();
     let mut parts = vec![
         format!("# {name} command reference"),
-        format!(
-            "<!-- Generated from the help texts. To update it, run: {} -->",
-            crate::REGENERATE
-        ),
+        format!("<!-- Generated from the help texts. To update it, run: {} -->", crate::REGENERATE),
     ];
     section(&command, &name, &mut parts);
     parts.join("\n\n") + "\n"
@@ -23,17 +20,9 @@ fn section(command: &Command, path: &str, parts: &mut Vec<String>) {
     if depth > 1 {
         parts.push(format!("{} {path}", "#".repeat(depth)));
     }
-    parts.extend(
-        command
-            .get_long_about()
-            .or(command.get_about())
-            .map(sentence),
-    );
+    parts.extend(command.get_long_about().or(command.get_about()).map(sentence));
     let usage = command.clone().render_usage().to_string();
-    parts.push(format!(
-        "```text\n{}\n```",
-        usage.trim_start_matches("Usage: ")
-    ));
+    parts.push(format!("```text\n{}\n```", usage.trim_start_matches("Usage: ")));
 
     let is_shown = |inner: &&Command| !inner.is_hide_set() && inner.get_name() != "help";
     let subcommands: Vec<_> = command.get_subcommands().filter(is_shown).collect();
@@ -69,10 +58,7 @@ fn argument_tables(command: &Command, is_program: bool, parts: &mut Vec<String>)
     }
     for title in headings {
         let members = arguments.iter().filter(|arg| heading(arg) == title);
-        parts.extend(table(
-            title,
-            members.map(|arg| (syntax(arg), description(arg))),
-        ));
+        parts.extend(table(title, members.map(|arg| (syntax(arg), description(arg)))));
     }
 }
 
@@ -111,10 +97,7 @@ fn description(arg: &Arg) -> String {
     }
     let aliases = arg.get_visible_aliases().into_iter().flatten();
     sentences.extend(aliases.map(|alias| format!("Alias: `--{alias}`.")));
-    sentences.extend(
-        arg.get_env()
-            .map(|name| format!("Environment: `{}`.", name.display())),
-    );
+    sentences.extend(arg.get_env().map(|name| format!("Environment: `{}`.", name.display())));
     sentences.join(" ")
 }
 

@@ -44,11 +44,7 @@ impl fmt::Display for Problem {
 
 impl ComposeError {
     pub(crate) fn invalid(path: &str, why: impl fmt::Display) -> Self {
-        Self::Invalid(Problem {
-            path: path.to_owned(),
-            why: why.to_string(),
-            ..Problem::default()
-        })
+        Self::Invalid(Problem { path: path.to_owned(), why: why.to_string(), ..Problem::default() })
     }
 
     pub(crate) fn with_hint(mut self, hint: &'static str) -> Self {

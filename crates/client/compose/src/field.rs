@@ -50,9 +50,7 @@ impl<'a> Field<'a> {
     pub(crate) fn named(&self) -> Result<Vec<(String, Field<'a>)>> {
         if self.value.is_object() {
             let fields = self.map()?.into_iter();
-            return Ok(fields
-                .map(|(name, field)| (name.to_owned(), field))
-                .collect());
+            return Ok(fields.map(|(name, field)| (name.to_owned(), field)).collect());
         }
         let bare = |item: Field<'a>| Ok((item.text()?, Field::at(item.path, &Value::Null)));
         self.items().into_iter().map(bare).collect()
@@ -98,10 +96,7 @@ impl<'a> Field<'a> {
 
     /// The items of a list; a single value is a list of one.
     pub(crate) fn items(&self) -> Vec<Field<'a>> {
-        let item = |(at, value)| Field {
-            path: format!("{}[{at}]", self.path),
-            value,
-        };
+        let item = |(at, value)| Field { path: format!("{}[{at}]", self.path), value };
         match self.value {
             Value::Null => Vec::new(),
             Value::Array(items) => items.iter().enumerate().map(item).collect(),

@@ -85,11 +85,7 @@ pub(crate) fn can_adopt(node: &types::Node) -> bool {
 
 impl<'a> Node<'a> {
     pub(crate) fn of(client: &'a Client, node: &types::Node) -> Self {
-        Self {
-            client,
-            id: node.id.to_string(),
-            name: node.hostname().to_owned(),
-        }
+        Self { client, id: node.id.to_string(), name: node.hostname().to_owned() }
     }
 
     /// Sends `METHOD PATH[?QUERY]`. `attempt` describes it in errors.
@@ -103,10 +99,10 @@ impl<'a> Node<'a> {
         let mut request = node_engine::request(&self.id, method, path);
         query.clone_into(&mut request.query);
         // The engine refuses to start a container if the request may have a body.
-        request.headers.extend(body.is_none().then(|| Header {
-            name: "Content-Length".to_owned(),
-            value: "0".to_owned(),
-        }));
+        request.headers.extend(
+            body.is_none()
+                .then(|| Header { name: "Content-Length".to_owned(), value: "0".to_owned() }),
+        );
         let sent = Box::pin(node_engine::send(self.client, request, body));
         let status = match timeout(REQUEST_TIMEOUT, sent).await {
             Ok(Ok(answer)) if answer.get_ref().status < 400 => return Ok(answer.into_inner()),

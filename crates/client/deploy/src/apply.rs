@@ -45,16 +45,9 @@ impl Plan {
     /// Sends the services one by one. This serves clusters without releases, and deploys that only
     /// run jobs again.
     async fn apply_in_waves(&self, client: &Client, wait: &WaitArgs) -> Result<()> {
-        let orphans: Vec<_> = self
-            .orphans()
-            .filter(|_| self.options.prune)
-            .cloned()
-            .collect();
+        let orphans: Vec<_> = self.orphans().filter(|_| self.options.prune).cloned().collect();
         // Do not wait for the tasks of pruned services.
-        let detached = WaitArgs {
-            detach: true,
-            ..WaitArgs::default()
-        };
+        let detached = WaitArgs { detach: true, ..WaitArgs::default() };
         let pruned = service::remove_all(client, &orphans, &detached).await;
         let replaced: Vec<_> = self.replaced.iter().map(|s| s.name().to_owned()).collect();
         service::remove_all(client, &replaced, &detached).await?;
@@ -110,9 +103,7 @@ impl Plan {
 
     /// Adds the names of the services that were not deployed to the error of a wait.
     fn with_held<'a>(&self, error: CliError, held: impl Iterator<Item = &'a usize>) -> CliError {
-        let names: Vec<_> = held
-            .map(|at| self.stack.services[*at].name.as_str())
-            .collect();
+        let names: Vec<_> = held.map(|at| self.stack.services[*at].name.as_str()).collect();
         let more = format!(
             "; not deployed, and left as they were: {}\nhint: deploy again to continue",
             names.join(", ")
@@ -127,13 +118,7 @@ impl Plan {
         for compose::Network { name, spec, .. } in &self.stack.networks {
             if !self.networks.contains_key(name) {
                 let id = create_network(client, spec.clone()).await?;
-                self.networks.insert(
-                    name.clone(),
-                    api::Network {
-                        id,
-                        ..<_>::default()
-                    },
-                );
+                self.networks.insert(name.clone(), api::Network { id, ..<_>::default() });
                 out::print(&format!("created network {name}"))?;
             }
         }
@@ -149,19 +134,12 @@ impl Plan {
         let services = &self.stack.services;
         let mut nodes = Vec::new();
         for (at, service) in services.iter().enumerate() {
-            let (action, spec) = self
-                .decide(Some(client), at, self.services.get(&service.name))
-                .await?;
-            let dependencies = options::read(&spec)
-                .0
-                .depends_on
-                .into_iter()
-                .filter_map(|wanted| {
-                    let other = services
-                        .iter()
-                        .position(|other| other.name == wanted.service)?;
-                    Some((other, wanted.condition))
-                });
+            let (action, spec) =
+                self.decide(Some(client), at, self.services.get(&service.name)).await?;
+            let dependencies = options::read(&spec).0.depends_on.into_iter().filter_map(|wanted| {
+                let other = services.iter().position(|other| other.name == wanted.service)?;
+                Some((other, wanted.condition))
+            });
             nodes.push(Node {
                 action,
                 dependencies: dependencies.chain(self.predecessors(at)).collect(),
@@ -196,10 +174,7 @@ impl Plan {
             }
         };
         out::print(&format!("{done} service {name}"))?;
-        Ok(Target {
-            is_unchanged: action == Action::Keep,
-            ..Target::of(&service)
-        })
+        Ok(Target { is_unchanged: action == Action::Keep, ..Target::of(&service) })
     }
 }
 
@@ -214,9 +189,7 @@ pub(crate) fn needs_login(service: &api::Service, spec: &api::ServiceSpec) -> bo
 async fn create_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
     match network::create(client, spec.clone()).await {
         Err(refusal)
-            if refusal
-                .to_string()
-                .contains(types::network::ATTACHABLE_UNSUPPORTED_ERROR) =>
+            if refusal.to_string().contains(types::network::ATTACHABLE_UNSUPPORTED_ERROR) =>
         {
             out::note("attachable is left out: the leader runs swarmd 0.1.0");
             spec.attachable = false;

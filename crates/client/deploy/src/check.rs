@@ -79,10 +79,7 @@ fn require_shared_networks(plan: &Plan) -> Result<()> {
 /// exist.
 pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| CliError::Failed(error.to_string());
-    let cluster = api::Cluster {
-        id: PLACEHOLDER_ID.to_owned(),
-        ..<_>::default()
-    };
+    let cluster = api::Cluster { id: PLACEHOLDER_ID.to_owned(), ..<_>::default() };
     let mut cluster = types::Cluster::try_from(cluster).map_err(|e| failed(&e))?;
     cluster.feature_level = types::level::NEWEST;
     let now = out::human::now();
@@ -98,9 +95,7 @@ fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
     changes.splice(at..at, placeholders(plan));
     for change in changes {
-        let taken = checker.check(ProposedChange {
-            change: Some(change),
-        });
+        let taken = checker.check(ProposedChange { change: Some(change) });
         taken.map_err(|error| CliError::Failed(error.to_string()))?;
     }
     report_result(&checker.finish())
@@ -109,24 +104,11 @@ fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
 /// Returns placeholders for the external secrets, configs and networks.
 fn placeholders(plan: &Plan) -> Vec<Change> {
     let file = |(kind, name)| {
-        files::change(
-            kind,
-            &NewEntry {
-                name,
-                data: vec![0],
-                ..NewEntry::default()
-            },
-        )
+        files::change(kind, &NewEntry { name, data: vec![0], ..NewEntry::default() })
     };
     let network = |name| {
-        let annotations = Some(Annotations {
-            name,
-            ..<_>::default()
-        });
-        Change::Network(NetworkSpec {
-            annotations,
-            ..<_>::default()
-        })
+        let annotations = Some(Annotations { name, ..<_>::default() });
+        Change::Network(NetworkSpec { annotations, ..<_>::default() })
     };
     let files = plan.external_files().into_iter().map(file);
     let networks = plan.external_networks().into_iter().map(network);
@@ -137,11 +119,7 @@ fn placeholders(plan: &Plan) -> Vec<Change> {
 /// are too old to check a stack reject such options.
 fn name_log_drivers(plan: &mut Plan) {
     for service in &mut plan.stack.services {
-        let driver = service
-            .spec
-            .task
-            .as_mut()
-            .and_then(|task| task.log_driver.as_mut());
+        let driver = service.spec.task.as_mut().and_then(|task| task.log_driver.as_mut());
         if let Some(driver) = driver.filter(|driver| driver.name.is_empty()) {
             driver.name = "json-file".to_owned();
             out::note(&format!(
@@ -161,8 +139,8 @@ pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     let refusals: Vec<_> = answer.refusals.iter().map(explain).collect();
     match refusals.join("; ").as_str() {
         "" => Ok(()),
-        why => Err(CliError::Failed(format!(
-            "cannot deploy the stack, nothing was changed: {why}"
-        ))),
+        why => {
+            Err(CliError::Failed(format!("cannot deploy the stack, nothing was changed: {why}")))
+        }
     }
 }

@@ -21,31 +21,17 @@ pub(crate) fn check(plan: &Plan) -> Result<()> {
             existing.map_or(Vec::new(), |existing| of_network(existing, &network.spec));
         if !differences.is_empty() {
             let (name, differences) = (&network.name, differences.join(", "));
-            conflicts.push(format!(
-                "network {name} exists with other settings ({differences})"
-            ));
+            conflicts.push(format!("network {name} exists with other settings ({differences})"));
         }
     }
     let existing = plan.services.values().flat_map(|service| &service.spec);
     let existing: Vec<_> = existing.flat_map(volumes).collect();
-    let declared = plan
-        .stack
-        .services
-        .iter()
-        .flat_map(|service| volumes(&service.spec));
+    let declared = plan.stack.services.iter().flat_map(|service| volumes(&service.spec));
     let is_changed = |(name, driver): &(&str, Driver)| {
-        existing
-            .iter()
-            .any(|(other, before)| other == name && before != driver)
+        existing.iter().any(|(other, before)| other == name && before != driver)
     };
-    for name in declared
-        .filter(is_changed)
-        .map(|(name, _)| name)
-        .collect::<BTreeSet<_>>()
-    {
-        conflicts.push(format!(
-            "volume {name} exists with another driver or other driver_opts"
-        ));
+    for name in declared.filter(is_changed).map(|(name, _)| name).collect::<BTreeSet<_>>() {
+        conflicts.push(format!("volume {name} exists with another driver or other driver_opts"));
     }
     if plan.options.dialect == Dialect::Compose && !conflicts.is_empty() {
         let why = conflicts.join("; ");
@@ -54,9 +40,7 @@ pub(crate) fn check(plan: &Plan) -> Result<()> {
         )));
     }
     for conflict in &conflicts {
-        out::note(&format!(
-            "warning: {conflict}, and keeps them wherever it exists"
-        ));
+        out::note(&format!("warning: {conflict}, and keeps them wherever it exists"));
         out::note(HINT);
     }
     Ok(())
@@ -115,30 +99,20 @@ fn of_network(existing: &Network, new: &NetworkSpec) -> Vec<String> {
             }
         }
         compare("ip_range", &asked.range, &wants.range);
-        compare(
-            "aux_addresses",
-            &pairs(&asked.reserved),
-            &pairs(&wants.reserved),
-        );
+        compare("aux_addresses", &pairs(&asked.reserved), &pairs(&wants.reserved));
     }
     differences
 }
 
 fn pairs(map: &BTreeMap<String, String>) -> String {
-    let pairs: Vec<_> = map
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
+    let pairs: Vec<_> = map.iter().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
 }
 
 /// The named volumes that a service creates, each with its driver.
 fn volumes(spec: &ServiceSpec) -> Vec<(&str, Driver)> {
     let mut volumes = Vec::new();
-    for mount in container(spec)
-        .iter()
-        .flat_map(|container| &container.mounts)
-    {
+    for mount in container(spec).iter().flat_map(|container| &container.mounts) {
         let options = mount.volume_options.clone().unwrap_or_default();
         let is_external = options.labels.contains_key(EXTERNAL_LABEL);
         // The files cannot give the volume of a project directory any options.

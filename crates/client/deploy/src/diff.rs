@@ -28,11 +28,7 @@ impl Plan {
         let mut lines: Vec<_> = pruned.map(|name| format!("- service {name}")).collect();
         let replaced = self.replaced.iter().map(Named::name);
         lines.extend(replaced.map(|name| format!("- service {name} (its mode changes)")));
-        let networks = self
-            .stack
-            .networks
-            .iter()
-            .filter(|n| !self.networks.contains_key(&n.name));
+        let networks = self.stack.networks.iter().filter(|n| !self.networks.contains_key(&n.name));
         lines.extend(networks.map(|network| format!("+ network {}", network.name)));
         let files = self.files.iter().filter(|file| file.found.is_none());
         lines.extend(files.map(|file| format!("+ {} {}", file.kind.name(), file.new.name)));
@@ -42,15 +38,9 @@ impl Plan {
                 (Action::Create, _) => lines.push(format!("+ service {name} ({image})")),
                 (Action::Keep, _) => lines.push(format!("  service {name} (unchanged)")),
                 (Action::Update, spec) => {
-                    let old = before
-                        .and_then(|service| service.spec.clone())
-                        .unwrap_or_default();
+                    let old = before.and_then(|service| service.spec.clone()).unwrap_or_default();
                     let changes = spec_changes(&self.comparable(old)?, &self.comparable(spec)?);
-                    let again = if changes.is_empty() {
-                        " (started again)"
-                    } else {
-                        ""
-                    };
+                    let again = if changes.is_empty() { " (started again)" } else { "" };
                     lines.push(format!("~ service {name}{again}"));
                     lines.extend(changes.iter().map(|change| format!("    {change}")));
                 }
@@ -63,16 +53,8 @@ impl Plan {
     fn comparable(&self, mut spec: ServiceSpec) -> Result<ServiceSpec> {
         let container = container_mut(spec.task.get_or_insert_default())?;
         container.pull_options = None;
-        let secrets = container
-            .secrets
-            .iter_mut()
-            .map(|secret| &mut secret.secret_id);
-        for id in secrets.chain(
-            container
-                .configs
-                .iter_mut()
-                .map(|config| &mut config.config_id),
-        ) {
+        let secrets = container.secrets.iter_mut().map(|secret| &mut secret.secret_id);
+        for id in secrets.chain(container.configs.iter_mut().map(|config| &mut config.config_id)) {
             PLACEHOLDER_ID.clone_into(id);
         }
         // Both specs get the defaults that the cluster fills in.

@@ -84,9 +84,7 @@ impl File {
             self.new.name = format!("{name}.v{}", u64::from(newest) + 1);
         }
         if self.new.name != *name {
-            self.new
-                .labels
-                .insert(VERSION_LABEL.to_owned(), name.clone());
+            self.new.labels.insert(VERSION_LABEL.to_owned(), name.clone());
         }
         Ok(())
     }

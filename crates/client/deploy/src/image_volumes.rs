@@ -218,11 +218,8 @@ async fn unnamed(
             break;
         }
         for (name, target) in mounts {
-            let adoption = |volume| Adoption {
-                volume,
-                origin: Origin::Volume(name),
-                is_pinned: !is_global,
-            };
+            let adoption =
+                |volume| Adoption { volume, origin: Origin::Volume(name), is_pinned: !is_global };
             let volume = volume_at(spec, task.slot, &target);
             found.extend(volume.map(|volume| (task.node_id.clone(), adoption(volume))));
         }
@@ -275,10 +272,8 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
 
 /// The names and targets of the anonymous volumes in a task's container.
 async fn anonymous_mounts(client: &Client, task: &Task) -> Option<Vec<(String, String)>> {
-    let request = EngineRequest {
-        task_id: task.id.clone(),
-        ..node_engine::request("", "GET", "json")
-    };
+    let request =
+        EngineRequest { task_id: task.id.clone(), ..node_engine::request("", "GET", "json") };
     let sent = node_engine::send(client, request, None);
     let container = call("inspect the task", sent).await.ok()?.json();
     let anonymous = |mount: &serde_json::Value| {

@@ -98,10 +98,7 @@ fn job(mut spec: ServiceSpec, how: &OneOffOptions) -> ServiceSpec {
     // Labels make other tools, such as proxies, treat the job as the service.
     spec.annotations.labels.retain(|key, _| key == STACK_LABEL);
     (spec.annotations.labels).insert(ORIGIN_LABEL.to_owned(), origin);
-    spec.mode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 1,
-    };
+    spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     (spec.update, spec.rollback) = (None, None);
     let mut had = std::mem::take(&mut spec.options);
     // A service that keeps its own replicas apart would leave the job no node.
@@ -114,24 +111,18 @@ fn job(mut spec: ServiceSpec, how: &OneOffOptions) -> ServiceSpec {
         depends_on: had.depends_on,
         ..ServiceOptions::default()
     };
-    spec.task.restart = Some(RestartPolicy {
-        condition: RestartCondition::None,
-        ..RestartPolicy::default()
-    });
+    spec.task.restart =
+        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     for network in spec.task.networks.iter_mut() {
         let has_names = !network.aliases.is_empty();
         network.aliases.retain(|_| how.keeps_aliases);
-        network
-            .aliases
-            .extend(how.alias.clone().filter(|_| has_names));
+        network.aliases.extend(how.alias.clone().filter(|_| has_names));
     }
     let is_owner = shared_network::is_owner(&spec);
     if let Some(container) = spec.task.container_mut() {
         (container.tty, container.open_stdin) = (how.tty, how.takes_input);
-        container.healthcheck = Some(Healthcheck {
-            test: vec!["NONE".to_owned()],
-            ..Healthcheck::default()
-        });
+        container.healthcheck =
+            Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
         container.labels.remove(image_volume::LABEL);
         if is_owner {
             container.labels.remove(shared_network::LABEL);
@@ -164,10 +155,7 @@ async fn tasks_of(client: &Client, service: Option<&String>) -> Result<Vec<api::
     let Some(id) = service else {
         return Ok(Vec::new());
     };
-    let filters = Filters {
-        service_ids: vec![id.clone()],
-        ..Filters::default()
-    };
+    let filters = Filters { service_ids: vec![id.clone()], ..Filters::default() };
     list::tasks(client, &filters, true).await
 }
 
@@ -178,11 +166,7 @@ async fn refuse_second_writer(client: &Client, job: &ServiceSpec, volumes: &Volu
         let known = volumes.0.iter().filter(|volume| volume.name == *source);
         for user in known.flat_map(|volume| &volume.services) {
             let user = manager_client::resolve::service(client, user).await?;
-            let mut own = user
-                .spec
-                .iter()
-                .filter_map(container)
-                .flat_map(|c| &c.mounts);
+            let mut own = user.spec.iter().filter_map(container).flat_map(|c| &c.mounts);
             let writes = own.any(|mount| mount.source == *source && !mount.readonly);
             let tasks = tasks_of(client, Some(&user.id).filter(|_| writes)).await?;
             if tasks.iter().any(is_wanted) {
@@ -223,10 +207,7 @@ fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
     let claimed = mounts(job).filter_map(first_copy);
     let claimed = claimed.min_by_key(|at| at.status() != Status::Pinned);
     let node = claimed.map(|at| &at.node_id);
-    let Some(node) = node
-        .or(first_task.map(|task| &task.node_id))
-        .filter(|_| is_bound)
-    else {
+    let Some(node) = node.or(first_task.map(|task| &task.node_id)).filter(|_| is_bound) else {
         return;
     };
     // The job follows the primary anyway, and a constraint would prevent a failover.
@@ -234,12 +215,7 @@ fn follow_data(job: &mut ServiceSpec, volumes: &Volumes, tasks: &[api::Task]) {
         let placement = job.task.placement.get_or_insert_default();
         placement.constraints.push(format!("node.id=={node}"));
     }
-    for mount in job
-        .task
-        .container_mut()
-        .into_iter()
-        .flat_map(|c| &mut c.mounts)
-    {
+    for mount in job.task.container_mut().into_iter().flat_map(|c| &mut c.mounts) {
         let mut copies = volumes.copies(&mount.source).into_iter();
         let is_loose = copies.any(|at| {
             at.node_id == *node && matches!(at.status(), Status::Preferred | Status::Unclaimed)

@@ -56,10 +56,7 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
         }
         unsent.retain(|at| !send.contains(at));
         converged.extend(wait.iter().copied());
-        waves.push(Wave {
-            send,
-            wait: wait.into_iter().collect(),
-        });
+        waves.push(Wave { send, wait: wait.into_iter().collect() });
     }
     waves
 }
@@ -109,42 +106,22 @@ mod tests {
 
     /// A proxy, an application, its migration and their database.
     fn shop(actions: [Action; 4]) -> Vec<Node> {
-        let edges = [
-            vec![(1, Started)],
-            vec![(2, Completed)],
-            vec![(3, Healthy)],
-            vec![],
-        ];
-        let node = |(action, dependencies)| Node {
-            action,
-            dependencies,
-        };
+        let edges = [vec![(1, Started)], vec![(2, Completed)], vec![(3, Healthy)], vec![]];
+        let node = |(action, dependencies)| Node { action, dependencies };
         actions.into_iter().zip(edges).map(node).collect()
     }
 
     fn sent(nodes: &[Node], waits_for_health: bool) -> Vec<Vec<usize>> {
-        waves(nodes, waits_for_health)
-            .into_iter()
-            .map(|wave| wave.send)
-            .collect()
+        waves(nodes, waits_for_health).into_iter().map(|wave| wave.send).collect()
     }
 
     #[test]
     fn updates_wait_only_for_jobs_and_changed_dependencies() {
         use Action::{Create, Keep, Update};
         assert_eq!(sent(&shop([Create; 4]), true), [vec![0, 1, 2, 3]]);
-        assert_eq!(
-            sent(&shop([Keep, Keep, Update, Keep]), true),
-            [vec![0, 1, 2, 3]]
-        );
-        assert_eq!(
-            sent(&shop([Update, Update, Update, Keep]), true),
-            [vec![2, 3], vec![0, 1]]
-        );
-        assert_eq!(
-            sent(&shop([Update; 4]), true),
-            [vec![3], vec![2], vec![0, 1]]
-        );
+        assert_eq!(sent(&shop([Keep, Keep, Update, Keep]), true), [vec![0, 1, 2, 3]]);
+        assert_eq!(sent(&shop([Update, Update, Update, Keep]), true), [vec![2, 3], vec![0, 1]]);
+        assert_eq!(sent(&shop([Update; 4]), true), [vec![3], vec![2], vec![0, 1]]);
         assert_eq!(sent(&shop([Update; 4]), false), [vec![2, 3], vec![0, 1]]);
     }
 
@@ -159,19 +136,13 @@ mod tests {
                     .map(|_| (below(at), [Started, Healthy, Completed][below(3)]));
                 let dependencies = edges.collect();
                 let action = [Action::Create, Action::Update, Action::Keep][below(3)];
-                nodes.push(Node {
-                    action,
-                    dependencies,
-                });
+                nodes.push(Node { action, dependencies });
             }
             let (mut sent, mut converged) = (BTreeSet::new(), BTreeSet::new());
             for wave in waves(&nodes, seed % 2 == 0) {
                 for at in wave.send {
                     assert!(sent.insert(at), "seed {seed}");
-                    let mut jobs = nodes[at]
-                        .dependencies
-                        .iter()
-                        .filter(|edge| edge.1 == Completed);
+                    let mut jobs = nodes[at].dependencies.iter().filter(|edge| edge.1 == Completed);
                     let is_safe = jobs.all(|edge| converged.contains(&edge.0));
                     assert!(is_safe || nodes[at].action != Action::Update, "seed {seed}");
                 }

@@ -76,9 +76,7 @@ impl Plan {
 
 fn with_hint(error: &ComposeError) -> CliError {
     CliError::Failed(match error {
-        ComposeError::Invalid(Problem {
-            hint: Some(hint), ..
-        }) => format!("{error}\nhint: {hint}"),
+        ComposeError::Invalid(Problem { hint: Some(hint), .. }) => format!("{error}\nhint: {hint}"),
         _ => error.to_string(),
     })
 }

@@ -106,11 +106,7 @@ impl Plan {
             host_paths: Vec::new(),
             first_nodes: BTreeMap::new(),
             pulled: BTreeSet::new(),
-            images: stack
-                .services
-                .iter()
-                .map(|s| Pinned::as_named(&s.image))
-                .collect(),
+            images: stack.services.iter().map(|s| Pinned::as_named(&s.image)).collect(),
             stack,
         }
     }
@@ -154,17 +150,14 @@ impl Plan {
 
     /// The services of the stack that its files do not declare.
     pub fn orphans(&self) -> impl Iterator<Item = &String> {
-        self.services
-            .keys()
-            .filter(|name| !self.stack.declared.contains(*name))
+        self.services.keys().filter(|name| !self.stack.declared.contains(*name))
     }
 
     /// Secrets and configs that services use and that the stack does not create.
     pub(crate) fn external_files(&self) -> BTreeSet<(Kind, String)> {
         let used = self.stack.services.iter().flat_map(compose::Service::files);
-        let mut used: BTreeSet<_> = used
-            .map(|(kind, name)| (files::kind(kind), name.to_owned()))
-            .collect();
+        let mut used: BTreeSet<_> =
+            used.map(|(kind, name)| (files::kind(kind), name.to_owned())).collect();
         for file in &self.files {
             used.remove(&(file.kind, file.declared.clone()));
         }
@@ -173,22 +166,10 @@ impl Plan {
 
     /// Cluster networks that services use and that the stack does not create.
     pub(crate) fn external_networks(&self) -> BTreeSet<String> {
-        let tasks = self
-            .stack
-            .services
-            .iter()
-            .flat_map(|service| &service.spec.task);
-        let mut used: BTreeSet<_> = tasks
-            .flat_map(|task| &task.networks)
-            .map(|n| n.target.clone())
-            .collect();
-        for name in self
-            .stack
-            .networks
-            .iter()
-            .map(|n| n.name.as_str())
-            .chain(NODE_NETWORKS)
-        {
+        let tasks = self.stack.services.iter().flat_map(|service| &service.spec.task);
+        let mut used: BTreeSet<_> =
+            tasks.flat_map(|task| &task.networks).map(|n| n.target.clone()).collect();
+        for name in self.stack.networks.iter().map(|n| n.name.as_str()).chain(NODE_NETWORKS) {
             used.remove(name);
         }
         used
@@ -207,8 +188,7 @@ impl Plan {
         }
         for compose::Network { name, .. } in &self.stack.networks {
             let found = exact_match(resolve::network(client, name).await, name)?;
-            self.networks
-                .extend(found.map(|found| (name.clone(), found)));
+            self.networks.extend(found.map(|found| (name.clone(), found)));
         }
         for service in remove::services(client, Some(&self.stack.name)).await? {
             self.services.insert(service.name().to_owned(), service);
@@ -217,15 +197,13 @@ impl Plan {
             if !self.services.contains_key(name) {
                 let found = exact_match(resolve::service(client, name).await, name)?;
                 found.iter().try_for_each(conflicts::check_owner)?;
-                self.services
-                    .extend(found.map(|found| (name.clone(), found)));
+                self.services.extend(found.map(|found| (name.clone(), found)));
             }
         }
         for file in &mut self.files {
             file.choose_version(client, &self.services).await?;
             let key = (file.kind, file.declared.clone());
-            self.file_ids
-                .extend(file.found.as_ref().map(|found| (key, found.id.clone())));
+            self.file_ids.extend(file.found.as_ref().map(|found| (key, found.id.clone())));
         }
         Ok(())
     }
@@ -309,19 +287,10 @@ impl Plan {
     /// Returns the changes in order, for validation, which finds secrets and configs by name.
     pub(crate) fn changes(&self) -> Result<Vec<Change>> {
         let pruned = self.orphans().filter(|_| self.options.prune);
-        let pruned = pruned
-            .map(|name| &self.services[name])
-            .chain(&self.replaced);
+        let pruned = pruned.map(|name| &self.services[name]).chain(&self.replaced);
         let pruned = pruned.map(|service| Change::RemoveServiceId(service.id.clone()));
-        let networks = self
-            .stack
-            .networks
-            .iter()
-            .map(|n| Change::Network(n.spec.clone()));
-        let files = self
-            .files
-            .iter()
-            .map(|file| files::change(file.kind, &file.new));
+        let networks = self.stack.networks.iter().map(|n| Change::Network(n.spec.clone()));
+        let files = self.files.iter().map(|file| files::change(file.kind, &file.new));
         let mut changes: Vec<_> = pruned.chain(networks).chain(files).collect();
         for (at, service) in self.stack.services.iter().enumerate() {
             let before = self.services.get(&service.name);
@@ -344,11 +313,7 @@ impl Plan {
             registry::attach(&mut spec)?;
         }
         let task = spec.task.get_or_insert_default();
-        let declared = service
-            .spec
-            .task
-            .as_ref()
-            .and_then(|task| task.placement.as_ref());
+        let declared = service.spec.task.as_ref().and_then(|task| task.placement.as_ref());
         if declared.is_some_and(|placement| !placement.platforms.is_empty()) {
             task.placement = declared.cloned();
         }
@@ -364,9 +329,7 @@ impl Plan {
         if service.pull == Some(Pull::Never)
             && self.options.pull.is_some_and(|it| it != Pull::Never)
         {
-            container_mut(task)?
-                .labels
-                .remove(&run_options::label("pull"));
+            container_mut(task)?.labels.remove(&run_options::label("pull"));
         }
         self.label_image_volumes(deployed, &mut spec, false)?;
         if let Some(before) = deployed {
@@ -390,11 +353,7 @@ impl Plan {
     fn bind_files(&self, container: &mut ContainerSpec, ids: &FileIds) {
         let bind = |kind, name: &mut String, id: &mut String| {
             *id = ids.get(&(kind, name.clone())).cloned().unwrap_or_default();
-            if let Some(file) = self
-                .files
-                .iter()
-                .find(|f| f.kind == kind && f.declared == *name)
-            {
+            if let Some(file) = self.files.iter().find(|f| f.kind == kind && f.declared == *name) {
                 name.clone_from(&file.new.name);
             }
         };
@@ -461,15 +420,10 @@ fn has_stopped(progress: ServiceProgress) -> bool {
 
 /// Returns the current progress of a service, if the manager reports it.
 async fn progress(client: &Client, service: &Service) -> Option<ServiceProgress> {
-    let request = WatchServiceRequest {
-        service_id: service.id.clone(),
-        tasks_max: 1,
-        until_settled: true,
-    };
+    let request =
+        WatchServiceRequest { service_id: service.id.clone(), tasks_max: 1, until_settled: true };
     let mut cluster = client.cluster();
-    let mut stream = call("look at the service", cluster.watch_service(request))
-        .await
-        .ok()?;
+    let mut stream = call("look at the service", cluster.watch_service(request)).await.ok()?;
     stream.message().await.ok()?
 }
 

@@ -44,10 +44,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
         aliases.sort();
         (network.target.clone(), aliases)
     });
-    if let Some(placement) = old
-        .placement
-        .take()
-        .filter(|p| keeps_image && !p.platforms.is_empty())
+    if let Some(placement) = old.placement.take().filter(|p| keeps_image && !p.platforms.is_empty())
     {
         new.placement.get_or_insert_default().platforms = placement.platforms;
     }
@@ -108,15 +105,9 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
         true => &[STACK_LABEL],
         false => &[STACK_LABEL, EXTERNAL_LABEL],
     };
-    keep_order(&old.mounts, &mut new.mounts, |mount| {
-        without_labels(mount, ignored)
-    });
+    keep_order(&old.mounts, &mut new.mounts, |mount| without_labels(mount, ignored));
     // If a name has two addresses, the first wins, so the order matters.
-    let names: HashSet<_> = new
-        .hosts
-        .iter()
-        .map(|line| line.split(' ').nth(1))
-        .collect();
+    let names: HashSet<_> = new.hosts.iter().map(|line| line.split(' ').nth(1)).collect();
     if names.len() == new.hosts.len() {
         keep_order(&old.hosts, &mut new.hosts, Clone::clone);
     }
@@ -172,8 +163,6 @@ fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: i
 fn without_labels(mount: &Mount, labels: &[&str]) -> String {
     let mut mount = mount.clone();
     let options = mount.volume_options.get_or_insert_default();
-    options
-        .labels
-        .retain(|key, _| !labels.contains(&key.as_str()));
+    options.labels.retain(|key, _| !labels.contains(&key.as_str()));
     format!("{mount:?}")
 }

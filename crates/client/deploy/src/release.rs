@@ -33,9 +33,7 @@ use crate::volumes::feature_level;
 /// # Errors
 /// If the request fails.
 pub async fn list(client: &Client, stack: &str) -> Result<Vec<Release>> {
-    let request = ListReleasesRequest {
-        stack: stack.to_owned(),
-    };
+    let request = ListReleasesRequest { stack: stack.to_owned() };
     match call("list the releases", client.releases().list(request)).await {
         Err(error) if error.is_unimplemented() => Ok(Vec::new()),
         listed => Ok(listed?.releases),
@@ -104,11 +102,8 @@ impl Plan {
             return Ok(None);
         };
         let pruned = self.orphans().filter(|_| self.options.prune);
-        let removals = pruned.map(|name| Line {
-            service: name.clone(),
-            text: name.clone(),
-            is_change: true,
-        });
+        let removals =
+            pruned.map(|name| Line { service: name.clone(), text: name.clone(), is_change: true });
         let lines = removals.chain(steps.iter().map(Step::line)).collect();
         let number = release.number;
         Box::pin(follow(client, release, lines, wait)).await?;
@@ -177,12 +172,7 @@ impl Plan {
             let current = deployed.iter().find(|service| service.name() == name);
             let before = current.or(self.services.get(name)).filter(|_| !is_replaced);
             let (action, spec) = self.decide(Some(client), at, before).await?;
-            steps.push(Step {
-                name: name.clone(),
-                action,
-                spec,
-                before: before.cloned(),
-            });
+            steps.push(Step { name: name.clone(), action, spec, before: before.cloned() });
         }
         Ok(steps)
     }
@@ -199,10 +189,7 @@ impl Plan {
         let sent = steps.iter().filter(|step| step.is_sent());
         let deployed = self.services.values().chain(&self.replaced);
         let specs = (sent.map(|step| &step.spec)).chain(deployed.flat_map(|s| &s.spec));
-        let bytes: usize = specs
-            .filter_map(normalized)
-            .map(|s| encoded_bytes(&s))
-            .sum();
+        let bytes: usize = specs.filter_map(normalized).map(|s| encoded_bytes(&s)).sum();
         // The cluster adds logins, and may restore other specs than the current ones.
         (bytes > RELEASE_BYTES_MAX * 3 / 4).then(|| "its specs are too large".to_owned())
     }

@@ -128,10 +128,7 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
         files.extend(found.into_iter().map(|entry| (kind, entry.name)));
     }
     if services.is_empty() && networks.is_empty() && files.is_empty() {
-        return Err(CliError::NoSuch {
-            kind: "stack",
-            wanted: stack.to_owned(),
-        });
+        return Err(CliError::NoSuch { kind: "stack", wanted: stack.to_owned() });
     }
     let mut errors = Vec::from_iter(remove_in_order(client, &services, wait).await.err());
     for (kind, name) in files {
@@ -177,12 +174,7 @@ mod tests {
 
     #[test]
     fn a_service_stops_after_all_that_depend_on_it() {
-        let shop = [
-            ("db", "gone"),
-            ("proxy", "app"),
-            ("app", "db"),
-            ("cron", "db"),
-        ];
+        let shop = [("db", "gone"), ("proxy", "app"), ("app", "db"), ("cron", "db")];
         assert_eq!(order(&shop), ["proxy cron", "app", "db"]);
         assert_eq!(order(&[("a", "b"), ("b", "a"), ("c", "a")]), ["c", "a b"]);
     }

@@ -88,10 +88,8 @@ mod tests {
         let volume = LocalVolume {
             name: "shop_v".into(),
             locations: vec![VolumeLocation::default()],
-            mirror: stage.map(|stage| MirrorStatus {
-                volumes: vec![member(stage)],
-                ..<_>::default()
-            }),
+            mirror: stage
+                .map(|stage| MirrorStatus { volumes: vec![member(stage)], ..<_>::default() }),
             ..<_>::default()
         };
         let notes = notes(&mut stack, &Volumes(vec![volume])).concat();

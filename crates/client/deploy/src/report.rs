@@ -42,10 +42,7 @@ pub struct Subject {
 impl Subject {
     /// Returns the subject for a change of a stack whose services are not known in advance.
     pub fn stack(name: &str) -> Self {
-        Self {
-            stack: name.to_owned(),
-            rows: None,
-        }
+        Self { stack: name.to_owned(), rows: None }
     }
 }
 
@@ -64,10 +61,7 @@ impl Plan {
             row.awaits = awaited.map(|one| one.service).collect();
             rows.push(row);
         }
-        Subject {
-            stack: self.stack.name.clone(),
-            rows: Some(rows),
-        }
+        Subject { stack: self.stack.name.clone(), rows: Some(rows) }
     }
 }
 

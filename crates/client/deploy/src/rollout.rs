@@ -44,15 +44,9 @@ pub(crate) fn set_defaults(
     has_policy: bool,
     deployed: Option<&ServiceSpec>,
 ) {
-    let mut policy = Policy {
-        order: Some("start-first".to_owned()),
-        ..Policy::default()
-    };
+    let mut policy = Policy { order: Some("start-first".to_owned()), ..Policy::default() };
     let mut new = spec.clone();
-    let starts_first = spec
-        .update
-        .iter()
-        .any(|own| own.order() == UpdateOrder::StartFirst);
+    let starts_first = spec.update.iter().any(|own| own.order() == UpdateOrder::StartFirst);
     if !has_policy && may_surge(spec) {
         policy.parallelism = Some(PARALLELISM);
         policy.apply(&mut new.update);

@@ -49,11 +49,7 @@ impl Content {
     }
 
     fn archive(parts: usize, secrets: Vec<SecretReference>) -> Self {
-        Self {
-            labels: vec![(PARTS_LABEL, parts.to_string())],
-            secrets,
-            is_file: false,
-        }
+        Self { labels: vec![(PARTS_LABEL, parts.to_string())], secrets, is_file: false }
     }
 
     /// Adds the content to a container that mounts the volume.
@@ -126,10 +122,7 @@ impl Plan {
                 && let Some(path) = Box::pin(self.path_in_place(client, &seed, at)).await
             {
                 let node = &at.hostname;
-                warn(
-                    &seed,
-                    &format!("the data of {shown} is kept in {path}, on node {node}"),
-                );
+                warn(&seed, &format!("the data of {shown} is kept in {path}, on node {node}"));
                 self.bind_in_place(name, &path)?;
                 continue;
             }
@@ -198,10 +191,7 @@ impl Plan {
             SeedSize::Empty(owner) => {
                 let is_set = owner != Owner::ROOT && self.level >= STORED_CONTENT;
                 let label = is_set.then(|| (OWNER_LABEL, owner.to_string()));
-                Ok(Content {
-                    labels: Vec::from_iter(label),
-                    ..Content::default()
-                })
+                Ok(Content { labels: Vec::from_iter(label), ..Content::default() })
             }
             SeedSize::Bytes(bytes) if bytes <= FILES_BYTES_MAX.saturating_sub(used) as u64 => {
                 self.in_secrets(client, seed).await

@@ -80,23 +80,15 @@ async fn ask<'a>(
     let asked = Box::pin(node.ask("list the containers", ("GET", &target), None));
     let answer = timeout(CALL_TIMEOUT, asked).await.map_err(|_| silent())?;
     let list = answer.map_err(|error| error.to_string())?.json();
-    Ok(Found {
-        can_adopt: can_adopt(&known),
-        containers: survey::containers(&list),
-        node,
-    })
+    Ok(Found { can_adopt: can_adopt(&known), containers: survey::containers(&list), node })
 }
 
 /// Asks all nodes for the containers of a project. Also returns the failures.
 async fn search<'a>(client: &'a Client, project: &str) -> Result<(Vec<Found<'a>>, Vec<String>)> {
     let nodes = list::nodes(client, Vec::new()).await?.into_iter();
     let (mut found, mut failures) = (Vec::new(), Vec::new());
-    for answer in join_all(
-        nodes
-            .flat_map(types::Node::try_from)
-            .map(|node| ask(client, node, project)),
-    )
-    .await
+    for answer in
+        join_all(nodes.flat_map(types::Node::try_from).map(|node| ask(client, node, project))).await
     {
         match answer {
             Ok(one) if one.containers.is_empty() => {}
@@ -124,9 +116,7 @@ async fn deployed(client: &Client, stack: &str, wanted: &[String]) -> Result<Vec
 }
 
 fn refusal(stack: &str, why: impl std::fmt::Display) -> CliError {
-    CliError::Failed(format!(
-        "cannot take over project {stack}, nothing was changed: {why}"
-    ))
+    CliError::Failed(format!("cannot take over project {stack}, nothing was changed: {why}"))
 }
 
 impl Plan {
@@ -166,12 +156,7 @@ impl<'a> TakeOver<'a> {
             let mut missing = services.iter().filter(|name| !deployed.contains(name));
             !old.is_running && !missing.any(|name| names.get(name) == Some(&old.service))
         };
-        if !deployed.is_empty()
-            && found
-                .iter()
-                .flat_map(|one| &one.containers)
-                .all(is_replaced)
-        {
+        if !deployed.is_empty() && found.iter().flat_map(|one| &one.containers).all(is_replaced) {
             out::note(
                 "Docker Compose no longer runs the project, so there is nothing to take over",
             );
@@ -274,10 +259,7 @@ impl<'a> TakeOver<'a> {
     /// # Errors
     /// The cause of the failure, and what became of the project.
     pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<Option<u64>> {
-        let wait = WaitArgs {
-            timeout: wait.timeout.or(Some(DEPLOY_TIMEOUT)),
-            ..wait.clone()
-        };
+        let wait = WaitArgs { timeout: wait.timeout.or(Some(DEPLOY_TIMEOUT)), ..wait.clone() };
         let mut progress = Progress::default();
         let result = tokio::select! {
             biased;
@@ -399,18 +381,12 @@ impl<'a> TakeOver<'a> {
     async fn control(&self, old: &Container, operation: &str, body: Option<Value>) -> Result<()> {
         let attempt = format!("{operation} container {}", old.name);
         let path = format!("containers/{}/{operation}", old.id);
-        self.node
-            .ask(&attempt, ("POST", &path), body)
-            .await
-            .map(drop)
+        self.node.ask(&attempt, ("POST", &path), body).await.map(drop)
     }
 
     async fn remove_services(&self) -> Result<()> {
         let client = self.node.client;
-        let wait = WaitArgs {
-            timeout: Some(STOP_TIMEOUT),
-            ..WaitArgs::default()
-        };
+        let wait = WaitArgs { timeout: Some(STOP_TIMEOUT), ..WaitArgs::default() };
         let names = deployed(client, &self.stack, &self.services).await?;
         Box::pin(service::remove_all(client, &names, &wait)).await
     }

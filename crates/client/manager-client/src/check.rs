@@ -11,15 +11,7 @@ use crate::error::Result;
 /// # Errors
 /// Fails if the request fails.
 pub async fn check(client: &Client, changes: Vec<Change>) -> Result<CheckChangesResponse> {
-    let proposed: Vec<_> = changes
-        .into_iter()
-        .map(|change| ProposedChange {
-            change: Some(change),
-        })
-        .collect();
-    call(
-        "check the changes",
-        client.cluster().check_changes(tokio_stream::iter(proposed)),
-    )
-    .await
+    let proposed: Vec<_> =
+        changes.into_iter().map(|change| ProposedChange { change: Some(change) }).collect();
+    call("check the changes", client.cluster().check_changes(tokio_stream::iter(proposed))).await
 }

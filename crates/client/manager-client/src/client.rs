@@ -95,10 +95,7 @@ impl Client {
 
     /// Creates a client for the manager in this process. `services` carries the caller's identity.
     pub fn direct(services: Services) -> Self {
-        Self {
-            channel: Channel::new(Link::Direct(services), Bearer::default()),
-            socket: None,
-        }
+        Self { channel: Channel::new(Link::Direct(services), Bearer::default()), socket: None }
     }
 
     /// Connects to a remote manager, over SSH or HTTPS.
@@ -135,17 +132,11 @@ impl Client {
             async move { dialled.await.map(TokioIo::new) }
         });
         let endpoint = endpoint().connect_timeout(CALL_TIMEOUT);
-        let channel = endpoint
-            .connect_with_connector(connector)
-            .await
-            .map_err(|error| {
-                let why = std::error::Error::source(&error).unwrap_or(&error);
-                CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
-            })?;
-        Ok(Self {
-            channel: Channel::new(Link::Connection(channel), bearer),
-            socket: None,
-        })
+        let channel = endpoint.connect_with_connector(connector).await.map_err(|error| {
+            let why = std::error::Error::source(&error).unwrap_or(&error);
+            CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
+        })?;
+        Ok(Self { channel: Channel::new(Link::Connection(channel), bearer), socket: None })
     }
 
     /// Opens a new connection to the same manager.
@@ -349,19 +340,12 @@ pub fn map_transport_error(status: Status) -> Status {
 /// Returns whether a status comes from a broken connection rather than from the manager. tonic
 /// gives such a status a generic code, and attaches the transport error as its source.
 fn is_broken(status: &Status) -> bool {
-    let codes = [
-        Code::Unknown,
-        Code::Unavailable,
-        Code::Cancelled,
-        Code::Internal,
-    ];
+    let codes = [Code::Unknown, Code::Unavailable, Code::Cancelled, Code::Internal];
     codes.contains(&status.code()) && std::error::Error::source(status).is_some()
 }
 
 pub(crate) async fn open(socket: &Path) -> Result<UnixStream> {
-    UnixStream::connect(socket)
-        .await
-        .map_err(|error| unreachable(socket, &error))
+    UnixStream::connect(socket).await.map_err(|error| unreachable(socket, &error))
 }
 
 fn unreachable(socket: &Path, error: &io::Error) -> CliError {

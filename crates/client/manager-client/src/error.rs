@@ -118,24 +118,12 @@ impl CliError {
 
     /// Returns whether the manager is too old to implement the call.
     pub fn is_unimplemented(&self) -> bool {
-        matches!(
-            self,
-            Self::Call {
-                code: Code::Unimplemented,
-                ..
-            }
-        )
+        matches!(self, Self::Call { code: Code::Unimplemented, .. })
     }
 
     /// Whether the object that was asked for by id does not exist.
     pub fn is_not_found(&self) -> bool {
-        matches!(
-            self,
-            Self::Call {
-                code: Code::NotFound,
-                ..
-            }
-        )
+        matches!(self, Self::Call { code: Code::NotFound, .. })
     }
 
     /// Whether the same call may succeed a little later.
@@ -143,10 +131,7 @@ impl CliError {
         let Self::Call { code, .. } = self else {
             return false;
         };
-        matches!(
-            code,
-            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
-        )
+        matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
     }
 }
 
@@ -184,10 +169,7 @@ mod tests {
     fn every_kind_of_failure_has_its_exit_code() {
         let call = CliError::call("list the nodes", &Status::not_found("gone"));
         assert_eq!(call.exit_code(), EXIT_FAILED);
-        assert_eq!(
-            CliError::flag("replicas", "x", "no number").exit_code(),
-            EXIT_USAGE
-        );
+        assert_eq!(CliError::flag("replicas", "x", "no number").exit_code(), EXIT_USAGE);
         let late = CliError::NotConverged("late".into());
         assert_eq!(late.exit_code(), EXIT_NOT_CONVERGED);
     }

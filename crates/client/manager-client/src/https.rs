@@ -31,9 +31,7 @@ pub struct Bearer(Option<MetadataValue<Ascii>>);
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(value) = &self.0 {
-            request
-                .metadata_mut()
-                .insert("authorization", value.clone());
+            request.metadata_mut().insert("authorization", value.clone());
         }
         Ok(request)
     }
@@ -126,9 +124,7 @@ impl ServerCertVerifier for Pinned {
         roots.add(root.ok_or_else(other)?.clone())?;
         let verifier =
             WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone());
-        let verifier = verifier
-            .build()
-            .map_err(|e| Error::General(e.to_string()))?;
+        let verifier = verifier.build().map_err(|e| Error::General(e.to_string()))?;
         verifier.verify_server_cert(leaf, &[], name, ocsp, now)
     }
 
@@ -161,8 +157,6 @@ impl ServerCertVerifier for Pinned {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -24,11 +24,7 @@ pub async fn each_task(
     summary: bool,
     mut take: impl FnMut(Task),
 ) -> Result<()> {
-    let request = StreamTasksRequest {
-        filters: Some(filters.clone()),
-        summary,
-        ..<_>::default()
-    };
+    let request = StreamTasksRequest { filters: Some(filters.clone()), summary, ..<_>::default() };
     let mut pages = TaskPages::open(client, request).await?;
     while let Some(page) = pages.next().await? {
         page.tasks.into_iter().for_each(&mut take);
@@ -86,13 +82,8 @@ pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
 /// # Errors
 /// Fails if the request fails.
 pub async fn nodes(client: &Client, ids: Vec<String>) -> Result<Vec<api::Node>> {
-    let filters = api::list_nodes_request::Filters {
-        id_prefixes: ids,
-        ..<_>::default()
-    };
-    let request = api::ListNodesRequest {
-        filters: Some(filters),
-    };
+    let filters = api::list_nodes_request::Filters { id_prefixes: ids, ..<_>::default() };
+    let request = api::ListNodesRequest { filters: Some(filters) };
     let listed = call("list the nodes", client.control().list_nodes(request)).await?;
     Ok(listed.nodes)
 }
@@ -106,10 +97,7 @@ pub async fn first_task<R: Ord>(
     service_id: &str,
     rank: impl Fn(&Task) -> Option<R>,
 ) -> Result<Option<Task>> {
-    let own = Filters {
-        service_ids: vec![service_id.to_owned()],
-        ..Filters::default()
-    };
+    let own = Filters { service_ids: vec![service_id.to_owned()], ..Filters::default() };
     let mut first: Option<(R, Task)> = None;
     let compare = |task: Task| {
         let is_first = |rank: &R| first.as_ref().is_none_or(|(lowest, _)| rank < lowest);
@@ -144,9 +132,7 @@ pub async fn each_service(
     mut take: impl FnMut(api::Service),
 ) -> Result<()> {
     const ATTEMPT: &str = "list the services";
-    let request = api::ListServicesRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListServicesRequest { filters: Some(filters) };
     let mut stream = match call(ATTEMPT, client.cluster().stream_services(request.clone())).await {
         Err(error) if error.is_unimplemented() => {
             let listed = call(ATTEMPT, client.control().list_services(request)).await?;
@@ -170,10 +156,7 @@ pub async fn networks(
     client: &Client,
     filters: api::list_networks_request::Filters,
 ) -> Result<Vec<api::Network>> {
-    let request = api::ListNetworksRequest {
-        filters: Some(filters),
-        appdata: None,
-    };
+    let request = api::ListNetworksRequest { filters: Some(filters), appdata: None };
     let listed = call("list the networks", client.control().list_networks(request)).await?;
     Ok(listed.networks)
 }
@@ -187,14 +170,10 @@ pub async fn configs(
     filters: api::list_configs_request::Filters,
 ) -> Result<Vec<api::Config>> {
     const ATTEMPT: &str = "list the configs";
-    let request = api::ListConfigsRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListConfigsRequest { filters: Some(filters) };
     let mut stream = match call(ATTEMPT, client.cluster().stream_configs(request.clone())).await {
         Err(error) if error.is_unimplemented() => {
-            return Ok(call(ATTEMPT, client.control().list_configs(request))
-                .await?
-                .configs);
+            return Ok(call(ATTEMPT, client.control().list_configs(request)).await?.configs);
         }
         stream => stream?,
     };

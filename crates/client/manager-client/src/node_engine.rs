@@ -56,10 +56,12 @@ pub async fn send(
     mut request: EngineRequest,
     body: Option<serde_json::Value>,
 ) -> Result<Response<EngineResponse>, Status> {
-    request.headers.extend(body.as_ref().map(|_| Header {
-        name: "Content-Type".to_owned(),
-        value: "application/json".to_owned(),
-    }));
+    request.headers.extend(
+        body.as_ref().map(|_| Header {
+            name: "Content-Type".to_owned(),
+            value: "application/json".to_owned(),
+        }),
+    );
     let data = body.map(|body| Input::Data(body.to_string().into_bytes().into()));
     let inputs = [Some(Input::Request(request)), data, Some(Input::End(true))];
     let inputs = inputs.into_iter().filter(Option::is_some);

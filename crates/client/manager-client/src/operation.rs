@@ -21,9 +21,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn list(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
     let (mut backups, id) = (client.backups(), id.to_owned());
     let collect = async {
-        let opened = backups
-            .list_operations(ListOperationsRequest { id })
-            .await?;
+        let opened = backups.list_operations(ListOperationsRequest { id }).await?;
         let (mut stream, mut all) = (opened.into_inner(), Vec::new());
         while let Some(operation) = stream.message().await? {
             all.push(operation);

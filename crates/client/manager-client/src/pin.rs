@@ -23,10 +23,7 @@ pub struct Pinned {
 impl Pinned {
     /// Returns the reference unchanged, without a digest.
     pub fn as_named(image: &str) -> Self {
-        Self {
-            image: image.to_owned(),
-            platforms: Some(Vec::new()),
-        }
+        Self { image: image.to_owned(), platforms: Some(Vec::new()) }
     }
 
     /// Returns whether the image is in the cluster's own image store.
@@ -43,10 +40,7 @@ impl Pinned {
         container_mut(task)?.image.clone_from(&self.image);
         match &self.platforms {
             Some(known) if !known.is_empty() || task.placement.is_some() => {
-                task.placement
-                    .get_or_insert_default()
-                    .platforms
-                    .clone_from(known);
+                task.placement.get_or_insert_default().platforms.clone_from(known);
             }
             _ => {}
         }
@@ -74,16 +68,11 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
         return Ok(as_named);
     }
     // Fall back to the current digest, because nodes that pulled by digest do not have the tag.
-    let kept = is_pinned(before, image).then(|| Pinned {
-        image: before.to_owned(),
-        platforms: None,
-    });
+    let kept =
+        is_pinned(before, image).then(|| Pinned { image: before.to_owned(), platforms: None });
     match look_up(client, image, args).await {
         Ok(found) if found.image.is_empty() => Ok(kept.unwrap_or(as_named)),
-        Ok(found) => Ok(Pinned {
-            image: found.image,
-            platforms: Some(found.platforms),
-        }),
+        Ok(found) => Ok(Pinned { image: found.image, platforms: Some(found.platforms) }),
         Err(why) if why.is(Refusal::NoManager) => Err(why),
         Err(why) => {
             if kept.is_none() && image != before {
@@ -113,27 +102,16 @@ pub struct Stored {
 /// Fails if the request fails.
 pub async fn stored(client: &Client, image: &str) -> Result<Option<Stored>> {
     let (name, attempt) = (image.to_owned(), format!("look up image {image}"));
-    let found = match call(
-        &attempt,
-        client.image_store().find(FindImageRequest { name }),
-    )
-    .await
-    {
+    let found = match call(&attempt, client.image_store().find(FindImageRequest { name })).await {
         Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => return Ok(None),
         found => found?,
     };
     // Do not restrict the architecture for 32-bit ARM. Nodes report it with the variant included,
     // so it would never match the image's plain `arm`.
     let architecture = Some(found.architecture).filter(|name| name != "arm");
-    let platform = Platform {
-        architecture: architecture.unwrap_or_default(),
-        os: found.os,
-    };
+    let platform = Platform { architecture: architecture.unwrap_or_default(), os: found.os };
     Ok((!found.reference.is_empty()).then(|| Stored {
-        pinned: Pinned {
-            image: found.reference,
-            platforms: Some(vec![platform]),
-        },
+        pinned: Pinned { image: found.reference, platforms: Some(vec![platform]) },
         is_name_exposed: found.is_name_exposed,
     }))
 }
@@ -149,10 +127,7 @@ pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> b
 /// # Errors
 /// Fails if the lookup fails.
 pub async fn in_registry(client: &Client, image: &str, with_login: bool) -> Result<String> {
-    let args = SpecArgs {
-        with_registry_auth: with_login,
-        ..SpecArgs::default()
-    };
+    let args = SpecArgs { with_registry_auth: with_login, ..SpecArgs::default() };
     Ok(look_up(client, image, &args).await?.image)
 }
 
@@ -163,10 +138,8 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
         true => registry::auth(image)?,
         false => None,
     };
-    let request = ResolveImageRequest {
-        image: image.to_owned(),
-        registry_auth: login.unwrap_or_default(),
-    };
+    let request =
+        ResolveImageRequest { image: image.to_owned(), registry_auth: login.unwrap_or_default() };
     let attempt = format!("look up image {image}");
     match call(&attempt, client.images().resolve(request)).await {
         Err(error) if error.is_unimplemented() => Ok(ResolveImageResponse::default()),

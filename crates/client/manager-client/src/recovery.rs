@@ -83,9 +83,7 @@ async fn newest(
 /// # Errors
 /// Fails if the leader rejects the call.
 pub async fn abandon(client: &Client, node_id: &str) -> Result<()> {
-    let request = AbandonNodeRequest {
-        node_id: node_id.to_owned(),
-    };
+    let request = AbandonNodeRequest { node_id: node_id.to_owned() };
     match call("mark the node as down", client.node_loss().abandon(request)).await {
         Err(error) if error.is_not_found() => Ok(()),
         answer => answer.map(drop),

@@ -52,9 +52,7 @@ fn config_path() -> PathBuf {
 
 fn unreadable(path: &std::path::Path, why: &str) -> CliError {
     let path = path.display();
-    CliError::Failed(format!(
-        "cannot read registry credentials from {path}: {why}"
-    ))
+    CliError::Failed(format!("cannot read registry credentials from {path}: {why}"))
 }
 
 /// Runs a Docker credential helper, which reads the registry's name from standard input.
@@ -68,13 +66,9 @@ fn from_helper(helper: &str, registry: &str) -> Result<Option<String>> {
         .spawn()
         .map_err(|e| failed(e.to_string()))?;
     if let Some(mut input) = child.stdin.take() {
-        input
-            .write_all(registry.as_bytes())
-            .map_err(|e| failed(e.to_string()))?;
+        input.write_all(registry.as_bytes()).map_err(|e| failed(e.to_string()))?;
     }
-    let output = child
-        .wait_with_output()
-        .map_err(|e| failed(e.to_string()))?;
+    let output = child.wait_with_output().map_err(|e| failed(e.to_string()))?;
     helper_answer(&output, registry).map_err(failed)
 }
 

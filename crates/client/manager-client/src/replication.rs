@@ -28,9 +28,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if no leader answers.
 pub async fn list(client: &Client, volume: &str) -> Result<Vec<MirrorStatus>> {
-    let request = ListMirrorsRequest {
-        volume: volume.to_owned(),
-    };
+    let request = ListMirrorsRequest { volume: volume.to_owned() };
     match call("list replicated volumes", client.mirrors().list(request)).await {
         Err(error) if error.is_unimplemented() => Ok(Vec::new()),
         answer => Ok(answer?.mirrors),
@@ -217,10 +215,7 @@ mod tests {
     #[test]
     fn a_drain_is_not_over_while_its_node_serves_the_only_current_copy() {
         let waits = |state: &str| {
-            must_switch_over(&MirrorStatus {
-                state: state.to_owned(),
-                ..MirrorStatus::default()
-            })
+            must_switch_over(&MirrorStatus { state: state.to_owned(), ..MirrorStatus::default() })
         };
         assert!(waits("switching") && waits("degraded") && waits("syncing"));
         // The drain has warned that the standby cannot take over, or the node is down.
@@ -229,10 +224,8 @@ mod tests {
 
     #[test]
     fn a_slow_switchover_does_not_hide_the_failure_of_another() {
-        let group = |state: &str| MirrorStatus {
-            state: state.to_owned(),
-            ..MirrorStatus::default()
-        };
+        let group =
+            |state: &str| MirrorStatus { state: state.to_owned(), ..MirrorStatus::default() };
         assert!(matches!(result_of_drain(&[]), Some(Ok(()))));
         assert!(result_of_drain(&[group("switching")]).is_none());
         let result = result_of_drain(&[group("switching"), group("degraded")]);
@@ -245,22 +238,10 @@ mod tests {
         let cases = [
             ("syncing", Some(40), false, Active, "syncing 40%"),
             ("syncing", Some(40), true, Active, "syncing 40%"),
-            (
-                REPLICATED,
-                Some(5),
-                true,
-                Active,
-                "replicated, verifying 5%",
-            ),
+            (REPLICATED, Some(5), true, Active, "replicated, verifying 5%"),
             (REPLICATED, None, false, Importing, "converting"),
             ("creating", None, false, Joining, "creating"),
-            (
-                "degraded",
-                None,
-                false,
-                Exporting,
-                "converting to local, degraded",
-            ),
+            ("degraded", None, false, Exporting, "converting to local, degraded"),
         ];
         for (state, percent, verifying, stage, expected) in cases {
             let group = MirrorStatus {

@@ -32,9 +32,7 @@ macro_rules! named {
 
 macro_rules! annotated {
     ($type:ty, $kind:literal) => {
-        named!($type, $kind, |o| Some(
-            &o.spec.as_ref()?.annotations.as_ref()?.name
-        ));
+        named!($type, $kind, |o| Some(&o.spec.as_ref()?.annotations.as_ref()?.name));
     };
 }
 
@@ -42,9 +40,7 @@ annotated!(api::Service, "service");
 annotated!(api::Secret, "secret");
 annotated!(api::Config, "config");
 annotated!(api::Network, "network");
-named!(api::Node, "node", |o| Some(
-    &o.description.as_ref()?.hostname
-));
+named!(api::Node, "node", |o| Some(&o.description.as_ref()?.hostname));
 named!(api::Task, "task", |o| Some(&o.annotations.as_ref()?.name));
 
 /// Returns the best match for `wanted`: by ID, then by name, then by ID prefix.
@@ -54,10 +50,7 @@ named!(api::Task, "task", |o| Some(&o.annotations.as_ref()?.name));
 pub fn choose<T: Named>(wanted: &str, found: Vec<T>) -> Result<T> {
     let chosen = docker_json::names::choose(T::KIND, wanted, found, |o| (o.id(), o.name()));
     let chosen = chosen.map_err(|several| CliError::Failed(several.to_string()))?;
-    chosen.ok_or_else(|| CliError::NoSuch {
-        kind: T::KIND,
-        wanted: wanted.to_owned(),
-    })
+    chosen.ok_or_else(|| CliError::NoSuch { kind: T::KIND, wanted: wanted.to_owned() })
 }
 
 macro_rules! lookup {
@@ -131,11 +124,7 @@ pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
         return other_node(client, wanted).await;
     }
     let request = wire::swarm::v1::StatusRequest {};
-    let status = call(
-        "find out which node this is",
-        client.cluster().status(request),
-    )
-    .await?;
+    let status = call("find out which node this is", client.cluster().status(request)).await?;
     other_node(client, &status.node_id).await
 }
 
@@ -149,10 +138,8 @@ pub async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
         Some((name, slot)) if !slot.contains('.') => newest_of_slot(client, name, slot).await,
         _ => {
             let id = wanted.rsplit('.').next().unwrap_or(wanted);
-            let filters = TaskFilters {
-                id_prefixes: vec![id.to_owned()],
-                ..TaskFilters::default()
-            };
+            let filters =
+                TaskFilters { id_prefixes: vec![id.to_owned()], ..TaskFilters::default() };
             choose(id, tasks(client, wanted, filters).await?)
         }
     }
@@ -176,10 +163,9 @@ pub async fn service_or_task(client: &Client, wanted: &str) -> Result<ServiceOrT
         found => return Ok(ServiceOrTask::Service(Box::new(found?))),
     }
     match task(client, wanted).await {
-        Err(CliError::NoSuch { .. }) => Err(CliError::NoSuch {
-            kind: "service or task",
-            wanted: wanted.to_owned(),
-        }),
+        Err(CliError::NoSuch { .. }) => {
+            Err(CliError::NoSuch { kind: "service or task", wanted: wanted.to_owned() })
+        }
         found => Ok(ServiceOrTask::Task(Box::new(found?))),
     }
 }
@@ -204,9 +190,7 @@ async fn newest_of_slot(client: &Client, name: &str, slot: &str) -> Result<api::
 
 async fn tasks(client: &Client, wanted: &str, filters: TaskFilters) -> Result<Vec<api::Task>> {
     let attempt = format!("look up task {wanted}");
-    let request = api::ListTasksRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListTasksRequest { filters: Some(filters) };
     let listed = call(&attempt, client.control().list_tasks(request)).await?;
     Ok(listed.tasks)
 }
@@ -218,10 +202,7 @@ async fn tasks(client: &Client, wanted: &str, filters: TaskFilters) -> Result<Ve
 pub async fn current_cluster(client: &Client) -> Result<api::Cluster> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the settings", client.control().list_clusters(request)).await?;
-    let missing = || CliError::NoSuch {
-        kind: "cluster",
-        wanted: "default".into(),
-    };
+    let missing = || CliError::NoSuch { kind: "cluster", wanted: "default".into() };
     listed.clusters.into_iter().next().ok_or_else(missing)
 }
 
@@ -233,10 +214,7 @@ mod tests {
         let service = |(id, name): &(&str, &str)| api::Service {
             id: (*id).into(),
             spec: Some(api::ServiceSpec {
-                annotations: Some(api::Annotations {
-                    name: (*name).into(),
-                    ..<_>::default()
-                }),
+                annotations: Some(api::Annotations { name: (*name).into(), ..<_>::default() }),
                 ..<_>::default()
             }),
             ..<_>::default()

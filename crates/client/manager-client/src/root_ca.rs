@@ -71,10 +71,7 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
 async fn poll(client: &Client) -> Result<(String, Option<String>)> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the root", client.control().list_clusters(request)).await?;
-    let roots = listed
-        .clusters
-        .into_iter()
-        .find_map(|cluster| cluster.root_ca);
+    let roots = listed.clusters.into_iter().find_map(|cluster| cluster.root_ca);
     let roots = RootCa::from(roots.unwrap_or_default());
     let root = String::from_utf8_lossy(&roots.ca_cert).trim().to_owned();
     let Some(goal) = Goal::of(&roots) else {
@@ -86,9 +83,7 @@ async fn poll(client: &Client) -> Result<(String, Option<String>)> {
 }
 
 fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
-    let lacks = nodes
-        .iter()
-        .filter_map(|node| Some((node, goal.blocker(node)?)));
+    let lacks = nodes.iter().filter_map(|node| Some((node, goal.blocker(node)?)));
     let mut behind: Vec<_> = lacks.collect();
     // List down nodes first, because they block the rotation until an operator acts.
     behind.sort_by_key(|(node, _)| (node.status.state != NodeState::Down, node.hostname()));
@@ -96,11 +91,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
         Phase::Reissue => "have a certificate of the new root",
         Phase::Settle => "use only the cluster's root",
     };
-    let mut text = format!(
-        "{} of {} nodes {what}",
-        nodes.len() - behind.len(),
-        nodes.len()
-    );
+    let mut text = format!("{} of {} nodes {what}", nodes.len() - behind.len(), nodes.len());
     for (node, lack) in behind.iter().take(NAMED_MAX) {
         let lack = match lack {
             RotationBlocker::Report => "has not reported its certificate",
@@ -112,11 +103,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
             NodeState::Disconnected => ", and its swarmd is stopped: start it",
             _ => "",
         };
-        text += &format!(
-            "\n  {} ({}) {lack}{advice}",
-            node.hostname().escape_debug(),
-            node.id
-        );
+        text += &format!("\n  {} ({}) {lack}{advice}", node.hostname().escape_debug(), node.id);
     }
     if behind.len() > NAMED_MAX {
         text += &format!("\n  and {} more", behind.len() - NAMED_MAX);
@@ -131,9 +118,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
 pub async fn show(client: &Client) -> Result<()> {
     let (root, progress) = poll(client).await?;
     if let Some(progress) = progress {
-        format!("A rotation is under way: {progress}")
-            .lines()
-            .for_each(out::note);
+        format!("A rotation is under way: {progress}").lines().for_each(out::note);
     }
     out::print(&root)
 }
@@ -163,9 +148,7 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
         }
         if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
             let last = last.replace("\n ", ";");
-            return Err(CliError::NotConverged(format!(
-                "the rotation continues: {last}"
-            )));
+            return Err(CliError::NotConverged(format!("the rotation continues: {last}")));
         }
         // Poll a large cluster less often.
         sleep(PERIOD.max(polled_at.elapsed() * 4).min(PERIOD * 25)).await;

@@ -108,24 +108,13 @@ macro_rules! entry {
 
 entry!(
     api::Secret,
-    |spec: &api::SecretSpec| spec
-        .driver
-        .as_ref()
-        .map(|d| d.name.clone())
-        .unwrap_or_default(),
+    |spec: &api::SecretSpec| spec.driver.as_ref().map(|d| d.name.clone()).unwrap_or_default(),
     show::secret_config::secret_spec
 );
-entry!(
-    api::Config,
-    |_: &api::ConfigSpec| String::new(),
-    show::secret_config::config_spec
-);
+entry!(api::Config, |_: &api::ConfigSpec| String::new(), show::secret_config::config_spec);
 
 fn driver(name: String) -> api::Driver {
-    api::Driver {
-        name,
-        ..api::Driver::default()
-    }
+    api::Driver { name, ..api::Driver::default() }
 }
 
 impl Entry {
@@ -138,9 +127,7 @@ impl Entry {
         {
             *data = String::from_utf8_lossy(&bytes).into_owned();
         }
-        show::begin(&self.id, self.meta.as_ref())
-            .with("Spec", spec)
-            .done()
+        show::begin(&self.id, self.meta.as_ref()).with("Spec", spec).done()
     }
 }
 
@@ -172,9 +159,7 @@ impl Kind {
                     labels,
                     ..Default::default()
                 };
-                let request = api::ListSecretsRequest {
-                    filters: Some(filters),
-                };
+                let request = api::ListSecretsRequest { filters: Some(filters) };
                 let mut control = client.control();
                 let listed = call("list the secrets", control.list_secrets(request)).await?;
                 Ok(listed.secrets.into_iter().map(Entry::from).collect())
@@ -200,16 +185,12 @@ impl Kind {
         let attempt = format!("create {} {}", self.name(), new.name);
         match self {
             Self::Secret => {
-                let request = api::CreateSecretRequest {
-                    spec: Some(new.secret()),
-                };
+                let request = api::CreateSecretRequest { spec: Some(new.secret()) };
                 let created = call(&attempt, client.control().create_secret(request)).await?;
                 Ok(created.secret.unwrap_or_default().id)
             }
             Self::Config => {
-                let request = api::CreateConfigRequest {
-                    spec: Some(new.config()),
-                };
+                let request = api::CreateConfigRequest { spec: Some(new.config()) };
                 let created = call(&attempt, client.control().create_config(request)).await?;
                 Ok(created.config.unwrap_or_default().id)
             }
@@ -223,10 +204,7 @@ impl Kind {
     /// # Errors
     /// Fails if the request fails.
     pub async fn has_value(self, client: &Client, found: &Entry, new: &NewEntry) -> Result<bool> {
-        match self
-            .update(client, &found.id, Some(api::Version { index: 0 }), new)
-            .await
-        {
+        match self.update(client, &found.id, Some(api::Version { index: 0 }), new).await {
             Err(error) if error.is(Refusal::Immutable) => Ok(false),
             Err(error) if !error.is(Refusal::Outdated) => Err(error),
             _ => Ok(true),
@@ -284,15 +262,11 @@ impl Kind {
         match self {
             Self::Secret => {
                 let request = api::RemoveSecretRequest { secret_id: id };
-                call(&attempt, client.control().remove_secret(request))
-                    .await
-                    .map(drop)
+                call(&attempt, client.control().remove_secret(request)).await.map(drop)
             }
             Self::Config => {
                 let request = api::RemoveConfigRequest { config_id: id };
-                call(&attempt, client.control().remove_config(request))
-                    .await
-                    .map(drop)
+                call(&attempt, client.control().remove_config(request)).await.map(drop)
             }
         }
     }
@@ -312,14 +286,8 @@ mod tests {
 
     #[test]
     fn pretty_output_decodes_a_config() {
-        let spec = api::ConfigSpec {
-            data: b"a=1\n".to_vec().into(),
-            ..<_>::default()
-        };
-        let entry = Entry::from(api::Config {
-            spec: Some(spec),
-            ..<_>::default()
-        });
+        let spec = api::ConfigSpec { data: b"a=1\n".to_vec().into(), ..<_>::default() };
+        let entry = Entry::from(api::Config { spec: Some(spec), ..<_>::default() });
         assert_eq!(entry.shown(true)["Spec"]["Data"], "a=1\n");
         assert_eq!(entry.shown(false)["Spec"]["Data"], "YT0xCg==");
     }

@@ -53,20 +53,14 @@ pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> R
     }
     if !ids.is_empty() {
         let tasks = removal::Tasks::OfServices(ids);
-        errors.extend(
-            removal::wait_until_stopped(client, &tasks, "stopping", wait)
-                .await
-                .err(),
-        );
+        errors.extend(removal::wait_until_stopped(client, &tasks, "stopping", wait).await.err());
     }
     combine_errors(errors)
 }
 
 async fn remove(client: &Client, name: &str) -> Result<String> {
     let service = resolve::service(client, name).await?;
-    let request = api::RemoveServiceRequest {
-        service_id: service.id.clone(),
-    };
+    let request = api::RemoveServiceRequest { service_id: service.id.clone() };
     let attempt = format!("remove service {name}");
     call(&attempt, client.control().remove_service(request)).await?;
     Ok(service.id)

@@ -33,19 +33,13 @@ impl FromStr for Remote {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET] or https://HOST[:PORT]";
         if crate::https::address(text).is_some() {
-            return Ok(Self {
-                url: text.to_owned(),
-                socket: None,
-                sudo: false,
-            });
+            return Ok(Self { url: text.to_owned(), socket: None, sudo: false });
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         // Allow only safe characters, because the remote shell interprets the socket path.
-        let is_plain = |text: &str, more: &str| {
-            text.chars()
-                .all(|c| c.is_alphanumeric() || more.contains(c))
-        };
+        let is_plain =
+            |text: &str, more: &str| text.chars().all(|c| c.is_alphanumeric() || more.contains(c));
         if host.is_empty() || !is_plain(host, "-_.@:[]%") || !is_plain(socket, "-_./") {
             return Err(EXPECTED);
         }

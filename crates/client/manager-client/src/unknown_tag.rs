@@ -51,10 +51,7 @@ mod tests {
 
     fn node(labels: &[(&str, &str)]) -> Node {
         let labels = labels.iter().map(|(k, v)| ((*k).into(), (*v).into()));
-        let engine = EngineDescription {
-            labels: labels.collect(),
-            ..EngineDescription::default()
-        };
+        let engine = EngineDescription { labels: labels.collect(), ..EngineDescription::default() };
         Node {
             description: Some(NodeDescription {
                 engine: Some(engine),
@@ -68,11 +65,7 @@ mod tests {
     fn only_a_node_that_reports_its_images_is_known_to_lack_one() {
         let held = "nginx:latest host:5000/app:1 redis@sha256:00";
         let own = node(&[(OWN_AGENT_LABEL, "0.3.0"), (IMAGES_LABEL, held)]);
-        for image in [
-            "docker.io/library/nginx",
-            "host:5000/app:1",
-            "redis:7@sha256:00",
-        ] {
+        for image in ["docker.io/library/nginx", "host:5000/app:1", "redis:7@sha256:00"] {
             assert!(!lacks(&own, image), "{image}");
         }
         assert!(lacks(&own, "host:5000/app:2") && lacks(&own, "nginx:1.99"));

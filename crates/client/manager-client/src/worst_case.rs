@@ -22,11 +22,7 @@ pub struct WorstCase {
 /// Asks for the worst case of a stack, or of the cluster for an empty name. Returns `None` if the
 /// request fails, as it does on a worker, without a quorum, or with an older leader.
 pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
-    let request = WhatIfRequest {
-        stack: stack.to_owned(),
-        worst_only: true,
-        ..<_>::default()
-    };
+    let request = WhatIfRequest { stack: stack.to_owned(), worst_only: true, ..<_>::default() };
     let mut service = client.node_loss();
     let answer = tokio::time::timeout(TIMEOUT, Box::pin(service.what_if(request))).await;
     let mut answer = answer.ok()?.ok()?.into_inner();

@@ -37,11 +37,7 @@ pub(crate) fn choose(facts: &Facts) -> Option<Choice> {
     let is_public = |interface: &str| all().any(|(name, ip)| name == interface && !is_private(*ip));
     let rank = |entry: &&(String, Ipv4Addr)| (is_public(&entry.0), Some(*entry) != default);
     let chosen = all().min_by_key(rank)?;
-    Some(Choice {
-        interface: chosen.0.clone(),
-        ip: chosen.1,
-        is_default: Some(chosen) == default,
-    })
+    Some(Choice { interface: chosen.0.clone(), ip: chosen.1, is_default: Some(chosen) == default })
 }
 
 #[cfg(test)]
@@ -66,11 +62,7 @@ mod tests {
             ("eth0 203.0.113.1, eth1 10.1.0.1", "10.1.0.1", false),
             ("eth0 203.0.113.1, docker0 172.17.0.1", "203.0.113.1", true),
             ("eth0 203.0.113.1, eth0 10.9.0.1", "203.0.113.1", true),
-            (
-                "eth0 203.0.113.1, eth0 10.9.0.1, eth1 10.1.0.1",
-                "10.1.0.1",
-                false,
-            ),
+            ("eth0 203.0.113.1, eth0 10.9.0.1, eth1 10.1.0.1", "10.1.0.1", false),
         ] {
             assert_eq!(chosen(addresses), Some((ip.into(), is_default)));
         }

@@ -42,11 +42,7 @@ impl Machine {
     /// Logs in and reads the facts.
     pub(crate) async fn inspect(login: &Login) -> Result<Self> {
         let session = Session::open(login).await?;
-        Ok(Self {
-            login: login.clone(),
-            facts: Facts::read(&session).await?,
-            session,
-        })
+        Ok(Self { login: login.clone(), facts: Facts::read(&session).await?, session })
     }
 
     /// Returns the steps that the machine needs to reach `goal`.
@@ -87,8 +83,7 @@ impl Machine {
             Step::StartDocker => run(&["docker"]).await,
             Step::CopyPrograms { swarmd, swarmctl } => {
                 self.copy(&attempt, "/usr/bin/.swarmd.new", swarmd).await?;
-                self.copy(&attempt, "/usr/bin/.swarmctl.new", swarmctl)
-                    .await?;
+                self.copy(&attempt, "/usr/bin/.swarmctl.new", swarmctl).await?;
                 run(&["programs", downgrade]).await
             }
             Step::InstallPackage(package) => {
@@ -105,14 +100,7 @@ impl Machine {
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::Init | Step::Join => {
                 let (own, manager) = (values.advertise_addr, values.manager_addr);
-                run(&[
-                    "enter",
-                    own,
-                    manager,
-                    values.token,
-                    flag(values.encrypts_traffic),
-                ])
-                .await
+                run(&["enter", own, manager, values.token, flag(values.encrypts_traffic)]).await
             }
             Step::Start | Step::Restart => {
                 run(&["start", flag(*step == Step::Restart), values.unlock_key]).await

@@ -60,11 +60,7 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<Node> {
     };
     let machines = Config::load()?.machines;
     let mut nodes = list::nodes(client, Vec::new()).await?;
-    nodes.retain(|node| {
-        machines
-            .get(&node.id)
-            .is_some_and(|m| m.login.host() == name)
-    });
+    nodes.retain(|node| machines.get(&node.id).is_some_and(|m| m.login.host() == name));
     // Several machines may share a host and differ in their ports.
     nodes.pop().filter(|_| nodes.is_empty()).ok_or(unknown)
 }

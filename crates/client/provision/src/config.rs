@@ -64,10 +64,7 @@ pub(crate) struct Access {
 impl Access {
     /// The context for the manager on this node.
     pub(crate) fn context(&self) -> Context {
-        Context {
-            host: self.login.url(),
-            sudo: self.sudo,
-        }
+        Context { host: self.login.url(), sudo: self.sudo }
     }
 }
 
@@ -173,9 +170,7 @@ mod tests {
         let add = |name: usize| {
             Config::update_in(dir.path(), |config| {
                 let (host, sudo) = ("ssh://m1".into(), false);
-                config
-                    .contexts
-                    .insert(name.to_string(), Context { host, sudo });
+                config.contexts.insert(name.to_string(), Context { host, sudo });
                 Ok(())
             })
         };
@@ -199,10 +194,7 @@ mod tests {
             config.record(host, access);
         }
         let [own, url] = ["m1", "m3"].map(|id| config.machines[id].login.url());
-        let failover = Failover {
-            url: url.clone(),
-            at: 1000,
-        };
+        let failover = Failover { url: url.clone(), at: 1000 };
         config.failovers.insert(own.clone(), failover);
         let at = |now| Some(config.recent_fallback(&own, now)?.login.url());
         let expected = [None, Some(url.clone()), Some(url), None];

@@ -53,9 +53,7 @@ impl Selection {
             && let Some(reached) = Box::pin(connect_fallback(other)).await
         {
             let url = other.login.url();
-            out::note(&format!(
-                "warning: {host} was unreachable a moment ago; using {url}"
-            ));
+            out::note(&format!("warning: {host} was unreachable a moment ago; using {url}"));
             return Ok(reached);
         }
         let error = match endpoint.connect().await {

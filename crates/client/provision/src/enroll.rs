@@ -149,10 +149,7 @@ async fn choose_address(machine: &mut Machine, is_encrypted: bool) -> Result<Str
         let cause = format!("{}: the machine has no IPv4 address", machine.login);
         return Err(failed(cause, "name its address with --advertise-addr"));
     };
-    machine.report(format_args!(
-        "advertise {} ({})",
-        choice.ip, choice.interface
-    ));
+    machine.report(format_args!("advertise {} ({})", choice.ip, choice.interface));
     if !is_encrypted {
         ports::warn_if_public(machine, choice.ip, VXLAN_PORT);
     }
@@ -163,20 +160,13 @@ async fn choose_address(machine: &mut Machine, is_encrypted: bool) -> Result<Str
 }
 
 fn access(machine: &Machine) -> Access {
-    Access {
-        login: machine.login.clone(),
-        sudo: machine.facts.uses_sudo,
-        manager_of: None,
-    }
+    Access { login: machine.login.clone(), sudo: machine.facts.uses_sudo, manager_of: None }
 }
 
 /// Records the login of a node that has joined, and labels it.
 async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> Result<Node> {
     let record = |manager_of| {
-        let access = Access {
-            manager_of,
-            ..access(machine)
-        };
+        let access = Access { manager_of, ..access(machine) };
         Config::update(|config| {
             config.record(id, access);
             Ok(())
@@ -241,11 +231,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let values = Values {
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
         manager_addr: &seed.addr,
-        token: if args.manager {
-            &tokens.manager
-        } else {
-            &tokens.worker
-        },
+        token: if args.manager { &tokens.manager } else { &tokens.worker },
         ..Values::default()
     };
     for (machine, steps) in machines.iter().zip(&plans) {
@@ -259,9 +245,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
         let node = finish(&client, machine, &id, &args.common).await?;
         if args.manager && node.role() != NodeRole::Manager {
             let name = node.name();
-            out::note(&format!(
-                "warning: node {name} was already a worker and was not promoted"
-            ));
+            out::note(&format!("warning: node {name} was already a worker and was not promoted"));
         }
     }
     if args.manager {
@@ -302,18 +286,12 @@ async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> 
     let mut machine = None;
     if let Some(session) = session {
         let facts = Facts::read(&session).await.ok();
-        machine = facts
-            .filter(|facts| facts.has("nft"))
-            .map(|facts| (session, facts));
+        machine = facts.filter(|facts| facts.has("nft")).map(|facts| (session, facts));
     }
     Ok(Seed {
         addr: own.addr.clone(),
         others: others.map(|member| member.addr.clone()).collect(),
-        vxlan_port: if vxlan_port == 0 {
-            VXLAN_PORT
-        } else {
-            vxlan_port
-        },
+        vxlan_port: if vxlan_port == 0 { VXLAN_PORT } else { vxlan_port },
         wireguard_port: None,
         is_encrypted: false,
         has_ingress: false,

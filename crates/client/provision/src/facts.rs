@@ -80,10 +80,7 @@ impl Facts {
             daemon: reply.get("daemon"),
             is_outdated: reply.has("outdated"),
             unsaved_flags: reply.all("unsaved").map(str::to_owned).collect(),
-            clock_offset: number("time")
-                .unwrap_or(now)
-                .wrapping_sub(now)
-                .cast_signed(),
+            clock_offset: number("time").unwrap_or(now).wrapping_sub(now).cast_signed(),
         }
     }
 

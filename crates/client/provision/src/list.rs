@@ -79,8 +79,5 @@ pub(crate) async fn ssh(selection: &Selection, args: &SshArgs) -> Result<()> {
     let mut ssh = std::process::Command::new("ssh");
     ssh.args(args.tty.then_some("-t")).args(login.arguments());
     let error = ssh.args(&args.command).exec();
-    Err(failed(
-        format!("cannot run ssh: {error}"),
-        "install an OpenSSH client",
-    ))
+    Err(failed(format!("cannot run ssh: {error}"), "install an OpenSSH client"))
 }

@@ -83,11 +83,7 @@ impl FromStr for Login {
             None => (None, text),
         };
         let (host, port) = split_address(address).ok_or(EXPECTED)?;
-        Ok(Self {
-            user: user.map(str::to_owned),
-            host: host.to_owned(),
-            port,
-        })
+        Ok(Self { user: user.map(str::to_owned), host: host.to_owned(), port })
     }
 }
 

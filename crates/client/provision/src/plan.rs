@@ -29,11 +29,7 @@ pub(crate) enum Goal<'a> {
     /// The first manager of a cluster.
     Init,
     /// A node of an existing cluster, described by its node IDs and its manager's clock offset.
-    Join {
-        cluster: &'a str,
-        nodes: &'a [String],
-        clock_offset: i64,
-    },
+    Join { cluster: &'a str, nodes: &'a [String], clock_offset: i64 },
     /// The same node, with a different version.
     Upgrade { node: &'a str },
 }
@@ -141,10 +137,7 @@ fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), PlanError> {
     let skew = facts.clock_offset.abs_diff(clock_offset);
     if skew > CLOCK_SKEW_MAX {
         let hint = "synchronize the clocks with NTP, for example with `timedatectl set-ntp true`";
-        return refuse(
-            format!("the machine's clock differs by {skew} seconds"),
-            hint,
-        );
+        return refuse(format!("the machine's clock differs by {skew} seconds"), hint);
     }
     check_space("/var/lib/swarmd", facts.free_state_bytes, FREE_BYTES_MIN)
 }
@@ -164,9 +157,8 @@ fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
     // either is missing.
     let is_optional = |package: &str| package == "rsync" || package.starts_with("wireguard");
     let is_needed = |package: &str| facts.has("apt-get") || !is_optional(package);
-    let missing = PACKAGES
-        .iter()
-        .filter(|(command, package)| !exists(*command) && is_needed(package));
+    let missing =
+        PACKAGES.iter().filter(|(command, package)| !exists(*command) && is_needed(package));
     let (commands, packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
     let mut steps = Vec::new();
     if !packages.is_empty() {
@@ -201,14 +193,8 @@ fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), P
 }
 
 fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, PlanError> {
-    let Source::Programs {
-        swarmd, swarmctl, ..
-    } = source
-    else {
-        return refuse(
-            "the daemon to install is not beside this program",
-            FROM_HINT,
-        );
+    let Source::Programs { swarmd, swarmctl, .. } = source else {
+        return refuse("the daemon to install is not beside this program", FROM_HINT);
     };
     check_architecture(facts, "swarmd", swarmd)?;
     check_architecture(facts, "swarmctl", swarmctl)?;
@@ -242,10 +228,7 @@ fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Pla
     if facts.has("restic") {
         return Ok(None);
     }
-    let Source::Programs {
-        restic: Some(own), ..
-    } = source
-    else {
+    let Source::Programs { restic: Some(own), .. } = source else {
         return Ok(Some(Step::InstallRestic(None)));
     };
     check_architecture(facts, "restic", own)?;

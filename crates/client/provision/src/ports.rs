@@ -37,11 +37,8 @@ impl Seed {
     /// Managers before 0.3.0 support neither.
     pub(crate) async fn read_features(&mut self, client: &Client) {
         let (mut networks, mut ingress) = (client.networks(), client.ingress());
-        if let Ok(status) = call(
-            ATTEMPT,
-            networks.get_encryption(pb::GetEncryptionRequest {}),
-        )
-        .await
+        if let Ok(status) =
+            call(ATTEMPT, networks.get_encryption(pb::GetEncryptionRequest {})).await
         {
             self.wireguard_port = status.is_in_use.then_some(status.port);
             self.is_encrypted = status.mode() == pb::TrafficEncryption::On;
@@ -80,16 +77,8 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         ));
         return Ok(());
     };
-    let new = ProbeEnd {
-        session: &machine.session,
-        facts: &machine.facts,
-        ip: own,
-    };
-    let old = ProbeEnd {
-        session,
-        facts,
-        ip: peer,
-    };
+    let new = ProbeEnd { session: &machine.session, facts: &machine.facts, ip: own };
+    let old = ProbeEnd { session, facts, ip: peer };
     // A machine that reaches a public address from a private address is behind NAT. WireGuard needs
     // no inbound port on such a machine.
     let is_behind_nat = is_private(own) && !is_private(peer);
@@ -103,13 +92,7 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
     if seed.has_ingress {
         let port = u32::from(types::defaults::LISTEN_PORT) + 1;
         let theirs = split_address(&seed.addr).and_then(|(_, port)| port);
-        probe(
-            new,
-            old,
-            "tcp",
-            theirs.map_or(port, |port| u32::from(port) + 1),
-        )
-        .await?;
+        probe(new, old, "tcp", theirs.map_or(port, |port| u32::from(port) + 1)).await?;
         if !is_behind_nat {
             probe(old, new, "tcp", port).await?;
         }
@@ -162,10 +145,7 @@ async fn probe(from: ProbeEnd<'_>, to: ProbeEnd<'_>, protocol: &str, port: u32) 
     if reply.has("arrived") {
         return Ok(());
     }
-    let cause = format!(
-        "port {port}/{protocol} is blocked from {} to {host}",
-        from.ip
-    );
+    let cause = format!("port {port}/{protocol} is blocked from {} to {host}", from.ip);
     let hint = open_port_hint(&host, Some(to.facts), from.ip, protocol, port);
     Err(failed(cause, hint))
 }

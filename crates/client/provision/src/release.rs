@@ -84,10 +84,7 @@ impl Release {
             Self::Url(url) | Self::Origin(url) => {
                 let (scheme, rest) = url.split_once("://").unwrap_or_default();
                 let login = rest.split('/').next().and_then(|host| host.rfind('@'));
-                format!(
-                    "{scheme}://{}/{file}",
-                    &rest[login.map_or(0, |at| at + 1)..]
-                )
+                format!("{scheme}://{}/{file}", &rest[login.map_or(0, |at| at + 1)..])
             }
         }
     }
@@ -97,12 +94,8 @@ impl Release {
             Self::Directory(dir) => std::fs::read(dir.join(file)).map_err(|why| why.to_string()),
             Self::Url(url) | Self::Origin(url) => download(&format!("{url}/{file}"), limit),
         };
-        content.map_err(|why| {
-            failed(
-                format!("cannot read {}: {why}", self.locate(file)),
-                FROM_HINT,
-            )
-        })
+        content
+            .map_err(|why| failed(format!("cannot read {}: {why}", self.locate(file)), FROM_HINT))
     }
 }
 
@@ -114,11 +107,7 @@ fn archives<'a>(sums: &'a str, architecture: &str) -> Vec<Listed<'a>> {
         let file = file.trim().trim_start_matches('*');
         let version = file.strip_prefix("swarmd-")?.strip_suffix(&suffix)?;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || ".~+-".contains(c);
-        version.chars().all(is_plain).then_some(Listed {
-            checksum,
-            file,
-            version,
-        })
+        version.chars().all(is_plain).then_some(Listed { checksum, file, version })
     };
     sums.lines().filter_map(listed).collect()
 }
@@ -127,35 +116,15 @@ fn archives<'a>(sums: &'a str, architecture: &str) -> Vec<Listed<'a>> {
 fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
     let scheme = url.split(':').next().unwrap_or_default();
     let mut curl = Command::new("curl");
-    curl.args([
-        "--fail",
-        "--silent",
-        "--show-error",
-        "--location",
-        "--globoff",
-    ]);
-    curl.args([
-        "--connect-timeout",
-        "20",
-        "--speed-limit",
-        "1",
-        "--speed-time",
-        "60",
-    ]);
+    curl.args(["--fail", "--silent", "--show-error", "--location", "--globoff"]);
+    curl.args(["--connect-timeout", "20", "--speed-limit", "1", "--speed-time", "60"]);
     // A redirect must not lead from HTTPS to plain HTTP.
     curl.args(["--proto-redir", &format!("=https,{scheme}"), "--url", url]);
-    curl.stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut child = curl
-        .spawn()
-        .map_err(|why| format!("cannot run curl: {why}"))?;
+    curl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = curl.spawn().map_err(|why| format!("cannot run curl: {why}"))?;
     let mut content = Vec::new();
     // Closing the pipe ends a download that is too large.
-    let read = child
-        .stdout
-        .take()
-        .map(|body| body.take(limit + 1).read_to_end(&mut content));
+    let read = child.stdout.take().map(|body| body.take(limit + 1).read_to_end(&mut content));
     let ended = child.wait_with_output().map_err(|why| why.to_string())?;
     read.transpose().map_err(|why| why.to_string())?;
     if content.len() as u64 > limit {
@@ -171,20 +140,12 @@ fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
 pub(crate) fn unpack(archive: &[u8], place: &str) -> Result<Source> {
     let cannot =
         |why: &dyn std::fmt::Display| failed(format!("cannot read {place}: {why}"), FROM_HINT);
-    let paths = [
-        "usr/bin/swarmd",
-        "usr/bin/swarmctl",
-        "usr/lib/swarmd/restic",
-    ];
+    let paths = ["usr/bin/swarmd", "usr/bin/swarmctl", "usr/lib/swarmd/restic"];
     let mut found = read_files(archive, &paths).map_err(|why| cannot(&why))?;
     let [swarmd, swarmctl, restic] = paths.map(|path| found.remove(path));
     let both = swarmd.zip(swarmctl);
     let (swarmd, swarmctl) = both.ok_or_else(|| cannot(&"it lacks swarmd or swarmctl"))?;
-    Ok(Source::Programs {
-        swarmd,
-        swarmctl,
-        restic,
-    })
+    Ok(Source::Programs { swarmd, swarmctl, restic })
 }
 
 /// Returns the files of a compressed archive that have these paths below its top directory.
@@ -222,9 +183,7 @@ mod tests {
             let mut header = tar::Header::new_gnu();
             header.set_size(name.len() as u64);
             let path = format!("{name}/usr/{path}");
-            archive
-                .append_data(&mut header, path, name.as_bytes())
-                .unwrap();
+            archive.append_data(&mut header, path, name.as_bytes()).unwrap();
         }
         let content = archive.into_inner().unwrap().finish().unwrap();
         let sums = std::fs::read_to_string(dir.join(SUMS)).unwrap_or_default();
@@ -257,10 +216,7 @@ mod tests {
         std::fs::write(file, "changed").unwrap();
         assert!(chosen(&release, "x86_64").contains("does not match its checksum"));
         publish(dir.path(), OWN, "x86_64");
-        assert_eq!(
-            chosen(&release, "x86_64"),
-            format!("swarmd-{OWN}-linux-x86_64")
-        );
+        assert_eq!(chosen(&release, "x86_64"), format!("swarmd-{OWN}-linux-x86_64"));
     }
 
     #[test]
@@ -270,10 +226,7 @@ mod tests {
         publish(dir.path(), "9.0.0", "x86_64");
         let refused = chosen(&Release::Origin(url.clone()), "x86_64");
         assert!(refused.contains("does not list version"), "{refused}");
-        assert_eq!(
-            chosen(&Release::Url(url), "x86_64"),
-            "swarmd-9.0.0-linux-x86_64"
-        );
+        assert_eq!(chosen(&Release::Url(url), "x86_64"), "swarmd-9.0.0-linux-x86_64");
     }
 
     #[test]

@@ -75,9 +75,7 @@ async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machi
         Ok(machine) => Ok(Some(machine)),
         Err(_) if force => {
             let name = node.name();
-            out::note(&format!(
-                "warning: the machine of node {name} is not cleaned up"
-            ));
+            out::note(&format!("warning: the machine of node {name} is not cleaned up"));
             Ok(None)
         }
         Err(error) => Err(failed(error, "if the machine is gone, add --force")),
@@ -150,10 +148,7 @@ async fn remove(
         report("leave the cluster");
         machine.session.run("leave the cluster", &["leave"]).await?;
     }
-    let request = RemoveNodeRequest {
-        node_id: id.to_owned(),
-        force: true,
-    };
+    let request = RemoveNodeRequest { node_id: id.to_owned(), force: true };
     let (attempt, mut control) = (format!("remove node {name}"), client.control());
     call(&attempt, control.remove_node(request)).await?;
     report("removed");
@@ -175,16 +170,14 @@ async fn drain(client: &Client, node: &Node, args: &RmArgs) -> Result<()> {
     let change = |spec: &mut NodeSpec| spec.set_availability(Availability::Drain);
     match cluster::change(client, &node.id, "drain", change).await {
         // The node has the only current copy of a volume. Leaving the cluster also stops its tasks.
-        Err(CliError::Call {
-            code: tonic::Code::FailedPrecondition,
-            ..
-        }) if args.abandon_volumes => return Ok(()),
+        Err(CliError::Call { code: tonic::Code::FailedPrecondition, .. })
+            if args.abandon_volumes =>
+        {
+            return Ok(());
+        }
         changed => changed?,
     }
-    let wait = WaitArgs {
-        timeout: Some(args.timeout),
-        ..WaitArgs::default()
-    };
+    let wait = WaitArgs { timeout: Some(args.timeout), ..WaitArgs::default() };
     let ids = vec![node.id.clone()];
     removal::wait_until_stopped(client, &Tasks::OnNodes(ids.clone()), node.name(), &wait).await?;
     if !args.abandon_volumes {

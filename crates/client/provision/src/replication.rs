@@ -61,10 +61,7 @@ mod tests {
             ("unavailable", false, "ps", "ps"),
         ];
         for (state, can_fail_over, removal, restart) in cases {
-            let copy = |node: &str| MirrorCopy {
-                node_id: node.into(),
-                ..<_>::default()
-            };
+            let copy = |node: &str| MirrorCopy { node_id: node.into(), ..<_>::default() };
             let group = MirrorStatus {
                 state: state.into(),
                 can_fail_over,

@@ -48,10 +48,7 @@ impl Reply {
 
     /// All values of a key.
     pub(crate) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
-        let found = self
-            .0
-            .iter()
-            .filter(move |(k, v)| k == key && !v.is_empty());
+        let found = self.0.iter().filter(move |(k, v)| k == key && !v.is_empty());
         found.map(|(_, value)| value.as_str())
     }
 
@@ -81,23 +78,16 @@ impl Session {
     /// Logs in. `ssh` asks about host keys and passwords on the terminal, as it always does.
     pub(crate) async fn open(login: &Login) -> Result<Self> {
         // Use /tmp, because TMPDIR may be too long for the path of a Unix socket.
-        let dir = tempfile::Builder::new()
-            .prefix("swarmctl")
-            .tempdir_in("/tmp");
+        let dir = tempfile::Builder::new().prefix("swarmctl").tempdir_in("/tmp");
         let dir = dir.map_err(|e| CliError::Failed(format!("cannot write to /tmp: {e}")))?;
         let mut ssh = Command::from(ssh(login, &dir, &["-M", "-oControlPersist=600"]));
-        let session = Self {
-            remote: Some((login.clone(), dir)),
-        };
+        let session = Self { remote: Some((login.clone(), dir)) };
         // Use a file, because the shared connection would keep a pipe open.
         let mut printed = tempfile::tempfile()?;
         ssh.arg("true").stdin(Stdio::null());
         let status = ssh.stdout(printed.try_clone()?).status().await;
         let status = status.map_err(|error| {
-            failed(
-                format!("cannot run ssh: {error}"),
-                "install an OpenSSH client",
-            )
+            failed(format!("cannot run ssh: {error}"), "install an OpenSSH client")
         })?;
         if status.success() {
             return Ok(session);
@@ -169,10 +159,7 @@ impl Session {
         let results = self.read_results(child.stdout.take());
         // Ignore write errors. A step that stops reading has failed, and its output has the cause.
         let (_written, stdout, output) = tokio::join!(write, results, child.wait_with_output());
-        Ok(Output {
-            stdout: stdout?,
-            ..output?
-        })
+        Ok(Output { stdout: stdout?, ..output? })
     }
 
     /// Reads the output of a step, and tells the user at once what the step waits for.

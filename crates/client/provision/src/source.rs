@@ -140,11 +140,7 @@ impl SourceArgs {
                 (local, own.parent().and_then(Release::origin_of))
             }
         };
-        Ok(Sources {
-            local,
-            release,
-            unpacked: Default::default(),
-        })
+        Ok(Sources { local, release, unpacked: Default::default() })
     }
 }
 
@@ -199,9 +195,6 @@ mod tests {
         let file = dir.path().join("restic");
         std::fs::write(&file, "").unwrap();
         assert_eq!(restic_beside(dir.path()), Some(file));
-        assert_ne!(
-            restic_beside(Path::new("/usr/bin")),
-            Some("/usr/bin/restic".into())
-        );
+        assert_ne!(restic_beside(Path::new("/usr/bin")), Some("/usr/bin/restic".into()));
     }
 }

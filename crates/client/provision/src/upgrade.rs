@@ -61,10 +61,7 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
         let upgraded = Box::pin(upgrade(&client, node, machine, steps, args)).await;
         let rest: Vec<_> = work[index + 1..].iter().map(|(n, ..)| n.name()).collect();
         if upgraded.is_err() && !rest.is_empty() {
-            out::note(&format!(
-                "These nodes were not changed: {}",
-                rest.join(", ")
-            ));
+            out::note(&format!("These nodes were not changed: {}", rest.join(", ")));
         }
         upgraded?;
     }
@@ -80,18 +77,11 @@ async fn nodes(client: &Client, args: &UpgradeArgs) -> Result<Vec<Node>> {
     };
     let is_stock = |node: &mut Node| args.all && cluster::version(node).is_none();
     for node in nodes.extract_if(.., is_stock) {
-        out::note(&format!(
-            "Skipping node {}, which does not run swarmd.",
-            node.name()
-        ));
+        out::note(&format!("Skipping node {}, which does not run swarmd.", node.name()));
     }
     nodes.sort_by_key(|node| {
         let leads = node.manager_status.as_ref().is_some_and(|m| m.leader);
-        (
-            node.role() != NodeRole::Manager,
-            leads,
-            node.name().to_owned(),
-        )
+        (node.role() != NodeRole::Manager, leads, node.name().to_owned())
     });
     Ok(nodes)
 }
@@ -105,14 +95,7 @@ async fn upgrade(
 ) -> Result<()> {
     if steps.contains(&Step::Restart) && !args.allow_degraded {
         let words = ["upgrade", "--allow-degraded"];
-        Box::pin(wait_until_free(
-            client,
-            node,
-            blocks_restart,
-            REBUILD_TIMEOUT,
-            words,
-        ))
-        .await?;
+        Box::pin(wait_until_free(client, node, blocks_restart, REBUILD_TIMEOUT, words)).await?;
     }
     let mut unlock_key = String::new();
     if node.role() == NodeRole::Manager {
@@ -132,10 +115,7 @@ async fn upgrade(
     }
     let version = machine.wait(&values).await?.version;
     cluster::wait_until_ready(client, &node.id).await?;
-    machine.report(format_args!(
-        "node {} is ready with version {version}",
-        node.name()
-    ));
+    machine.report(format_args!("node {} is ready with version {version}", node.name()));
     Ok(())
 }
 

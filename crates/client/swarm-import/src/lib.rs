@@ -36,10 +36,8 @@ use crate::target::Target;
 
 /// Flags of `import`.
 #[derive(Debug, Default, clap::Args)]
-#[command(
-    after_help = "Existing objects are never changed, so you can repeat the command. \
-    The exit code is 1 if something cannot be imported; the rest is still imported."
-)]
+#[command(after_help = "Existing objects are never changed, so you can repeat the command. \
+    The exit code is 1 if something cannot be imported; the rest is still imported.")]
 pub struct ImportArgs {
     /// Docker socket of a swarm manager
     #[arg(long, value_name = "ADDRESS", value_parser = source::socket)]

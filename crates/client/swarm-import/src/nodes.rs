@@ -33,9 +33,7 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
         }))
     };
     let joined = list::nodes(client, Vec::new()).await?;
-    let absent = wanted
-        .iter()
-        .filter(|(name, _)| find(&joined, name).is_none());
+    let absent = wanted.iter().filter(|(name, _)| find(&joined, name).is_none());
     let absent: Vec<_> = absent.collect();
     let waiting = match status.feature_level {
         level::WAITING_LABELS.. => refusal(
@@ -79,17 +77,11 @@ pub(crate) fn by_hostname(nodes: &[Value]) -> BTreeMap<String, Labels> {
 /// may have claimed the name falsely.
 fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
     let rank = |node: &&api::Node| {
-        let is_down = node
-            .status
-            .as_ref()
-            .is_some_and(|s| s.state() == State::Down);
+        let is_down = node.status.as_ref().is_some_and(|s| s.state() == State::Down);
         let created = node.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
         (is_down, docker_json::time::to_timestamp(created))
     };
-    nodes
-        .iter()
-        .filter(|n| n.name() == hostname)
-        .min_by_key(rank)
+    nodes.iter().filter(|n| n.name() == hostname).min_by_key(rank)
 }
 
 /// Separates a refusal, which affects one object, from a transient error, which ends the import.

@@ -151,12 +151,8 @@ impl Item {
             Verdict::Refused(why) => format!("cannot import {it}: {why}"),
         };
         let notes = self.notes.iter().filter(|_| self.is_wanted());
-        let lines = [line]
-            .into_iter()
-            .chain(notes.map(|n| format!("  note: {n}")));
-        lines
-            .map(|line| format!("{}\n", escape::line(&line)))
-            .collect()
+        let lines = [line].into_iter().chain(notes.map(|n| format!("  note: {n}")));
+        lines.map(|line| format!("{}\n", escape::line(&line))).collect()
     }
 }
 

@@ -78,12 +78,7 @@ impl<'a> Secrets<'a> {
             fill(item, value);
         }
         plan.propagate_refusals();
-        Ok(Self {
-            source,
-            swarm,
-            image,
-            locations,
-        })
+        Ok(Self { source, swarm, image, locations })
     }
 
     /// Replaces each placeholder with the value, or refuses the secret.
@@ -111,10 +106,7 @@ impl<'a> Secrets<'a> {
         let created = self.source.json(Method::POST, "/services/create", &spec);
         let created = created.await.map(|created| text(&created["ID"]).to_owned());
         let found = match &created {
-            Ok(id) => self
-                .wait_for_helper(id)
-                .await
-                .map_err(|error| error.to_string()),
+            Ok(id) => self.wait_for_helper(id).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         for item in items {
@@ -181,9 +173,7 @@ impl<'a> Secrets<'a> {
         let code = loop {
             let state = self.source.get(&format!("{exec}/json")).await?;
             if state["Running"] != true || Instant::now() > deadline {
-                break state["ExitCode"]
-                    .as_i64()
-                    .filter(|_| state["Running"] != true);
+                break state["ExitCode"].as_i64().filter(|_| state["Running"] != true);
             }
             sleep(POLL_INTERVAL).await;
         };
@@ -218,11 +208,7 @@ fn locations(tasks: &[Value]) -> BTreeMap<String, Vec<Location>> {
     for task in tasks.iter().filter(|t| t["Status"]["State"] == "running") {
         for secret in elements(&task["Spec"]["ContainerSpec"]["Secrets"]) {
             let name = text(&secret["File"]["Name"]);
-            let dir = if name.starts_with('/') {
-                ""
-            } else {
-                "/run/secrets/"
-            };
+            let dir = if name.starts_with('/') { "" } else { "/run/secrets/" };
             let location = Location {
                 container: text(&task["Status"]["ContainerStatus"]["ContainerID"]).to_owned(),
                 path: format!("{dir}{name}"),

@@ -98,10 +98,7 @@ impl Source {
         networks.retain(|network| network["Scope"] == "swarm");
         let specs = services.iter().map(|service| &service["Spec"]);
         let lists = specs.flat_map(|spec| [&spec["TaskTemplate"]["Networks"], &spec["Networks"]]);
-        let targets: BTreeSet<_> = lists
-            .flat_map(elements)
-            .map(|a| text(&a["Target"]))
-            .collect();
+        let targets: BTreeSet<_> = lists.flat_map(elements).map(|a| text(&a["Target"])).collect();
         for target in targets {
             if !networks.iter().any(|network| network["Id"] == target) {
                 // If the network is missing, only the services that use it are refused.

@@ -23,8 +23,7 @@ pub(crate) struct Target<'a> {
 impl<'a> Target<'a> {
     pub(crate) async fn read(client: &'a Client) -> Result<Self> {
         fn ids<T: Named>(kind: Kind, all: &[T]) -> impl Iterator<Item = ((Kind, String), String)> {
-            all.iter()
-                .map(move |one| ((kind, one.name().to_owned()), one.id().to_owned()))
+            all.iter().map(move |one| ((kind, one.name().to_owned()), one.id().to_owned()))
         }
         let networks = list::networks(client, <_>::default()).await?;
         let services = list::services(client, <_>::default()).await?;
@@ -36,12 +35,7 @@ impl<'a> Target<'a> {
             .chain(ids(Kind::Config, &configs))
             .chain(ids(Kind::Service, &services))
             .collect();
-        Ok(Self {
-            client,
-            ids,
-            networks,
-            services,
-        })
+        Ok(Self { client, ids, networks, services })
     }
 
     /// Marks the items whose name exists in the cluster. This includes refused items, so that users
@@ -106,32 +100,20 @@ impl<'a> Target<'a> {
             Change::Network(spec) => {
                 let created =
                     control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
-                call(attempt, created)
-                    .await?
-                    .network
-                    .map(|created| created.id)
+                call(attempt, created).await?.network.map(|created| created.id)
             }
             Change::Secret(spec) => {
                 let created = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
-                call(attempt, created)
-                    .await?
-                    .secret
-                    .map(|created| created.id)
+                call(attempt, created).await?.secret.map(|created| created.id)
             }
             Change::Config(spec) => {
                 let created = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
-                call(attempt, created)
-                    .await?
-                    .config
-                    .map(|created| created.id)
+                call(attempt, created).await?.config.map(|created| created.id)
             }
             Change::Service(spec) => {
                 let spec = Some(self.with_ids(&spec));
                 let created = control.create_service(api::CreateServiceRequest { spec });
-                call(attempt, created)
-                    .await?
-                    .service
-                    .map(|created| created.id)
+                call(attempt, created).await?.service.map(|created| created.id)
             }
             Change::RemoveServiceId(_) | Change::LaterService(_) => None,
         })

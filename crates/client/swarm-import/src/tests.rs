@@ -36,10 +36,7 @@ fn every_setting_is_imported_or_reported() {
     spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["New"] = json!({"On": 1, "Off": false});
     let output = convert::all(&swarm(vec![json!({"Spec": spec})]))[2].report(true);
     let unknown: Vec<_> = output.lines().filter(|l| l.contains("unknown")).collect();
-    assert!(
-        output.starts_with("would create") && unknown.len() == 1,
-        "{output}"
-    );
+    assert!(output.starts_with("would create") && unknown.len() == 1, "{output}");
     assert!(unknown[0].contains("TaskTemplate.ContainerSpec.Mounts[0].New.On "));
 }
 

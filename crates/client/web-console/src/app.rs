@@ -60,14 +60,8 @@ fn is_refreshed(path: &str) -> bool {
 /// Returns the page for a request that no manager has answered. After a read, it reloads itself.
 pub(crate) fn unanswered(visitor: &Visitor, is_read: bool) -> Reply {
     let (text, freshness) = match is_read {
-        true => (
-            "This page keeps trying. Tasks run without it.",
-            Freshness::Unanswered,
-        ),
-        false => (
-            "Nothing was done. Try again in a moment.",
-            Freshness::Static,
-        ),
+        true => ("This page keeps trying. Tasks run without it.", Freshness::Unanswered),
+        false => ("Nothing was done. Try again in a moment.", Freshness::Static),
     };
     let page = Page {
         freshness,
@@ -89,13 +83,7 @@ fn admit(account: &Account, path: &str) -> Result<()> {
 /// Returns an error page without navigation, for a visitor who is not logged in.
 pub(crate) fn bare_failure(error: &CliError) -> Reply {
     let (status, page) = failure(error);
-    reply::page(
-        status,
-        &Page {
-            section: "",
-            ..page
-        },
-    )
+    reply::page(status, &Page { section: "", ..page })
 }
 
 fn failure(error: &CliError) -> (StatusCode, Page) {
@@ -107,10 +95,9 @@ fn failure(error: &CliError) -> (StatusCode, Page) {
                 .into();
             (StatusCode::CONFLICT, "The form is out of date")
         }
-        _ if error.is_transient() => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "The cluster did not answer",
-        ),
+        _ if error.is_transient() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "The cluster did not answer")
+        }
         CliError::NoSuch { .. } => (StatusCode::NOT_FOUND, "Not found"),
         _ if error.is_not_found() => (StatusCode::NOT_FOUND, "Not found"),
         CliError::Call { code, .. } if *code == Code::PermissionDenied => {

@@ -34,11 +34,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(client: Client) -> Self {
-        Self {
-            client,
-            answers: true,
-            replaced: CancellationToken::new(),
-        }
+        Self { client, answers: true, replaced: CancellationToken::new() }
     }
 }
 
@@ -67,10 +63,7 @@ pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoin
                 () = changes_state(&client, answers) => None,
             };
             if let Some(client) = found {
-                current
-                    .send_replace(Connection::new(client))
-                    .replaced
-                    .cancel();
+                current.send_replace(Connection::new(client)).replaced.cancel();
             }
         }
         sleep(PROBE_PERIOD).await;

@@ -51,12 +51,7 @@ pub(crate) fn optional<T>(
     request: impl Future<Output = Result<T>>,
 ) -> impl Future<Output = Option<T>> {
     let request = snapshot.status.has_quorum.then(|| Box::pin(request));
-    async move {
-        tokio::time::timeout(OPTIONAL_TIMEOUT, request?)
-            .await
-            .ok()?
-            .ok()
-    }
+    async move { tokio::time::timeout(OPTIONAL_TIMEOUT, request?).await.ok()?.ok() }
 }
 
 /// Fetches the connected manager's overview, with the tasks that the page shows.
@@ -79,12 +74,7 @@ pub(crate) async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Sn
         call(READ, cluster.status(pb::StatusRequest {})),
         call(READ, summaries.get(request.clone())),
     )?;
-    let mut snapshot = Snapshot {
-        now: human::now(),
-        status,
-        overview,
-        ..<_>::default()
-    };
+    let mut snapshot = Snapshot { now: human::now(), status, overview, ..<_>::default() };
     // Some links identify a node by name. The request needs the node's ID, so repeat it.
     let named = snapshot.node(id).filter(|n| path == "/node" && n.id != id);
     if let Some(node) = named {
@@ -123,23 +113,13 @@ async fn add_usage_and_events(
         _ => return Ok(()),
     }
     usage.history = true;
-    let events = pb::WatchEventsRequest {
-        filter: Some(filter),
-        tail: Some(tail),
-        ..<_>::default()
-    };
+    let events =
+        pb::WatchEventsRequest { filter: Some(filter), tail: Some(tail), ..<_>::default() };
     let batches = all(client.events().watch(events)).await?;
     snapshot.events = batches.into_iter().flat_map(|batch| batch.events).collect();
-    let used = optional(snapshot, async {
-        call(READ, client.usage().get(usage)).await
-    })
-    .await;
+    let used = optional(snapshot, async { call(READ, client.usage().get(usage)).await }).await;
     let used = used.unwrap_or_default();
-    let readings = used
-        .nodes
-        .into_iter()
-        .chain(used.services)
-        .chain(used.tasks);
+    let readings = used.nodes.into_iter().chain(used.services).chain(used.tasks);
     snapshot.usage = readings.map(|one| (one.id.clone(), one)).collect();
     (snapshot.history, snapshot.disks) = (used.history, used.disks);
     Ok(())
@@ -171,10 +151,7 @@ pub(crate) async fn page(
         shell::PATH => tasks::shell(snapshot.task(id).ok_or_else(|| no_such("task", id))?),
         _ if !snapshot.status.has_quorum => {
             let text = "This page comes from the leader. It returns with the quorum.";
-            Page {
-                freshness: Freshness::Live,
-                ..Page::notice("none", "No leader", text)
-            }
+            Page { freshness: Freshness::Live, ..Page::notice("none", "No leader", text) }
         }
         _ => Box::pin(page_of_leader(client, snapshot, path, query)).await?,
     })
@@ -205,12 +182,7 @@ async fn page_of_leader(
             let release = kept.iter().find(|release| release.number == number);
             let release = release.ok_or_else(|| no_such("release", query.get("number")))?;
             let runs = releases::applied(&kept).is_some_and(|one| one.number == number);
-            releases::one(
-                snapshot,
-                release,
-                runs,
-                &compare(client, id, 0, number).await?,
-            )
+            releases::one(snapshot, release, runs, &compare(client, id, 0, number).await?)
         }
         _ => return Err(no_such("page", path)),
     })
@@ -227,10 +199,7 @@ async fn ingress(client: &Client) -> Result<Ingress> {
 
 /// Fetches one volume with its backups and operations, or all of them if `name` is empty.
 async fn storage(client: &Client, name: &str) -> Result<Storage> {
-    let request = pb::ListLocalVolumesRequest {
-        name: name.to_owned(),
-        ..<_>::default()
-    };
+    let request = pb::ListLocalVolumesRequest { name: name.to_owned(), ..<_>::default() };
     let (mut listed, mut health) = (client.volumes(), client.backups());
     let (volumes, mut backups, mut operations) = tokio::try_join!(
         all(listed.list(request)),
@@ -239,11 +208,7 @@ async fn storage(client: &Client, name: &str) -> Result<Storage> {
     )?;
     backups.retain(|one| name.is_empty() || one.volume == name);
     operations.retain(|one| name.is_empty() || one.volume == name);
-    Ok(Storage {
-        volumes,
-        backups,
-        operations,
-    })
+    Ok(Storage { volumes, backups, operations })
 }
 
 pub(crate) async fn one_operation(client: &Client, id: &str) -> Result<pb::OperationStatus> {
@@ -332,28 +297,15 @@ async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page>
         optional(snapshot, specs(client, &service.id)),
     );
     let (ingress, spec) = (ingress.unwrap_or_default(), specs.and_then(|s| s.spec));
-    let page = services::one(
-        snapshot,
-        service,
-        progress.flatten(),
-        &ingress,
-        spec.as_ref(),
-    );
+    let page = services::one(snapshot, service, progress.flatten(), &ingress, spec.as_ref());
     Ok(page)
 }
 
 async fn task(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
     let task = snapshot.task(id).ok_or_else(|| no_such("task", id))?;
-    let request = pb::ExplainRequest {
-        task_id: id.into(),
-        examples_max: 20,
-    };
+    let request = pb::ExplainRequest { task_id: id.into(), examples_max: 20 };
     let explained = async { call(READ, client.cluster().explain(request)).await };
-    Ok(tasks::one(
-        snapshot,
-        task,
-        optional(snapshot, explained).await,
-    ))
+    Ok(tasks::one(snapshot, task, optional(snapshot, explained).await))
 }
 
 async fn node(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
@@ -361,10 +313,7 @@ async fn node(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
     if node.state == "ready" || !snapshot.account.may_use("/node/recover") {
         return Ok(cluster::node(snapshot, node, None, &[]));
     }
-    let request = pb::RecoveryRequest {
-        node_id: node.id.clone(),
-        ..<_>::default()
-    };
+    let request = pb::RecoveryRequest { node_id: node.id.clone(), ..<_>::default() };
     let (plan, operations) = tokio::join!(
         optional(snapshot, recovery_plan(client, &request)),
         optional(snapshot, operation::list(client, "")),

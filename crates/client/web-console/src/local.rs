@@ -60,13 +60,7 @@ impl LocalConsole {
             connection: watch::Sender::new(Connection::new(visitor.client)),
             login: Mutex::new(login),
         });
-        Ok(Self {
-            v4,
-            v6,
-            link,
-            managers,
-            shared,
-        })
+        Ok(Self { v4, v6, link, managers, shared })
     }
 
     /// The link that logs one browser in.
@@ -110,10 +104,7 @@ impl Shared {
     }
 
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Reply {
-        if !self
-            .login()
-            .is_same_origin(request.method(), request.headers())
-        {
+        if !self.login().is_same_origin(request.method(), request.headers()) {
             let text = "wrong host or origin; open the link that `swarmctl console` printed\n";
             return reply::text(StatusCode::FORBIDDEN, text);
         }

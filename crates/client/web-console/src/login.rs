@@ -71,10 +71,8 @@ pub(crate) fn form(text: String, token: String) -> Reply {
         button: "Open the console",
         ..Form::default()
     };
-    let page = Page {
-        freshness: Freshness::Static,
-        ..Page::new("", "Log in", vec![Part::Form(form)])
-    };
+    let page =
+        Page { freshness: Freshness::Static, ..Page::new("", "Log in", vec![Part::Form(form)]) };
     reply::page(StatusCode::OK, &page)
 }
 

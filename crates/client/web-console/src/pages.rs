@@ -148,11 +148,7 @@ impl Snapshot {
                 }
                 _ => Cell::text(&event.name),
             };
-            let tone = if event.warning {
-                tone::WARN
-            } else {
-                tone::IDLE
-            };
+            let tone = if event.warning { tone::WARN } else { tone::IDLE };
             vec![
                 name.note(&event.kind),
                 Cell::badge(tone, &event.action),

@@ -156,18 +156,12 @@ async fn log_in(manager: &dyn Manager, from: IpAddr, request: Request<Incoming>)
 }
 
 async fn log_out(manager: &dyn Manager, from: IpAddr, session: Login, user: &str) -> Result<Reply> {
-    let request = pb::RevokeCredentialRequest {
-        user: user.to_owned(),
-        id: session.id(),
-    };
+    let request = pb::RevokeCredentialRequest { user: user.to_owned(), id: session.id() };
     call("log out", manager.own_client().users().revoke(request)).await?;
     manager.audit(user, from, "logout");
     catch_up(|| manager.visitor(session, from).is_none()).await;
     let text = "To come back, ask an admin of this cluster for a new login link.";
-    let page = reply::page(
-        StatusCode::OK,
-        &Page::notice("", "You are logged out", text),
-    );
+    let page = reply::page(StatusCode::OK, &Page::notice("", "You are logged out", text));
     let cookie = format!("{COOKIE}; Max-Age=0; {ATTRIBUTES}");
     Ok(reply::with_cookie(page, &cookie))
 }

@@ -29,8 +29,6 @@ pub(crate) async fn serve_connection<F: Future<Output = Reply>>(
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(HEADER_BYTES_MAX);
-    let _browser_left = builder
-        .serve_connection(TokioIo::new(stream), service)
-        .with_upgrades()
-        .await;
+    let _browser_left =
+        builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }

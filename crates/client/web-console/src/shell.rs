@@ -31,11 +31,7 @@ use crate::websocket::{self, Socket};
 pub(crate) const PATH: &str = "/task/shell";
 
 /// Starts `bash` if the image has it, and otherwise `sh`.
-const COMMAND: [&str; 3] = [
-    "sh",
-    "-c",
-    "command -v bash >/dev/null && exec bash; exec sh",
-];
+const COMMAND: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
 
 /// The open shells of this process. An upgraded connection no longer counts as one of the server.
 static SHELLS: Semaphore = Semaphore::const_new(64);
@@ -92,10 +88,7 @@ pub(crate) fn open(visitor: &Visitor, mut request: Request<Incoming>, query: &Fi
 
 fn size(rows: Option<u64>, columns: Option<u64>) -> TerminalSize {
     let bounded = |count: u64| count.clamp(1, 1_000) as u32;
-    TerminalSize {
-        rows: rows.map_or(24, bounded),
-        columns: columns.map_or(80, bounded),
-    }
+    TerminalSize { rows: rows.map_or(24, bounded), columns: columns.map_or(80, bounded) }
 }
 
 /// Runs the command, and returns why it has ended, or `None` if the browser has left. Returning

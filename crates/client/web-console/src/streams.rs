@@ -44,16 +44,9 @@ fn send(visitor: &Visitor, events: impl Stream<Item = String> + Send + 'static) 
 
 pub(crate) async fn changes(visitor: &Visitor) -> Result<Reply> {
     let client = &visitor.client;
-    let request = pb::WatchEventsRequest {
-        tail: Some(0),
-        follow: true,
-        ..<_>::default()
-    };
+    let request = pb::WatchEventsRequest { tail: Some(0), follow: true, ..<_>::default() };
     let batches = call("watch the events", client.events().watch(request)).await?;
-    Ok(send(
-        visitor,
-        batches.map_while(|b| b.ok().map(|_| "data: 1\n\n".into())),
-    ))
+    Ok(send(visitor, batches.map_while(|b| b.ok().map(|_| "data: 1\n\n".into()))))
 }
 
 /// Streams the logs of a `task`, `service` or `stack`. With the field `search`, it reads further
@@ -95,11 +88,8 @@ async fn select(
     id: &str,
 ) -> Result<(api::LogSelector, BTreeMap<String, String>)> {
     let mut selector = api::LogSelector::default();
-    let mut request = pb::GetOverviewRequest {
-        tasks_max: TASKS_MAX,
-        with_ended: true,
-        ..<_>::default()
-    };
+    let mut request =
+        pb::GetOverviewRequest { tasks_max: TASKS_MAX, with_ended: true, ..<_>::default() };
     match kind {
         "task" => {
             selector.task_ids.push(id.into());

@@ -44,27 +44,16 @@ fn sample(name: &str) -> Snapshot {
         error: text(),
         ..<_>::default()
     });
-    snapshot.events.push(pb::Event {
-        name: text(),
-        message: text(),
-        ..<_>::default()
-    });
-    let point = |age| pb::UsagePoint {
-        age,
-        nano_cpus: 500_000_000,
-        memory_bytes: 1 << 30,
-    };
+    snapshot.events.push(pb::Event { name: text(), message: text(), ..<_>::default() });
+    let point = |age| pb::UsagePoint { age, nano_cpus: 500_000_000, memory_bytes: 1 << 30 };
     snapshot.history = [5, 4, 1].map(point).into();
     snapshot
 }
 
 fn ingress(name: &str) -> Ingress {
     let mut ingress = Ingress::default();
-    ingress.status.settings = Some(pb::IngressSettings {
-        http_port: 8080,
-        https_port: 443,
-        ..<_>::default()
-    });
+    ingress.status.settings =
+        Some(pb::IngressSettings { http_port: 8080, https_port: 443, ..<_>::default() });
     ingress.status.nodes.push(pb::ProxyStatus {
         entry: true,
         state: "ready".into(),
@@ -96,10 +85,8 @@ fn kept(name: &str) -> [pb::Release; 2] {
 }
 
 fn spec(variable: &str) -> api::ServiceSpec {
-    let container = api::ContainerSpec {
-        env: vec!["KEPT=1".into(), variable.into()],
-        ..<_>::default()
-    };
+    let container =
+        api::ContainerSpec { env: vec!["KEPT=1".into(), variable.into()], ..<_>::default() };
     let mut spec = api::ServiceSpec::default();
     let task = spec.task.get_or_insert_default();
     task.runtime = Some(api::task_spec::Runtime::Container(container));
@@ -109,10 +96,8 @@ fn spec(variable: &str) -> api::ServiceSpec {
 fn pages(snapshot: &Snapshot) -> [Page; 11] {
     let all = &snapshot.overview;
     let name = all.nodes[0].name.as_str();
-    let worst_case = WorstCase {
-        line: format!("Worst case: if {name} fails; run `this`"),
-        is_notable: true,
-    };
+    let worst_case =
+        WorstCase { line: format!("Worst case: if {name} fails; run `this`"), is_notable: true };
     let (ingress, kept, spec) = (ingress(name), kept(name), spec(name));
     let stack = &all.services[0].stack;
     let storage = Storage {
@@ -123,10 +108,7 @@ fn pages(snapshot: &Snapshot) -> [Page; 11] {
         }],
         ..<_>::default()
     };
-    let operation = pb::OperationStatus {
-        volume: name.into(),
-        ..<_>::default()
-    };
+    let operation = pb::OperationStatus { volume: name.into(), ..<_>::default() };
     [
         cluster::overview(snapshot, Vec::new(), Some(worst_case)),
         cluster::node(snapshot, &all.nodes[0], None, &[]),
@@ -162,10 +144,8 @@ fn escapes_names_errors_and_log_lines() {
         assert!(html.contains("blink"), "{html}");
         assert!(!html.contains("<blink") && !html.contains("\"x="), "{html}");
     }
-    let message = api::LogMessage {
-        data: "a\n\nevent: Problem\rdata: b\n".into(),
-        ..<_>::default()
-    };
+    let message =
+        api::LogMessage { data: "a\n\nevent: Problem\rdata: b\n".into(), ..<_>::default() };
     let line = |search| crate::streams::line(&message, &<_>::default(), search);
     assert_eq!(line("").unwrap().matches(['\n', '\r']).count(), 2);
     assert!(line("problem").is_some() && line("absent").is_none());
@@ -202,10 +182,7 @@ fn the_routes_page_says_who_holds_an_address_and_which_names_are_protected() {
     });
     ingress.status.dns_zones.push(pb::DnsZone {
         paused: true,
-        names: vec![pb::DnsName {
-            addresses: vec!["198.18.0.1".into()],
-            ..<_>::default()
-        }],
+        names: vec![pb::DnsName { addresses: vec!["198.18.0.1".into()], ..<_>::default() }],
         ..<_>::default()
     });
     let html = html(&ingress);
@@ -218,16 +195,10 @@ fn the_routes_page_says_who_holds_an_address_and_which_names_are_protected() {
 fn a_route_links_to_its_scheme_and_port() {
     for (route, expected) in [
         ("a.test/api", Some("https://a.test/api")),
-        (
-            "http://a.test/b Method(`GET`)",
-            Some("http://a.test:8080/b"),
-        ),
+        ("http://a.test/b Method(`GET`)", Some("http://a.test:8080/b")),
         ("*.a.test", None),
     ] {
-        let route = pb::RouteStatus {
-            route: route.into(),
-            ..<_>::default()
-        };
+        let route = pb::RouteStatus { route: route.into(), ..<_>::default() };
         assert_eq!(ingress("").url(&route).as_deref(), expected);
     }
 }
@@ -289,11 +260,7 @@ fn a_rollback_says_what_it_changes() {
 #[test]
 fn a_graph_ends_at_the_capacity_and_shows_no_stale_figure() {
     let cpu = |age| {
-        let point = pb::UsagePoint {
-            age,
-            nano_cpus: 2_010_000_000,
-            memory_bytes: 1,
-        };
+        let point = pb::UsagePoint { age, nano_cpus: 2_010_000_000, memory_bytes: 1 };
         crate::chart::both(&[point], [2_000_000_000, 0]).remove(0)
     };
     assert_eq!(cpu(1).scale, ["2 cores", "1 core", "0"]);
@@ -376,11 +343,7 @@ fn other_hosts_and_origins_are_refused() {
     );
     assert!(!is_same_origin(Method::GET, "localhost:80", None));
     assert!(!is_same_origin(Method::POST, &own, None));
-    assert!(!is_same_origin(
-        Method::POST,
-        &own,
-        Some(&format!("{own}80"))
-    ));
+    assert!(!is_same_origin(Method::POST, &own, Some(&format!("{own}80"))));
 }
 
 #[test]

@@ -92,13 +92,7 @@ pub(crate) enum Part {
 
 impl Page {
     pub(crate) fn new(section: &'static str, title: impl Into<String>, parts: Vec<Part>) -> Self {
-        Self {
-            section,
-            title: title.into(),
-            parts,
-            freshness: Freshness::Live,
-            ..Self::default()
-        }
+        Self { section, title: title.into(), parts, freshness: Freshness::Live, ..Self::default() }
     }
 
     /// Creates a page with only a message.
@@ -118,10 +112,7 @@ impl Page {
     ) -> Self {
         let title = format!("{} {subject}", form.button);
         parts.push(Part::Form(form));
-        Self {
-            freshness: Freshness::Static,
-            ..Self::new(section, title, parts)
-        }
+        Self { freshness: Freshness::Static, ..Self::new(section, title, parts) }
     }
 
     /// Cuts long tables to one page, counted from 1. `query` is the rest of the query string.
@@ -135,11 +126,7 @@ impl Page {
 
     fn sections(&self) -> Vec<(&'static str, &'static str, &'static str)> {
         let current = |path| {
-            if path == self.section {
-                "page"
-            } else {
-                "false"
-            }
+            if path == self.section { "page" } else { "false" }
         };
         Vec::from(SECTIONS.map(|(path, title)| (path, title, current(path))))
     }
@@ -195,10 +182,7 @@ impl Cell {
 
     pub(crate) fn meter(text: impl ToString, part: u64, all: u64) -> Self {
         let percent = part.saturating_mul(100).checked_div(all);
-        Self {
-            percent: percent.map(|percent| percent.min(100)),
-            ..Self::text(text)
-        }
+        Self { percent: percent.map(|percent| percent.min(100)), ..Self::text(text) }
     }
 
     pub(crate) fn to(mut self, href: impl Into<String>) -> Self {

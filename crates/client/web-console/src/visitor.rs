@@ -29,20 +29,13 @@ impl Visitor {
     /// Creates a visitor whose client acts as `user`. An empty user name means a client of the
     /// control socket.
     pub fn new(client: Client, user: pb::UserSummary) -> Self {
-        Self {
-            client,
-            account: Account::of(user),
-            disconnected: CancellationToken::new(),
-        }
+        Self { client, account: Account::of(user), disconnected: CancellationToken::new() }
     }
 }
 
 impl Account {
     pub(crate) fn of(user: pb::UserSummary) -> Self {
-        Self {
-            user,
-            can_log_out: false,
-        }
+        Self { user, can_log_out: false }
     }
 
     /// Returns the user's name, or an empty string for a client of the control socket.

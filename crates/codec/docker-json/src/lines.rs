@@ -38,11 +38,8 @@ impl Assembler {
         let stderr = message.stream() == LogStream::Stderr;
         let context = message.context.unwrap_or_default();
         let key = (context.task_id.clone(), stderr);
-        let attrs: Vec<_> = message
-            .attrs
-            .iter()
-            .map(|a| format!("{}={}", a.key, a.value))
-            .collect();
+        let attrs: Vec<_> =
+            message.attrs.iter().map(|a| format!("{}={}", a.key, a.value)).collect();
         let begun = Line {
             context,
             at: to_timestamp(message.timestamp.as_ref()),
@@ -52,10 +49,7 @@ impl Assembler {
         };
         let mut lines = Vec::new();
         for piece in message.data.split_inclusive(|byte| *byte == b'\n') {
-            let line = self
-                .open
-                .entry(key.clone())
-                .or_insert_with(|| begun.clone());
+            let line = self.open.entry(key.clone()).or_insert_with(|| begun.clone());
             line.data.extend_from_slice(piece);
             if line.data.ends_with(b"\n") || line.data.len() >= LINE_BYTES_MAX {
                 lines.extend(self.open.remove(&key).map(without_line_feed));
@@ -87,16 +81,9 @@ mod tests {
     use super::*;
 
     fn piece(task: &str, stderr: bool, data: &[u8]) -> LogMessage {
-        let stream = if stderr {
-            LogStream::Stderr
-        } else {
-            LogStream::Stdout
-        };
+        let stream = if stderr { LogStream::Stderr } else { LogStream::Stdout };
         LogMessage {
-            context: Some(LogContext {
-                task_id: task.into(),
-                ..LogContext::default()
-            }),
+            context: Some(LogContext { task_id: task.into(), ..LogContext::default() }),
             stream: stream.into(),
             data: data.to_vec().into(),
             ..LogMessage::default()
@@ -105,10 +92,7 @@ mod tests {
 
     fn texts(lines: &[Line]) -> Vec<(String, bool, String)> {
         let text = |l: &Line| String::from_utf8_lossy(&l.data).into_owned();
-        lines
-            .iter()
-            .map(|l| (l.context.task_id.clone(), l.stderr, text(l)))
-            .collect()
+        lines.iter().map(|l| (l.context.task_id.clone(), l.stderr, text(l))).collect()
     }
 
     #[test]
@@ -120,10 +104,7 @@ mod tests {
         let lines = assembler.take(piece("a", false, b"llo\r\nnext\nrest"));
         assert_eq!(
             texts(&lines),
-            [
-                ("a".into(), false, "hello".into()),
-                ("a".into(), false, "next".into())
-            ]
+            [("a".into(), false, "hello".into()), ("a".into(), false, "next".into())]
         );
         assert_eq!(
             texts(&assembler.finish()),

@@ -55,19 +55,10 @@ pub fn choose<T>(
 /// cluster rejects the second service.
 pub fn generate_name(image: &str, now: Timestamp) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
-    let base: String = last
-        .chars()
-        .take_while(|c| c.is_ascii_alphanumeric() || *c == '-')
-        .collect();
+    let base: String =
+        last.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
     let digits = now.0 / 1_000 % 0x100_0000;
-    format!(
-        "{}-{digits:06x}",
-        if base.is_empty() {
-            "service"
-        } else {
-            base.trim_end_matches('-')
-        }
-    )
+    format!("{}-{digits:06x}", if base.is_empty() { "service" } else { base.trim_end_matches('-') })
 }
 
 #[cfg(test)]

@@ -45,9 +45,9 @@ pub fn shown(fields: &Map<String, Value>) -> impl Iterator<Item = (&String, &Val
 /// Returns a copy of the value without hidden fields.
 pub fn printed(value: &Value) -> Value {
     match value {
-        Value::Object(fields) => shown(fields)
-            .map(|(name, value)| (name.clone(), printed(value)))
-            .collect(),
+        Value::Object(fields) => {
+            shown(fields).map(|(name, value)| (name.clone(), printed(value))).collect()
+        }
         Value::Array(items) => items.iter().map(printed).collect(),
         plain => plain.clone(),
     }

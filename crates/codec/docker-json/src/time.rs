@@ -6,9 +6,7 @@ use types::Timestamp;
 
 /// Converts a protobuf timestamp. A missing one becomes zero.
 pub fn to_timestamp(value: Option<&prost_types::Timestamp>) -> Timestamp {
-    value.map_or(Timestamp::ZERO, |t| {
-        Timestamp::from_parts(t.seconds, t.nanos)
-    })
+    value.map_or(Timestamp::ZERO, |t| Timestamp::from_parts(t.seconds, t.nanos))
 }
 
 /// Converts a protobuf duration. A negative one becomes zero.

@@ -87,10 +87,7 @@ impl Config {
         let diff_ids = described.rootfs.diff_ids.unwrap_or_default();
         match diff_ids.iter().map(|id| id.parse::<Sha256>()).collect() {
             Ok(diff_ids) => Ok(Self {
-                platform: Platform {
-                    architecture: described.architecture,
-                    os: described.os,
-                },
+                platform: Platform { architecture: described.architecture, os: described.os },
                 diff_ids,
             }),
             Err::<_, types::image::DigestError>(why) => fail(why.to_string()),

@@ -47,10 +47,7 @@ pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -
         "layers": layers.map(layer).collect::<Vec<_>>(),
     });
     let text = described.to_string();
-    let blob = Blob {
-        digest: Hasher::digest(text.as_bytes()),
-        size_bytes: text.len() as u64,
-    };
+    let blob = Blob { digest: Hasher::digest(text.as_bytes()), size_bytes: text.len() as u64 };
     let mut listed = descriptor(MANIFEST_TYPE, blob);
     listed["annotations"] = json!({ NAME_ANNOTATION: name });
     let index = json!({"schemaVersion": 2, "manifests": [listed]});

@@ -43,11 +43,7 @@ impl<F: Read + Seek> Archive<F> {
     /// # Errors
     /// Fails if the file is not a tar archive, is truncated, or has a path that escapes it.
     pub fn open(mut file: F) -> Result<Self> {
-        Ok(Self {
-            entries: Entries::read(&mut file)?,
-            file,
-            hashed: BTreeMap::new(),
-        })
+        Ok(Self { entries: Entries::read(&mut file)?, file, hashed: BTreeMap::new() })
     }
 
     /// The images that it lists; at least one. An image for several platforms is listed once for
@@ -60,11 +56,7 @@ impl<F: Read + Seek> Archive<F> {
             let saved: Option<Vec<Saved>> = self.json("manifest.json")?;
             let image = |saved: Saved| Image {
                 names: Vec::from_iter(
-                    saved
-                        .repo_tags
-                        .iter()
-                        .flatten()
-                        .map(|n| image::short_name(n)),
+                    saved.repo_tags.iter().flatten().map(|n| image::short_name(n)),
                 ),
                 config: saved.config,
                 layers: saved.layers.unwrap_or_default(),
@@ -138,9 +130,7 @@ impl<F: Read + Seek> Archive<F> {
                 pending.push((next.path(), own.or_else(|| name.clone())));
             }
         }
-        invalid(format!(
-            "the archive has more than {DOCUMENTS_MAX} manifests"
-        ))
+        invalid(format!("the archive has more than {DOCUMENTS_MAX} manifests"))
     }
 
     /// Reads all blobs of an image once, and checks them against the digests in the archive.
@@ -151,9 +141,7 @@ impl<F: Read + Seek> Archive<F> {
         let Config { platform, diff_ids } = Config::parse(&self.document(&image.config)?)?;
         let count = image.layers.len();
         if count > LAYERS_MAX {
-            return invalid(format!(
-                "the image has {count} layers; the limit is {LAYERS_MAX}"
-            ));
+            return invalid(format!("the image has {count} layers; the limit is {LAYERS_MAX}"));
         } else if count != diff_ids.len() {
             let expected = diff_ids.len();
             return invalid(format!("the archive lists {count} of {expected} layers"));
@@ -170,12 +158,7 @@ impl<F: Read + Seek> Archive<F> {
             }
             layers.push(blob);
         }
-        Ok(Manifest {
-            name: name.to_owned(),
-            platform,
-            config: self.blob(&image.config)?,
-            layers,
-        })
+        Ok(Manifest { name: name.to_owned(), platform, config: self.blob(&image.config)?, layers })
     }
 
     /// The bytes of a blob of an image that was verified.
@@ -241,8 +224,8 @@ fn digest_in(path: &str) -> Option<Sha256> {
 fn check_digest(path: &str, found: Sha256, expected: Sha256) -> Result<()> {
     match found == expected {
         true => Ok(()),
-        false => invalid(format!(
-            "{path:?} is damaged: its digest is {found} instead of {expected}"
-        )),
+        false => {
+            invalid(format!("{path:?} is damaged: its digest is {found} instead of {expected}"))
+        }
     }
 }

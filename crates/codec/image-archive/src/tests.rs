@@ -67,10 +67,7 @@ fn loadable(present: usize, keep: impl Fn(usize, usize) -> bool) -> Vec<u8> {
     let parsed = Config::parse(&config()).unwrap();
     let parts = parts(&manifest.name, &manifest, &parsed, present);
     let count = parts.len();
-    let kept = parts
-        .into_iter()
-        .enumerate()
-        .filter(|(at, _)| keep(*at, count));
+    let kept = parts.into_iter().enumerate().filter(|(at, _)| keep(*at, count));
     let bytes = |(_, part)| match part {
         Part::Bytes(bytes) => bytes,
         Part::Blob(blob) if blob == manifest.config => config(),
@@ -113,14 +110,8 @@ fn bad_archives_are_refused_with_their_cause() {
         (intact()[..1024].to_vec(), "lists no image"),
         (loadable(2, |_, _| true), "is missing"),
         (vec![b'x'; 2048], "not a tar archive"),
-        (
-            tar(&[(EntryType::GNULongName, "x", &[b'a'; 9000])]),
-            "too large",
-        ),
-        (
-            tar(&[(Regular, "manifest.json", &vec![b' '; 5 << 20])]),
-            "larger than 4 MiB",
-        ),
+        (tar(&[(EntryType::GNULongName, "x", &[b'a'; 9000])]), "too large"),
+        (tar(&[(Regular, "manifest.json", &vec![b' '; 5 << 20])]), "larger than 4 MiB"),
     ] {
         let why = read(&bytes).unwrap_err().to_string();
         assert!(why.contains(cause), "{cause}: {why}");

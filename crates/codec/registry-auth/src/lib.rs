@@ -13,12 +13,8 @@ use serde_json::{Value, json};
 const HUB: &str = "https://index.docker.io/v1/";
 
 /// Other host names under which clients store a login for Docker Hub.
-const HUB_ALIASES: [&str; 4] = [
-    "index.docker.io",
-    "registry-1.docker.io",
-    "registry.hub.docker.com",
-    "hub.docker.com",
-];
+const HUB_ALIASES: [&str; 4] =
+    ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com"];
 
 /// How much of a failed helper's output is quoted.
 const HELPER_ERROR_CHARS_MAX: usize = 500;
@@ -52,18 +48,14 @@ fn canonical_host(address: &str) -> String {
 }
 
 fn host(address: &str) -> &str {
-    let address = address
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
+    let address = address.trim_start_matches("https://").trim_start_matches("http://");
     address.split('/').next().unwrap_or(address)
 }
 
 /// Decodes a header to its JSON text. Clients use both base64 alphabets, with or without padding.
 pub fn decode(header: &str) -> Option<Vec<u8>> {
     let alphabets = [URL_SAFE, STANDARD, URL_SAFE_NO_PAD, STANDARD_NO_PAD];
-    alphabets
-        .iter()
-        .find_map(|alphabet| alphabet.decode(header).ok())
+    alphabets.iter().find_map(|alphabet| alphabet.decode(header).ok())
 }
 
 /// Returns the registry that a header is for, if it names one. Engines ignore the case of keys.
@@ -71,17 +63,12 @@ pub fn server_address(header: &str) -> Option<String> {
     let login: Value = serde_json::from_slice(&decode(header)?).ok()?;
     let mut fields = login.as_object()?.iter();
     let (_, address) = fields.find(|(key, _)| key.eq_ignore_ascii_case("serveraddress"))?;
-    address
-        .as_str()
-        .filter(|address| !address.is_empty())
-        .map(str::to_owned)
+    address.as_str().filter(|address| !address.is_empty()).map(str::to_owned)
 }
 
 /// The credential helper that a configuration names for a registry.
 pub fn helper_for(config: &Value, registry: &str) -> Option<String> {
-    let own = config
-        .get("credHelpers")
-        .and_then(|helpers| helpers.get(registry));
+    let own = config.get("credHelpers").and_then(|helpers| helpers.get(registry));
     let helper = own.or_else(|| config.get("credsStore"))?.as_str()?;
     (!helper.is_empty()).then(|| helper.to_owned())
 }
@@ -100,9 +87,7 @@ pub fn stored(config: &Value, registry: &str) -> Result<Option<String>, String> 
     let field = |name: &str| entry.get(name)?.as_str().filter(|text| !text.is_empty());
     for kind in ["identitytoken", "registrytoken"] {
         if let Some(token) = field(kind) {
-            return Ok(Some(header(
-                &json!({kind: token, "serveraddress": registry}),
-            )));
+            return Ok(Some(header(&json!({kind: token, "serveraddress": registry}))));
         }
     }
     let login = |(user, password): (&str, &str)| {
@@ -111,10 +96,7 @@ pub fn stored(config: &Value, registry: &str) -> Result<Option<String>, String> 
     let Some(auth) = field("auth") else {
         return Ok(field("username").zip(field("password")).map(login));
     };
-    let decoded = STANDARD
-        .decode(auth)
-        .ok()
-        .and_then(|bytes| String::from_utf8(bytes).ok());
+    let decoded = STANDARD.decode(auth).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
     let (user, password) = pair.ok_or_else(|| format!("the entry of {registry} is damaged"))?;
     Ok(Some(login((user, password.trim_end_matches('\0')))))
@@ -160,9 +142,7 @@ mod tests {
     #[test]
     fn a_failed_helper_is_quoted_from_both_of_its_outputs() {
         let script = "echo locked; printf 'token expired\\nlog in again' >&2; exit 1";
-        let output = std::process::Command::new("sh")
-            .args(["-c", script])
-            .output();
+        let output = std::process::Command::new("sh").args(["-c", script]).output();
         let why = helper_answer(&output.unwrap(), "a.example").unwrap_err();
         assert_eq!(why, "locked token expired log in again (exit status: 1)");
     }

@@ -18,9 +18,7 @@ pub fn attach<'a>(metadata: &mut MetadataMap, statuses: impl Iterator<Item = &'a
 
 /// Returns one reason for each of the `count` statuses in a report.
 pub fn attached(metadata: &MetadataMap, count: usize) -> Vec<Option<TaskReason>> {
-    let bytes = metadata
-        .get_bin(REASONS_KEY)
-        .and_then(|v| v.to_bytes().ok());
+    let bytes = metadata.get_bin(REASONS_KEY).and_then(|v| v.to_bytes().ok());
     match bytes.filter(|bytes| bytes.len() == count) {
         Some(bytes) => bytes.iter().map(|b| of_number(i32::from(*b))).collect(),
         None => vec![None; count],
@@ -35,10 +33,7 @@ mod tests {
     fn reasons_round_trip_and_are_ignored_if_the_count_differs() {
         let mut reasons = TaskReason::ALL.map(Some).to_vec();
         reasons.insert(3, None);
-        let status = |stated_reason| TaskStatus {
-            stated_reason,
-            ..TaskStatus::default()
-        };
+        let status = |stated_reason| TaskStatus { stated_reason, ..TaskStatus::default() };
         let statuses: Vec<_> = reasons.iter().copied().map(status).collect();
         let mut metadata = MetadataMap::new();
         assert_eq!(attached(&metadata, 1), [None]);

@@ -94,9 +94,7 @@ impl std::str::FromStr for Key {
     fn from_str(text: &str) -> Result<Self, InvalidUnlockKey> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let encoded = text.strip_prefix(PREFIX).ok_or(InvalidUnlockKey)?;
-        let bytes = STANDARD_NO_PAD
-            .decode(encoded)
-            .map_err(|_| InvalidUnlockKey)?;
+        let bytes = STANDARD_NO_PAD.decode(encoded).map_err(|_| InvalidUnlockKey)?;
         Self::from_slice(&bytes).ok_or(InvalidUnlockKey)
     }
 }

@@ -27,11 +27,7 @@ impl KeyRing {
     /// Encodes the key file.
     pub fn encode(&self) -> Vec<u8> {
         let unlock_key = self.protection.unlock_key.as_ref();
-        let mut file = vec![
-            FORMAT,
-            unlock_key.is_some().into(),
-            self.is_resealing.into(),
-        ];
+        let mut file = vec![FORMAT, unlock_key.is_some().into(), self.is_resealing.into()];
         file.extend(self.protection.version.to_be_bytes());
         let keys: Vec<u8> = self.keys.iter().flat_map(|key| *key.expose()).collect();
         match unlock_key {

@@ -39,10 +39,8 @@ impl KeyProtection {
     /// Returns the cluster's configuration, or `None` if its feature level predates encryption at
     /// rest.
     pub fn of(cluster: &Cluster) -> Option<Self> {
-        (cluster.feature_level >= SEALED_STORAGE).then(|| Self {
-            unlock_key: unlock_key(cluster),
-            version: cluster.meta.version,
-        })
+        (cluster.feature_level >= SEALED_STORAGE)
+            .then(|| Self { unlock_key: unlock_key(cluster), version: cluster.meta.version })
     }
 
     /// Encodes the version and the optional key, for a joining manager.

@@ -73,13 +73,7 @@ impl Sealer {
     pub fn new(key: &Key) -> Self {
         let mut origin: Origin = random();
         origin[..KEY_ID_BYTES].copy_from_slice(&key.id());
-        Self {
-            key: key.clone(),
-            cipher: cipher(key, &origin),
-            origin,
-            records: 0,
-            bytes: 0,
-        }
+        Self { key: key.clone(), cipher: cipher(key, &origin), origin, records: 0, bytes: 0 }
     }
 
     /// Its key.
@@ -105,9 +99,7 @@ impl Sealer {
         let start = out.len();
         out.extend_from_slice(content);
         let (nonce, context) = (nonce(number), Aad::from(context));
-        let tag = self
-            .cipher
-            .seal_in_place_separate_tag(nonce, context, &mut out[start..]);
+        let tag = self.cipher.seal_in_place_separate_tag(nonce, context, &mut out[start..]);
         out.extend_from_slice(tag.expect("a record is short").as_ref());
     }
 }

@@ -25,8 +25,7 @@ const OPTIONS: [&str; 9] = [
 /// and escapes it.
 pub fn unescape_routes(labels: &mut Labels) {
     let is_escaped_route = |key: &String, value: &mut String| {
-        key.strip_prefix(ESCAPE)
-            .is_some_and(|key| is_route(key, value))
+        key.strip_prefix(ESCAPE).is_some_and(|key| is_route(key, value))
     };
     for (key, value) in labels.extract_if(.., is_escaped_route).collect::<Vec<_>>() {
         labels.insert(key[ESCAPE.len()..].to_owned(), value);
@@ -53,9 +52,7 @@ pub fn unescape(labels: &mut Labels) {
 /// Returns whether a key belongs to another tool. A key that resembles an option counts as a
 /// misspelling instead, so it stays unescaped and is rejected.
 fn is_foreign(key: &str) -> bool {
-    let word = key
-        .strip_prefix(PREFIX)
-        .and_then(|rest| rest.split('.').next());
+    let word = key.strip_prefix(PREFIX).and_then(|rest| rest.split('.').next());
     // Other tools use words that resemble `route`, so only the exact prefix is reserved.
     !key.starts_with(route::LABEL_PREFIX)
         && word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))

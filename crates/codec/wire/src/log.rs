@@ -137,19 +137,11 @@ fn encode_run(run: &[Action]) -> v1::Action {
             task_id: id_bytes(task.to_bytes()),
             addresses: addresses.iter().map(attached).collect(),
         }),
-        Action::Allocate { .. } => Wire::Allocate(v1::Allocate {
-            task_ids: task_ids(run),
-        }),
-        plain @ Action::Assign { .. } if is_plain(plain) => Wire::Assign(v1::Assign {
-            task_ids: task_ids(run),
-            node_ids: node_ids(run),
-        }),
-        Action::Assign {
-            task,
-            node,
-            generic,
-            volumes,
-        } => Wire::AssignWith(v1::AssignWith {
+        Action::Allocate { .. } => Wire::Allocate(v1::Allocate { task_ids: task_ids(run) }),
+        plain @ Action::Assign { .. } if is_plain(plain) => {
+            Wire::Assign(v1::Assign { task_ids: task_ids(run), node_ids: node_ids(run) })
+        }
+        Action::Assign { task, node, generic, volumes } => Wire::AssignWith(v1::AssignWith {
             task_id: id_bytes(task.to_bytes()),
             node_id: id_bytes(node.to_bytes()),
             generic: record::generic(generic),
@@ -165,39 +157,26 @@ fn encode_run(run: &[Action]) -> v1::Action {
             task_id: id_bytes(task.to_bytes()),
             cause: Some(record::eviction(cause)),
         }),
-        Action::Desire { state, .. } => Wire::Desire(v1::Desire {
-            state: state.number(),
-            task_ids: task_ids(run),
-        }),
+        Action::Desire { state, .. } => {
+            Wire::Desire(v1::Desire { state: state.number(), task_ids: task_ids(run) })
+        }
     };
-    v1::Action {
-        action: Some(action),
-    }
+    v1::Action { action: Some(action) }
 }
 
 fn attached((network, addr): &(NetworkId, String)) -> v1::attach::Address {
-    v1::attach::Address {
-        network_id: id_bytes(network.to_bytes()),
-        addr: addr.clone(),
-    }
+    v1::attach::Address { network_id: id_bytes(network.to_bytes()), addr: addr.clone() }
 }
 
 fn read_attach(attach: v1::Attach) -> Result<Action, RecordError> {
     let address = |address: v1::attach::Address| {
-        let network = id(
-            "attach.addresses.network_id",
-            &address.network_id,
-            NetworkId::from_bytes,
-        )?;
+        let network =
+            id("attach.addresses.network_id", &address.network_id, NetworkId::from_bytes)?;
         Ok::<_, RecordError>((network, address.addr))
     };
     Ok(Action::Attach {
         task: id("attach.task_id", &attach.task_id, TaskId::from_bytes)?,
-        addresses: attach
-            .addresses
-            .into_iter()
-            .map(address)
-            .collect::<Result<_, _>>()?,
+        addresses: attach.addresses.into_iter().map(address).collect::<Result<_, _>>()?,
     })
 }
 
@@ -260,16 +239,10 @@ fn decode_run(action: action::Action, out: &mut Vec<Action>) -> Result<(), Recor
     let nothing_shared = &mut record::NothingShared;
     match action {
         Wire::Create(object) => {
-            out.push(Action::Create(record::read_object(
-                *object,
-                nothing_shared,
-            )?));
+            out.push(Action::Create(record::read_object(*object, nothing_shared)?));
         }
         Wire::Update(object) => {
-            out.push(Action::Update(record::read_object(
-                *object,
-                nothing_shared,
-            )?));
+            out.push(Action::Update(record::read_object(*object, nothing_shared)?));
         }
         Wire::Remove(key) => out.push(Action::Remove(record::read_key(&key)?)),
         Wire::Attach(attach) => out.push(read_attach(attach)?),
@@ -296,11 +269,7 @@ fn decode_run(action: action::Action, out: &mut Vec<Action>) -> Result<(), Recor
 }
 
 fn read_new_tasks(run: &v1::NewTasks, out: &mut Vec<Action>) -> Result<(), RecordError> {
-    let service = id(
-        "new_tasks.service_id",
-        &run.service_id,
-        ServiceId::from_bytes,
-    )?;
+    let service = id("new_tasks.service_id", &run.service_id, ServiceId::from_bytes)?;
     let desired_state = record::task_state("new_tasks.desired_state", run.desired_state)?;
     let tasks = ids("new_tasks.task_ids", &run.task_ids, TaskId::from_bytes)?;
     let nodes = ids("new_tasks.node_ids", &run.node_ids, NodeId::from_bytes)?;

@@ -40,13 +40,7 @@ impl LogCursor {
     /// Creates a cursor for a stream that was opened at `began`. Unless `wants_all` is set, a
     /// resumed stream skips the earlier output of tasks that have not been seen.
     pub fn new(began: Timestamp, wants_all: bool) -> Self {
-        Self {
-            began,
-            wants_all,
-            count: 0,
-            last: BTreeMap::new(),
-            repeated: None,
-        }
+        Self { began, wants_all, count: 0, last: BTreeMap::new(), repeated: None }
     }
 
     /// Returns the number of distinct messages seen.
@@ -58,10 +52,7 @@ impl LogCursor {
     pub fn is_new(&mut self, message: &LogMessage) -> bool {
         let at = read_timestamp(message.timestamp);
         let task = message.context.as_ref().map(|c| c.task_id.clone());
-        let key = (
-            task.unwrap_or_default(),
-            message.stream() == LogStream::Stderr,
-        );
+        let key = (task.unwrap_or_default(), message.stream() == LogStream::Stderr);
         if self.is_repeated(&key, at) {
             return false;
         }
@@ -119,10 +110,7 @@ mod tests {
 
     fn message(task: &str, secs: u64, text: &str) -> LogMessage {
         LogMessage {
-            context: Some(LogContext {
-                task_id: task.into(),
-                ..LogContext::default()
-            }),
+            context: Some(LogContext { task_id: task.into(), ..LogContext::default() }),
             timestamp: crate::convert::timestamp(at(secs)),
             stream: LogStream::Stdout.into(),
             data: text.as_bytes().to_vec().into(),
@@ -132,8 +120,7 @@ mod tests {
 
     fn new_output(seen: &mut LogCursor, messages: &[LogMessage]) -> String {
         let new = messages.iter().filter(|p| seen.is_new(p));
-        new.map(|p| String::from_utf8_lossy(&p.data).into_owned())
-            .collect()
+        new.map(|p| String::from_utf8_lossy(&p.data).into_owned()).collect()
     }
 
     #[test]
@@ -157,21 +144,13 @@ mod tests {
             let both = first + &new_output(&mut seen, &again);
             let mut letters: Vec<_> = both.chars().collect();
             letters.sort_unstable();
-            assert_eq!(
-                String::from_iter(letters),
-                "12345xy",
-                "broken after {broken}"
-            );
+            assert_eq!(String::from_iter(letters), "12345xy", "broken after {broken}");
         }
     }
 
     #[test]
     fn two_interruptions_cause_no_duplicates() {
-        let all = [
-            message("a", 1, "1"),
-            message("a", 1, "2"),
-            message("a", 1, "3"),
-        ];
+        let all = [message("a", 1, "1"), message("a", 1, "2"), message("a", 1, "3")];
         let mut seen = LogCursor::new(at(0), true);
         let mut text = new_output(&mut seen, &all[..1]);
         seen.interrupted();

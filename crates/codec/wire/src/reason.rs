@@ -71,11 +71,7 @@ mod tests {
     use super::*;
 
     fn status(stated_reason: Option<TaskReason>) -> TaskStatus {
-        TaskStatus {
-            stated_reason,
-            err: "why".into(),
-            ..TaskStatus::default()
-        }
+        TaskStatus { stated_reason, err: "why".into(), ..TaskStatus::default() }
     }
 
     #[test]

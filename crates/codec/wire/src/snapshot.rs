@@ -134,15 +134,9 @@ impl<'a> Writer<'a> {
         let item = match self.items.next()? {
             SnapshotItem::Object(object) => {
                 let revisions = &self.revisions;
-                Item::Object(record::object_with(&object, |task| {
-                    has_revision(revisions, task)
-                }))
+                Item::Object(record::object_with(&object, |task| has_revision(revisions, task)))
             }
-            SnapshotItem::Revision {
-                service,
-                version,
-                spec,
-            } => {
+            SnapshotItem::Revision { service, version, spec } => {
                 let record = Item::Revision(v1::RevisionRecord {
                     service_id: record::id_bytes(service.to_bytes()),
                     version,
@@ -187,10 +181,7 @@ fn put_length(length: usize, out: &mut Vec<u8>) {
 }
 
 fn has_revision(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task) -> bool {
-    let Some(spec) = task
-        .service_id
-        .zip(task.spec_version)
-        .and_then(|key| revisions.get(&key))
+    let Some(spec) = task.service_id.zip(task.spec_version).and_then(|key| revisions.get(&key))
     else {
         return false;
     };
@@ -212,12 +203,7 @@ impl Iterator for Writer<'_> {
                     return Some(items);
                 }
                 self.next = Next::Done;
-                Some(frame(
-                    &[],
-                    Frame::End(v1::SnapshotEnd {
-                        items: self.written,
-                    }),
-                ))
+                Some(frame(&[], Frame::End(v1::SnapshotEnd { items: self.written })))
             }
             Next::Done => {
                 self.next = Next::Done;
@@ -329,10 +315,7 @@ impl Reader {
                 self.header = Some(read_header(&header)?);
             }
             Frame::Items(frame) if self.header.is_some() && !self.ended => {
-                frame
-                    .items
-                    .into_iter()
-                    .try_for_each(|item| self.read_item(item))?;
+                frame.items.into_iter().try_for_each(|item| self.read_item(item))?;
             }
             Frame::End(end) if self.header.is_some() && !self.ended => {
                 if end.items != self.items {
@@ -351,8 +334,7 @@ impl Reader {
             Item::Object(object) => self.shared.object(object),
             Item::Revision(revision) => self.shared.revision(revision),
         };
-        self.builder
-            .add(item.map_err(|source| SnapshotError::Item { index, source })?)?;
+        self.builder.add(item.map_err(|source| SnapshotError::Item { index, source })?)?;
         self.items += 1;
         Ok(())
     }
@@ -364,9 +346,7 @@ fn check_magic(magic: &[u8; MAGIC.len()]) -> Result<(), SnapshotError> {
         return Err(SnapshotError::Magic);
     }
     if !(1..=FORMAT).contains(&magic[format]) {
-        return Err(SnapshotError::Format {
-            found: magic[format],
-        });
+        return Err(SnapshotError::Format { found: magic[format] });
     }
     Ok(())
 }
@@ -378,11 +358,7 @@ fn read_header(header: &v1::SnapshotHeader) -> Result<Header, SnapshotError> {
         let id = record::id("cluster_id", &header.cluster_id, ClusterId::from_bytes);
         Some(id.map_err(|source| SnapshotError::Item { index: 0, source })?)
     };
-    Ok(Header {
-        version: header.version,
-        feature_level: header.feature_level,
-        cluster,
-    })
+    Ok(Header { version: header.version, feature_level: header.feature_level, cluster })
 }
 
 /// The values that the records of a snapshot share, so that each is in memory only once.
@@ -420,29 +396,18 @@ impl SharedParts {
     }
 
     fn revision(&mut self, record: v1::RevisionRecord) -> Result<SnapshotItem, RecordError> {
-        let service = record::id(
-            "revision.service_id",
-            &record.service_id,
-            ServiceId::from_bytes,
-        )?;
+        let service = record::id("revision.service_id", &record.service_id, ServiceId::from_bytes)?;
         let spec = record.spec.ok_or(RecordError::Unknown("revision.spec"))?;
         let spec = Arc::new(ServiceSpec::try_from(*spec)?);
-        self.revisions
-            .insert((service, record.version), Arc::clone(&spec));
-        Ok(SnapshotItem::Revision {
-            service,
-            version: record.version,
-            spec,
-        })
+        self.revisions.insert((service, record.version), Arc::clone(&spec));
+        Ok(SnapshotItem::Revision { service, version: record.version, spec })
     }
 }
 
 impl Shared for SharedParts {
     fn spec(&self, record: &v1::TaskRecord) -> Option<Arc<ServiceSpec>> {
         let service = ServiceId::from_bytes(&record.service_id)?;
-        self.revisions
-            .get(&(service, record.spec_version?))
-            .cloned()
+        self.revisions.get(&(service, record.spec_version?)).cloned()
     }
 
     fn share(&mut self, task: &mut Task) {

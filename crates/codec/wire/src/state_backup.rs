@@ -67,29 +67,17 @@ pub fn write<E>(
     state: &State,
     mut out: impl FnMut(Bytes) -> Result<(), E>,
 ) -> Result<(), E> {
-    let Header {
-        taken_at,
-        term,
-        version,
-        managers,
-    } = header;
+    let Header { taken_at, term, version, managers } = header;
     let managers = managers.join(" ");
-    let key = state
-        .cluster()
-        .and_then(|cluster| seal::unlock_key(cluster));
+    let key = state.cluster().and_then(|cluster| seal::unlock_key(cluster));
     let format = key.as_ref().map_or(FORMAT, |_| SEALED_FORMAT);
-    let line = format!(
-        "{MAGIC}{format} {} {term} {version} {managers}\n",
-        taken_at.0
-    );
+    let line = format!("{MAGIC}{format} {} {term} {version} {managers}\n", taken_at.0);
     let mut sealer = key.as_ref().map(Sealer::new);
     let stored = |(number, chunk): (u64, Bytes)| {
         let Some(sealer) = &mut sealer else {
             return chunk;
         };
-        let mut record = ((chunk.len() + OVERHEAD_BYTES) as u32)
-            .to_be_bytes()
-            .to_vec();
+        let mut record = ((chunk.len() + OVERHEAD_BYTES) as u32).to_be_bytes().to_vec();
         sealer.seal(&context(line.as_bytes(), number), &chunk, &mut record);
         record.into()
     };
@@ -113,9 +101,7 @@ pub fn read(
     use std::io::Read;
 
     let mut bytes = Vec::new();
-    file.by_ref()
-        .take(MAGIC.len() as u64)
-        .read_to_end(&mut bytes)?;
+    file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
     if !bytes.starts_with(MAGIC.as_bytes()) {
         return Err(BackupError::NoBackup);
     }
@@ -128,9 +114,7 @@ pub fn read(
     let opened = is_sealed.then(|| open(line, stream, key)).transpose()?;
     let stream = opened.as_deref().unwrap_or(stream);
     let mut reader = snapshot::Reader::new();
-    let fed = stream
-        .chunks(snapshot::FRAME_BYTES)
-        .try_for_each(|chunk| reader.feed(chunk));
+    let fed = stream.chunks(snapshot::FRAME_BYTES).try_for_each(|chunk| reader.feed(chunk));
     match fed.and_then(|()| reader.finish()) {
         Ok(state) => Ok((header, state)),
         Err(SnapshotError::Format { .. } | SnapshotError::Unknown) => Err(BackupError::Newer),
@@ -168,14 +152,8 @@ pub fn verify_checksum(file: &[u8]) -> Option<&[u8]> {
 /// Parses the header line. Also returns whether the stream is encrypted.
 fn read_header(line: &[u8]) -> Option<(Header, bool)> {
     let words: Vec<_> = str::from_utf8(line).ok()?.split_whitespace().collect();
-    let [
-        _,
-        format @ (FORMAT | SEALED_FORMAT),
-        taken_at,
-        term,
-        version,
-        ref managers @ ..,
-    ] = words[..]
+    let [_, format @ (FORMAT | SEALED_FORMAT), taken_at, term, version, ref managers @ ..] =
+        words[..]
     else {
         return None;
     };
@@ -183,10 +161,7 @@ fn read_header(line: &[u8]) -> Option<(Header, bool)> {
         taken_at: Timestamp(taken_at.parse().ok()?),
         term: term.parse().ok()?,
         version: version.escape_debug().to_string(),
-        managers: managers
-            .iter()
-            .map(|addr| addr.escape_debug().to_string())
-            .collect(),
+        managers: managers.iter().map(|addr| addr.escape_debug().to_string()).collect(),
     };
     Some((header, format == SEALED_FORMAT))
 }

@@ -111,12 +111,7 @@ struct User {
 impl User {
     /// Describes a task that gets its address in this plan.
     fn new(task: &Task) -> Self {
-        Self {
-            task: task.id,
-            holder: Holder::of(task),
-            hands_over: false,
-            is_node_lost: false,
-        }
+        Self { task: task.id, holder: Holder::of(task), hands_over: false, is_node_lost: false }
     }
 
     fn read(view: &State, task: &Task) -> Self {
@@ -177,17 +172,11 @@ impl AddressPool {
         network: &Network,
     ) -> Result<Self, AddressError> {
         let ipam = network.ipam.as_ref().or(network.spec.ipam.as_ref());
-        let config = ipam
-            .and_then(|i| i.configs.first())
-            .cloned()
-            .unwrap_or_default();
+        let config = ipam.and_then(|i| i.configs.first()).cloned().unwrap_or_default();
         let name = network.spec.annotations.name.clone();
         let subnet = config.subnet.parse::<Subnet>();
         let (Ok(subnet), Some(hosts)) = (subnet, hosts(&config)) else {
-            return Err(AddressError::NoSubnet {
-                network: name,
-                subnet: config.subnet,
-            });
+            return Err(AddressError::NoSubnet { network: name, subnet: config.subnet });
         };
         let reserved = config.reserved.values().chain([&config.gateway]);
         let mut pool = Self {
@@ -206,9 +195,7 @@ impl AddressPool {
             is_full: false,
         };
         let reserved = pool.reserved.iter();
-        pool.reserved_numbers = reserved
-            .filter_map(|address| pool.number(*address))
-            .collect();
+        pool.reserved_numbers = reserved.filter_map(|address| pool.number(*address)).collect();
         Ok(pool)
     }
 
@@ -240,10 +227,7 @@ impl AddressPool {
         let allocated = self.allocated.get(&number).copied();
         allocated
             .or(live.map(Claim::holder))
-            .or(self
-                .reserved_numbers
-                .contains(&number)
-                .then_some(Holder::Network))
+            .or(self.reserved_numbers.contains(&number).then_some(Holder::Network))
             .or_else(|| self.claims_to(number).next().map(Claim::holder))
     }
 
@@ -266,10 +250,7 @@ impl AddressPool {
         let holder = Holder::of(task);
         let kept = self.claimed_by(holder).find(|n| self.is_reusable(task, *n));
         let number = self.allocate(holder, kept)?;
-        debug_assert!(
-            self.is_reusable(task, number),
-            "no other task goes on using it"
-        );
+        debug_assert!(self.is_reusable(task, number), "no other task goes on using it");
         self.users.entry(number).or_default().push(User::new(task));
         Ok(self.to_cidr(number))
     }
@@ -284,11 +265,7 @@ impl AddressPool {
         let is_host = self.subnet.hosts().is_some_and(|all| all.contains(&number));
         if !self.subnet.contains(address) || !is_host {
             let subnet = self.subnet.to_string();
-            return Err(AddressError::Outside {
-                address,
-                network,
-                subnet,
-            });
+            return Err(AddressError::Outside { address, network, subnet });
         }
         let is_kept = |holder| !matches!(holder, Holder::Task(_));
         if self.reserved.contains(&address)
@@ -317,9 +294,7 @@ impl AddressPool {
     /// # Errors
     /// If every address is held.
     pub(crate) fn choose_for(&mut self, holder: Holder) -> Result<String, AddressError> {
-        let had = self
-            .claimed_by(holder)
-            .find(|n| self.holder_of(*n) == Some(holder));
+        let had = self.claimed_by(holder).find(|n| self.holder_of(*n) == Some(holder));
         let number = self.allocate(holder, had.or(self.allocated_to.get(&holder).copied()))?;
         self.allocated_to.insert(holder, number);
         Ok(self.to_cidr(number))
@@ -346,13 +321,9 @@ impl AddressPool {
             network: self.network.clone(),
             subnet: self.subnet.to_string(),
         })?;
+        debug_assert!(self.hosts.contains(&number), "addresses come from the range");
         debug_assert!(
-            self.hosts.contains(&number),
-            "addresses come from the range"
-        );
-        debug_assert!(
-            self.holder_of(number)
-                .is_none_or(|by| by == holder || by.is_of_tasks()),
+            self.holder_of(number).is_none_or(|by| by == holder || by.is_of_tasks()),
             "the address of a gateway, node or service goes to nobody else"
         );
         self.allocated.insert(number, holder);
@@ -363,11 +334,7 @@ impl AddressPool {
     /// addresses. Falls back to the lowest free address, then to that of an idle slot.
     fn free(&mut self) -> Option<u128> {
         let (first, last) = (*self.hosts.start(), *self.hosts.end());
-        let highest = self
-            .reserved_numbers
-            .last()
-            .max(self.allocated.keys().next_back())
-            .copied();
+        let highest = self.reserved_numbers.last().max(self.allocated.keys().next_back()).copied();
         let highest = highest.max(self.claimed(first).next_back());
         match highest {
             None => Some(first),

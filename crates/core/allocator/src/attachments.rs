@@ -22,10 +22,7 @@ pub(crate) struct AddressPools {
 impl AddressPools {
     /// Starts a plan with the stored claims.
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
-        Self {
-            claims,
-            pools: BTreeMap::new(),
-        }
+        Self { claims, pools: BTreeMap::new() }
     }
 
     fn pool(&mut self, view: &State, network: &Network) -> Result<&mut AddressPool, AddressError> {
@@ -49,9 +46,7 @@ impl AddressPools {
             if NODE_NETWORKS.contains(&wanted.target.as_str()) {
                 continue;
             }
-            let removed = || AddressError::Removed {
-                network: wanted.target.clone(),
-            };
+            let removed = || AddressError::Removed { network: wanted.target.clone() };
             let network = view.attached_network(&wanted.target).ok_or_else(removed);
             let address = network.and_then(|n| Ok((n, self.pool(view, n)?.choose(task)?)));
             match address {
@@ -66,9 +61,7 @@ impl AddressPools {
             }
         }
         let given = given.into_iter();
-        Ok(given
-            .map(|(network, address)| (network.id, address))
-            .collect())
+        Ok(given.map(|(network, address)| (network.id, address)).collect())
     }
 
     /// Allocates the address of a standalone container.
@@ -81,9 +74,7 @@ impl AddressPools {
         task: &Task,
         wanted: &Attachment,
     ) -> Result<String, AddressError> {
-        let removed = || AddressError::Removed {
-            network: wanted.network.to_string(),
-        };
+        let removed = || AddressError::Removed { network: wanted.network.to_string() };
         let network = view.networks().get(wanted.network).ok_or_else(removed)?;
         let pool = self.pool(view, network)?;
         match wanted.address {
@@ -129,10 +120,7 @@ impl AddressPools {
             aliases: Vec::new(),
             driver_attachment_opts: Labels::new(),
         };
-        Ok(Node {
-            attachments: vec![attachment],
-            ..node.clone()
-        })
+        Ok(Node { attachments: vec![attachment], ..node.clone() })
     }
 }
 

@@ -16,9 +16,7 @@ const TUNNELS: &str = "169.254.64.0/18";
 /// Whether a service publishes a port in the routing mesh.
 pub(crate) fn has_ingress_ports(service: &Service) -> bool {
     let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
-    ports
-        .into_iter()
-        .any(|p| p.publish_mode == PublishMode::Ingress)
+    ports.into_iter().any(|p| p.publish_mode == PublishMode::Ingress)
 }
 
 /// Creates the ingress network, unless it exists.
@@ -31,10 +29,7 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
         ingress: true,
         ipam: Some(IpamOptions {
             driver: None,
-            configs: vec![IpamConfig {
-                subnet: TUNNELS.to_owned(),
-                ..IpamConfig::default()
-            }],
+            configs: vec![IpamConfig { subnet: TUNNELS.to_owned(), ..IpamConfig::default() }],
         }),
         ..NetworkSpec::default()
     };

@@ -99,24 +99,15 @@ impl PortsInUse {
         for port in &mut ports {
             if is_ingress(port) && port.published_port == 0 {
                 port.published_port = self.choose(view, service, port, &own)?;
-                debug_assert!(
-                    self.check(view, service.id, port).is_ok(),
-                    "a chosen port is free"
-                );
+                debug_assert!(self.check(view, service.id, port).is_ok(), "a chosen port is free");
                 own.insert((port.protocol, port.published_port));
             }
         }
         debug_assert!(
-            ports
-                .iter()
-                .all(|p| !is_ingress(p) || p.published_port != 0),
+            ports.iter().all(|p| !is_ingress(p) || p.published_port != 0),
             "every port of the mesh has a number"
         );
-        Ok(Endpoint {
-            spec,
-            ports,
-            virtual_ips: Vec::new(),
-        })
+        Ok(Endpoint { spec, ports, virtual_ips: Vec::new() })
     }
 
     fn check(&self, view: &State, id: ServiceId, port: &PortConfig) -> Result<(), PortError> {
@@ -151,9 +142,7 @@ impl PortsInUse {
                 && !is_other(requester(view, key))
         };
         let had = service.endpoint.iter().flat_map(|e| &e.ports);
-        let had = had
-            .filter(|p| is_same_target(p, wanted))
-            .map(|p| p.published_port);
+        let had = had.filter(|p| is_same_target(p, wanted)).map(|p| p.published_port);
         let had = had.into_iter().find(|number| *number != 0 && free(*number));
         let own_highest = own.range(dynamic(wanted.protocol)).next_back().copied();
         let highest = self.highest(view, wanted.protocol).max(own_highest);

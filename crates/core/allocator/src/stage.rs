@@ -120,11 +120,7 @@ impl Allocator {
             Change::Node(diff) => {
                 self.nodes.insert(diff.latest().id);
                 // When a node returns, the tasks that stayed on it can satisfy dependencies again.
-                if diff
-                    .old
-                    .iter()
-                    .any(|old| old.status.state == types::NodeState::Down)
-                {
+                if diff.old.iter().any(|old| old.status.state == types::NodeState::Down) {
                     let waiting = std::mem::take(&mut self.awaited).into_values().flatten();
                     waiting.for_each(|id| self.requeue(id));
                 }
@@ -137,10 +133,8 @@ impl Allocator {
     /// Plans the allocations for all marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
-        let mut cache = PlanCache {
-            order: BTreeMap::new(),
-            addresses: AddressPools::new(self.claims.clone()),
-        };
+        let mut cache =
+            PlanCache { order: BTreeMap::new(), addresses: AddressPools::new(self.claims.clone()) };
         self.plan_mesh(view, &mut cache, entropy, &mut plan);
         self.plan_services(view, &mut cache, &mut plan);
         self.refresh_due(now);
@@ -148,8 +142,7 @@ impl Allocator {
             && let Some(id) = self.tasks.pop_first()
         {
             if let Some(task) = view.tasks().get(id) {
-                plan.steps
-                    .extend(self.task_step(view, task, now, &mut cache));
+                plan.steps.extend(self.task_step(view, task, now, &mut cache));
             }
         }
         if !self.tasks.is_empty() {
@@ -178,22 +171,14 @@ impl Allocator {
         if self.awaited.is_empty() {
             return;
         }
-        for id in self
-            .awaited
-            .remove(&name.to_lowercase())
-            .unwrap_or_default()
-        {
+        for id in self.awaited.remove(&name.to_lowercase()).unwrap_or_default() {
             self.requeue(id);
         }
     }
 
     fn refresh_due(&mut self, now: Timestamp) {
-        let due: Vec<_> = self
-            .refresh
-            .iter()
-            .filter(|(_, at)| **at <= now)
-            .map(|(id, _)| *id)
-            .collect();
+        let due: Vec<_> =
+            self.refresh.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         for id in due {
             self.refresh.remove(&id);
             self.requeue(id);
@@ -211,8 +196,7 @@ impl Allocator {
 
     fn requeue(&mut self, id: ServiceId) {
         self.services.insert(id);
-        self.tasks
-            .extend(self.waiting.remove(&id).unwrap_or_default());
+        self.tasks.extend(self.waiting.remove(&id).unwrap_or_default());
     }
 
     fn plan_mesh(
@@ -223,10 +207,7 @@ impl Allocator {
         plan: &mut Plan,
     ) {
         let Some(mesh) = view.networks().iter().find(|network| network.spec.ingress) else {
-            let dirty = self
-                .services
-                .iter()
-                .filter_map(|id| view.services().get(*id));
+            let dirty = self.services.iter().filter_map(|id| view.services().get(*id));
             let mut dirty = dirty.filter(|service| mesh::has_ingress_ports(service));
             if dirty.next().is_some() {
                 let create = mesh::create_network(view, entropy);
@@ -384,10 +365,7 @@ fn allocation_step(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String
     let attach = (!addresses.is_empty()).then_some(Action::Attach { task, addresses });
     Step {
         guards: [guard].into_iter().collect(),
-        actions: attach
-            .into_iter()
-            .chain([Action::Allocate { task }])
-            .collect(),
+        actions: attach.into_iter().chain([Action::Allocate { task }]).collect(),
     }
 }
 
@@ -421,16 +399,10 @@ fn attachment_step(
 /// Whether a task change may release an address or a port.
 fn may_release(diff: &Diff<Task>) -> bool {
     let holds = |task: &Arc<Task>| {
-        let ports = task
-            .endpoint
-            .iter()
-            .any(|endpoint| !endpoint.ports.is_empty());
+        let ports = task.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
         let ended = task.status.state.is_terminal();
         let holds = !task.networks.is_empty() || ports;
-        (
-            holds && !ended,
-            holds && task.desired_state < TaskState::Remove,
-        )
+        (holds && !ended, holds && task.desired_state < TaskState::Remove)
     };
     let none = (false, false);
     let had = diff.old.as_ref().map_or(none, holds);
@@ -456,8 +428,5 @@ fn report_waiting(task: &Task, why: &str, now: Timestamp) -> Action {
         stated_reason: Some(types::TaskReason::Unallocated),
         ..task.status.clone()
     };
-    Action::Report {
-        task: task.id,
-        status: Box::new(status),
-    }
+    Action::Report { task: task.id, status: Box::new(status) }
 }

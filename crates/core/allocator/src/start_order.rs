@@ -89,11 +89,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
 /// Whether no node satisfies the constraints of a global service. It then counts as a service with
 /// zero replicas.
 fn is_for_no_node(view: &State, spec: &ServiceSpec) -> bool {
-    let placement = spec
-        .task
-        .placement
-        .as_ref()
-        .filter(|_| spec.mode.is_global());
+    let placement = spec.task.placement.as_ref().filter(|_| spec.mode.is_global());
     let mut nodes = view.nodes().iter();
     placement.is_some_and(|p| !nodes.any(|node| constraint::check_all(&p.constraints, node)))
 }
@@ -106,11 +102,7 @@ fn missing_tasks(
 ) -> Option<UnmetReason> {
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
-    for task in view
-        .tasks()
-        .of_service(service.id)
-        .filter(|t| counts(service, t))
-    {
+    for task in view.tasks().of_service(service.id).filter(|t| counts(service, t)) {
         if goal.contains(&task.status.state) && !view.is_stranded(task) {
             reached.insert(SlotKey::of(task));
         } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {
@@ -121,9 +113,7 @@ fn missing_tasks(
     let have = reached.len() as u64;
     let wanted = match service.spec.mode {
         ServiceMode::Replicated { replicas } => Some(replicas),
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => Some(total_completions),
+        ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         // The orchestrator creates a task on every eligible node, so count the slots with tasks.
         ServiceMode::Global | ServiceMode::GlobalJob => {
             let open: BTreeSet<_> = live.iter().map(|t| SlotKey::of(t)).collect();
@@ -209,11 +199,7 @@ impl fmt::Display for UnmetDependency {
                 f,
                 "waits for service {service} to be {goal}: its schedule has not run it yet"
             )?,
-            UnmetReason::Tasks {
-                have,
-                wanted,
-                first,
-            } => {
+            UnmetReason::Tasks { have, wanted, first } => {
                 write!(f, "waits for service {service} to be {goal}: ")?;
                 match wanted {
                     Some(wanted) => write!(f, "{have} of {wanted} tasks are")?,

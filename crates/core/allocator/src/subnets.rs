@@ -60,10 +60,8 @@ pub fn allocate_network(
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
     let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
-    let (requested_ipv6, requested) = (
-        requested().find(|c| c.is_ipv6()),
-        requested().find(|c| !c.is_ipv6()),
-    );
+    let (requested_ipv6, requested) =
+        (requested().find(|c| c.is_ipv6()), requested().find(|c| !c.is_ipv6()));
     let requested_subnet = requested.and_then(|config| config.subnet.parse::<Subnet>().ok());
     let subnet = match requested_subnet {
         Some(subnet) => check_free(view, subnet)?,
@@ -88,15 +86,9 @@ pub fn allocate_network(
         option.or_insert_with(|| mtu.to_string());
     }
     options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
-    let driver = Driver {
-        name: OVERLAY.to_owned(),
-        options,
-    };
+    let driver = Driver { name: OVERLAY.to_owned(), options };
     let ipam = IpamOptions {
-        driver: Some(Driver {
-            name: "default".to_owned(),
-            ..Driver::default()
-        }),
+        driver: Some(Driver { name: "default".to_owned(), ..Driver::default() }),
         configs: [config].into_iter().chain(ipv6).collect(),
     };
     Ok(Network {
@@ -185,11 +177,7 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
     let size = size.filter(|size| *size > 0).unwrap_or(SUBNET_SIZE_DEFAULT);
     let taken: Vec<Subnet> = taken(view).map(|(subnet, _)| subnet).collect();
     let nodes: Vec<IpAddr> = view.nodes().iter().filter_map(|n| n.status.ip()).collect();
-    let mut routes: Vec<_> = view
-        .nodes()
-        .iter()
-        .flat_map(|n| network_status::routes(n))
-        .collect();
+    let mut routes: Vec<_> = view.nodes().iter().flat_map(|n| network_status::routes(n)).collect();
     routes.sort_by_key(|route| (route.base(), route.prefix_len()));
     let parsed = || pools.iter().filter_map(|pool| pool.parse::<Subnet>().ok());
     // A route that covers a whole pool does not help to choose among its subnets.
@@ -208,9 +196,7 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
     unrouted
         .chain(parts())
         .find(is_free)
-        .ok_or_else(|| SubnetError::Exhausted {
-            pools: pools.join(", "),
-        })
+        .ok_or_else(|| SubnetError::Exhausted { pools: pools.join(", ") })
 }
 
 /// Picks a random VNI, so that a node that missed a network's removal does not confuse it with the

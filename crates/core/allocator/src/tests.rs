@@ -116,27 +116,17 @@ impl Harness {
 fn spec(name: &str, ports: Vec<PortConfig>) -> ServiceSpec {
     ServiceSpec {
         annotations: Annotations::named(name),
-        endpoint: Some(EndpointSpec {
-            ports,
-            ..EndpointSpec::default()
-        }),
+        endpoint: Some(EndpointSpec { ports, ..EndpointSpec::default() }),
         ..ServiceSpec::default()
     }
 }
 
 fn port(target: u32, published: u32) -> PortConfig {
-    PortConfig {
-        target_port: target,
-        published_port: published,
-        ..PortConfig::default()
-    }
+    PortConfig { target_port: target, published_port: published, ..PortConfig::default() }
 }
 
 fn host_port(target: u32, published: u32) -> PortConfig {
-    PortConfig {
-        publish_mode: PublishMode::Host,
-        ..port(target, published)
-    }
+    PortConfig { publish_mode: PublishMode::Host, ..port(target, published) }
 }
 
 #[test]
@@ -146,27 +136,14 @@ fn task_without_ports_is_allocated_immediately() {
     let task = harness.task(service);
     harness.settle();
     assert_eq!(harness.get(task).status.state, TaskState::Pending);
-    assert!(
-        harness
-            .state
-            .services()
-            .get(service)
-            .unwrap()
-            .endpoint
-            .is_none()
-    );
+    assert!(harness.state.services().get(service).unwrap().endpoint.is_none());
     assert!(harness.stage.waiting.is_empty());
 }
 
 #[test]
 fn a_task_gets_the_ports_that_its_service_was_given() {
     let mut harness = Harness::new();
-    let ports = vec![
-        port(80, 8080),
-        port(81, 0),
-        host_port(82, 0),
-        host_port(83, 8080),
-    ];
+    let ports = vec![port(80, 8080), port(81, 0), host_port(82, 0), host_port(83, 8080)];
     let service = harness.service("web", ports);
     let task = harness.task(service);
     harness.settle();
@@ -232,13 +209,7 @@ fn reuses_port_only_after_its_release_is_observed() {
     }
     harness.settle();
     assert_eq!(harness.published(first), [8080]);
-    let has = harness
-        .state
-        .services()
-        .get(second)
-        .unwrap()
-        .endpoint
-        .clone();
+    let has = harness.state.services().get(second).unwrap().endpoint.clone();
     assert_eq!(has, None, "the port belongs to one service");
     harness.change_ports(first, Vec::new());
     harness.settle();
@@ -294,13 +265,7 @@ fn a_service_finds_every_dynamic_port_and_then_says_that_none_is_left() {
     let mut ports = harness.published(service);
     ports.sort_unstable();
     assert_eq!(ports, DYNAMIC.collect::<Vec<_>>());
-    assert!(
-        harness
-            .get(task)
-            .status
-            .err
-            .starts_with("no tcp port is left in 30000-32767")
-    );
+    assert!(harness.get(task).status.err.starts_with("no tcp port is left in 30000-32767"));
 }
 
 const DYNAMIC: std::ops::RangeInclusive<u32> = crate::DYNAMIC_PORTS;

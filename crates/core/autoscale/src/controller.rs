@@ -114,10 +114,7 @@ impl Controller {
         let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
             return;
         };
-        let (update, rates) = (
-            update_of(service),
-            self.error_rates.entry(service.id).or_default(),
-        );
+        let (update, rates) = (update_of(service), self.error_rates.entry(service.id).or_default());
         rates.set_update(update);
         let is_outdated = TaskInspector::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
@@ -147,17 +144,11 @@ impl Controller {
         cpu: &dyn Fn(&Task) -> Option<u64>,
     ) -> Vec<ServiceChange> {
         let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
-        self.scalers
-            .retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
-        self.error_rates
-            .retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
+        self.scalers.retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
+        self.error_rates.retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
         let is_complete = self.traffic.is_complete(state, now);
         let mut orders = Vec::new();
-        for service in state
-            .services()
-            .iter()
-            .filter(|service| is_watched(service))
-        {
+        for service in state.services().iter().filter(|service| is_watched(service)) {
             let rollback = self.error_rates.get_mut(&service.id).and_then(|rates| {
                 rates.set_update(update_of(service));
                 rates.rollback_reason(service.spec.options.error_margin)
@@ -170,13 +161,8 @@ impl Controller {
                 }
                 self.scaler(service.id, now).decide(&policy, sample, now)
             });
-            let change = rollback
-                .map(ChangeKind::RollBack)
-                .or(scale.map(ChangeKind::Scale));
-            orders.extend(change.map(|change| ServiceChange {
-                service: service.clone(),
-                change,
-            }));
+            let change = rollback.map(ChangeKind::RollBack).or(scale.map(ChangeKind::Scale));
+            orders.extend(change.map(|change| ServiceChange { service: service.clone(), change }));
         }
         orders
     }
@@ -184,8 +170,7 @@ impl Controller {
     /// Records that a change was committed.
     pub fn confirm(&mut self, order: ServiceChange) {
         if let ChangeKind::Scale(decision) = order.change {
-            self.scaler(order.service.id, decision.at)
-                .remember(decision);
+            self.scaler(order.service.id, decision.at).remember(decision);
         }
     }
 
@@ -215,10 +200,7 @@ fn sample(
         return None;
     }
     let (mut load, mut hold) = (Load::default(), None);
-    let tasks = policy
-        .milli_cpus
-        .iter()
-        .flat_map(|_| state.tasks().of_service(service.id));
+    let tasks = policy.milli_cpus.iter().flat_map(|_| state.tasks().of_service(service.id));
     for task in tasks.filter(|task| task.is_runnable() && task.status.state == TaskState::Running) {
         let is_warm = now.since(task.status.applied_at) >= WARM_UP.min(policy.cooldown);
         match cpu(task).filter(|_| is_warm) {
@@ -227,16 +209,8 @@ fn sample(
         }
     }
     // Do not scale down during an update: that could remove all canaries, or all working tasks.
-    if service
-        .update_status
-        .as_ref()
-        .is_some_and(|s| !s.state.is_over())
-    {
+    if service.update_status.as_ref().is_some_and(|s| !s.state.is_over()) {
         hold = Some("an update has not finished");
     }
-    Some(Sample {
-        replicas,
-        load,
-        hold,
-    })
+    Some(Sample { replicas, load, hold })
 }

@@ -32,9 +32,7 @@ impl ResponseCounts {
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             responses: self.responses.saturating_add(other.responses),
-            errors: self
-                .errors
-                .saturating_add(other.errors.min(other.responses)),
+            errors: self.errors.saturating_add(other.errors.min(other.responses)),
         }
     }
 
@@ -97,15 +95,8 @@ impl ErrorRates {
         // responded, and use the higher rate. A recent outage that hits both versions would
         // otherwise look smaller for the old tasks, whose series is longer.
         let beside = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
-        let old = if beside.rate() > ever.rate() {
-            beside
-        } else {
-            ever
-        };
-        let baseline = ResponseCounts {
-            responses: old.responses.max(BASELINE_MIN),
-            ..old
-        };
+        let old = if beside.rate() > ever.rate() { beside } else { ever };
+        let baseline = ResponseCounts { responses: old.responses.max(BASELINE_MIN), ..old };
         let (gap, pooled) = (new.rate() - baseline.rate(), new.plus(baseline).rate());
         let shares = 1.0 / new.responses.max(1) as f64 + 1.0 / baseline.responses as f64;
         let standard_error = (pooled * (1.0 - pooled) * shares).sqrt();

@@ -69,9 +69,7 @@ pub(crate) struct Scaler {
 
 /// Returns the number of replicas at which each one's load is at most `percent` of the targets.
 fn replicas_needed(policy: &Autoscale, load: Load, percent: u64) -> u64 {
-    let requests = policy
-        .requests
-        .map(|target| (load.requests, target * 1_000));
+    let requests = policy.requests.map(|target| (load.requests, target * 1_000));
     let cpu = policy.milli_cpus.map(|target| (load.cpu, target));
     let each = requests.into_iter().chain(cpu);
     let each = each.map(|(load, target)| load.saturating_mul(100).div_ceil(target * percent));
@@ -121,11 +119,7 @@ impl Scaler {
 
     fn mean(&mut self, now: Timestamp, load: Load) -> Load {
         // Extra runs for a scale-up from zero must not shorten the averaging window.
-        if self
-            .loads
-            .back()
-            .is_none_or(|(at, _)| now.since(*at) >= PERIOD / 2)
-        {
+        if self.loads.back().is_none_or(|(at, _)| now.since(*at) >= PERIOD / 2) {
             self.loads.push_back((now, load));
         }
         if self.loads.len() > SAMPLES_MAX {
@@ -133,16 +127,12 @@ impl Scaler {
         }
         let count = self.loads.len() as u64;
         let mean = |part: fn(&Load) -> u64| self.loads.iter().map(|(_, l)| part(l) / count).sum();
-        Load {
-            requests: mean(|load| load.requests),
-            cpu: mean(|load| load.cpu),
-        }
+        Load { requests: mean(|load| load.requests), cpu: mean(|load| load.cpu) }
     }
 
     /// Records the needed replica count, and returns the highest one within the cooldown.
     fn peak(&mut self, now: Timestamp, need: u64, cooldown: Duration) -> u64 {
-        self.needs
-            .retain(|(at, more)| *more > need && now.since(*at) < cooldown);
+        self.needs.retain(|(at, more)| *more > need && now.since(*at) < cooldown);
         self.needs.push_back((now, need));
         self.needs.front().map_or(need, |(_, peak)| *peak)
     }
@@ -178,10 +168,7 @@ impl Scaler {
             }
             _ if peak < from => {
                 let time = policy.cooldown.as_secs();
-                (
-                    peak,
-                    format!("{figures}; {peak} would have been enough for {time}s"),
-                )
+                (peak, format!("{figures}; {peak} would have been enough for {time}s"))
             }
             _ => match sample.hold {
                 Some(why) => (from, format!("{figures}; not scaling down: {why}")),
@@ -190,11 +177,6 @@ impl Scaler {
             },
         };
         self.status.clone_from(&reason);
-        (to != from).then_some(Decision {
-            at: now,
-            from,
-            to,
-            reason,
-        })
+        (to != from).then_some(Decision { at: now, from, to, reason })
     }
 }

@@ -26,10 +26,8 @@ struct World {
 
 impl World {
     fn new(policy: &str, replicas: u64) -> Self {
-        let mut spec = ServiceSpec {
-            mode: ServiceMode::Replicated { replicas },
-            ..ServiceSpec::default()
-        };
+        let mut spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() };
         spec.options.autoscale = Some(policy.parse().unwrap());
         spec.options.routes = [(String::new(), "a.test:80".parse().unwrap())].into();
         let cluster = Cluster {
@@ -65,13 +63,8 @@ impl World {
             cpu: None,
         };
         let (node, service) = (Node::new(NODE, <_>::default()), Service::new(WEB, spec));
-        let all: [Object; 5] = [
-            cluster.into(),
-            node.into(),
-            ingress.into(),
-            proxy.into(),
-            service.into(),
-        ];
+        let all: [Object; 5] =
+            [cluster.into(), node.into(), ingress.into(), proxy.into(), service.into()];
         world.write(Step::together(all.map(Action::Create).to_vec()));
         world
     }
@@ -99,10 +92,7 @@ impl World {
                     outcomes: <_>::default(),
                     cause: String::new(),
                 }];
-                let report = NodeTraffic {
-                    routes,
-                    tasks: Vec::new(),
-                };
+                let report = NodeTraffic { routes, tasks: Vec::new() };
                 self.controller.record(&self.state, NODE, self.now, &report);
             }
             let cpu = self.cpu;
@@ -113,9 +103,7 @@ impl World {
                 }
             }
         }
-        let ServiceMode::Replicated { replicas } = self.web().spec.mode else {
-            unreachable!()
-        };
+        let ServiceMode::Replicated { replicas } = self.web().spec.mode else { unreachable!() };
         replicas
     }
 }
@@ -145,10 +133,7 @@ fn a_noisy_load_does_not_move_the_replicas_back_and_forth() {
         let downs = world.decisions.iter().filter(|d| d.to < d.from).count();
         assert!(downs <= 1, "{mean}: {:?}", world.decisions);
         let replicas = world.run(0, None);
-        assert!(
-            (mean / 22..=mean / 14 + 1).contains(&replicas),
-            "{mean}: {replicas}"
-        );
+        assert!((mean / 22..=mean / 14 + 1).contains(&replicas), "{mean}: {replicas}");
     }
 }
 
@@ -173,10 +158,8 @@ fn missing_reports_new_leader_and_update_prevent_scale_down() {
     world.controller = Controller::default();
     assert_eq!(world.run(290, Some(0)), 6);
     let mut service = Service::clone(world.web());
-    service.update_status = Some(UpdateStatus {
-        state: UpdateState::Updating,
-        ..UpdateStatus::default()
-    });
+    service.update_status =
+        Some(UpdateStatus { state: UpdateState::Updating, ..UpdateStatus::default() });
     world.write(Step::unguarded(Action::Update(service.into())));
     assert_eq!(world.run(2_000, Some(0)), 6);
     assert_eq!(world.run(10, Some(160)), 8);

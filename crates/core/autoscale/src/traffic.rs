@@ -102,13 +102,10 @@ impl Traffic {
                 self.follow_outage(one, now);
             }
         }
-        self.causes
-            .retain(|_, (at, _)| now.since(*at) <= ROUTE_WINDOW);
+        self.causes.retain(|_, (at, _)| now.since(*at) <= ROUTE_WINDOW);
         self.nodes.insert(node, (now, open));
-        self.nodes
-            .retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
-        self.routes
-            .retain(|(service, route), _| has_route(state, *service, route));
+        self.nodes.retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
+        self.routes.retain(|(service, route), _| has_route(state, *service, route));
         self.outages.retain(|key, _| self.routes.contains_key(key));
     }
 
@@ -163,14 +160,8 @@ impl Traffic {
         now: Timestamp,
     ) -> RouteResponses {
         let key = (service, route.to_owned());
-        let counts = self
-            .routes
-            .get(&key)
-            .map(|s| s.since(now.minus(ROUTE_WINDOW)));
+        let counts = self.routes.get(&key).map(|s| s.since(now.minus(ROUTE_WINDOW)));
         let cause = self.causes.get(&key).map(|(_, cause)| cause.clone());
-        RouteResponses {
-            counts: counts.unwrap_or_default(),
-            cause: cause.unwrap_or_default(),
-        }
+        RouteResponses { counts: counts.unwrap_or_default(), cause: cause.unwrap_or_default() }
     }
 }

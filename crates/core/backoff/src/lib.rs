@@ -18,12 +18,7 @@ impl Backoff {
     /// Creates the sequence `initial`, `2 * initial`, `4 * initial` and so on, capped at `max`.
     #[must_use]
     pub const fn new(initial: Duration, max: Duration) -> Self {
-        Self {
-            initial,
-            max,
-            increment: Duration::ZERO,
-            retries: 0,
-        }
+        Self { initial, max, increment: Duration::ZERO, retries: 0 }
     }
 
     /// Adds `increment` to the delay after each doubling.

@@ -59,10 +59,7 @@ impl Calendar {
     /// # Errors
     /// If the expression or the time zone is invalid.
     pub fn of(schedule: &Schedule) -> Result<Self, CalendarError> {
-        Ok(Self {
-            cron: parse_cron(&schedule.cron)?,
-            zone: parse_zone(&schedule.time_zone)?,
-        })
+        Ok(Self { cron: parse_cron(&schedule.cron)?, zone: parse_zone(&schedule.time_zone)? })
     }
 
     /// Returns the first due time after `time`, if any.
@@ -91,19 +88,12 @@ impl Calendar {
 }
 
 fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
-    let refused = |why: String| CalendarError::Cron {
-        cron: text.chars().take(CRON_LEN_MAX).collect(),
-        why,
-    };
+    let refused =
+        |why: String| CalendarError::Cron { cron: text.chars().take(CRON_LEN_MAX).collect(), why };
     if text.len() > CRON_LEN_MAX {
-        return Err(refused(format!(
-            "it is longer than {CRON_LEN_MAX} characters"
-        )));
+        return Err(refused(format!("it is longer than {CRON_LEN_MAX} characters")));
     }
-    let parsed = CronParser::builder()
-        .dom_and_dow(needs_both_days(text))
-        .build()
-        .parse(text);
+    let parsed = CronParser::builder().dom_and_dow(needs_both_days(text)).build().parse(text);
     parsed.map_err(|e| refused(e.to_string().trim_end_matches('.').to_lowercase()))
 }
 
@@ -123,8 +113,7 @@ fn parse_zone(name: &str) -> Result<Tz, CalendarError> {
     if name.is_empty() {
         return Ok(Tz::UTC);
     }
-    name.parse()
-        .map_err(|_| CalendarError::Zone(name.chars().take(CRON_LEN_MAX).collect()))
+    name.parse().map_err(|_| CalendarError::Zone(name.chars().take(CRON_LEN_MAX).collect()))
 }
 
 #[cfg(test)]

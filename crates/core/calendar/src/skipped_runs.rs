@@ -28,9 +28,7 @@ impl SkippedRuns {
     pub fn of(schedule: &Schedule, begun: Timestamp, last_execution: Timestamp) -> Option<Self> {
         let calendar = Calendar::of(schedule).ok()?;
         // A manual run or a schedule change records a time that is not a due time.
-        let newest = calendar
-            .last_until(last_execution)
-            .filter(|t| *t == last_execution)?;
+        let newest = calendar.last_until(last_execution).filter(|t| *t == last_execution)?;
         let mut count = 0;
         let mut due = calendar.next_after(begun).filter(|t| *t <= newest);
         while let Some(at) = due.filter(|_| count < COUNT_MAX) {
@@ -43,11 +41,7 @@ impl SkippedRuns {
             (true, MissedRuns::Skip) => "this run was not over, or no manager led",
             (false, _) => "no manager led",
         };
-        (count > 0).then_some(Self {
-            count,
-            newest,
-            reason,
-        })
+        (count > 0).then_some(Self { count, newest, reason })
     }
 }
 

@@ -9,21 +9,14 @@ use types::options::{Concurrency, MissedRuns, Schedule};
 use super::{Calendar, CalendarError, SkippedRuns};
 
 fn calendar(cron: &str, zone: &str) -> Calendar {
-    let schedule = Schedule {
-        time_zone: zone.into(),
-        ..Schedule::of(cron)
-    };
+    let schedule = Schedule { time_zone: zone.into(), ..Schedule::of(cron) };
     Calendar::of(&schedule).unwrap()
 }
 
 /// Builds a timestamp from a date and time in UTC.
 fn at(year: i32, month: u32, day: u32, hour: u32, minute: u32) -> Timestamp {
     let date = chrono::NaiveDate::from_ymd_opt(year, month, day).unwrap();
-    let secs = date
-        .and_hms_opt(hour, minute, 0)
-        .unwrap()
-        .and_utc()
-        .timestamp();
+    let secs = date.and_hms_opt(hour, minute, 0).unwrap().and_utc().timestamp();
     Timestamp::from_secs(u64::try_from(secs).unwrap())
 }
 
@@ -61,26 +54,15 @@ fn expressions_are_due_when_cron_says() {
 
 #[test]
 fn rejects_invalid_cron_and_time_zone() {
-    for cron in [
-        "",
-        "* * * *",
-        "61 * * * *",
-        "* * * * * * * *",
-        "every day",
-        "@reboot",
-        "*/0 * * * *",
-    ] {
+    for cron in
+        ["", "* * * *", "61 * * * *", "* * * * * * * *", "every day", "@reboot", "*/0 * * * *"]
+    {
         let error = Calendar::of(&Schedule::of(cron)).unwrap_err();
         assert!(matches!(error, CalendarError::Cron { .. }), "{cron}");
         assert!(error.to_string().contains("write MINUTE HOUR"), "{error}");
     }
     let long = "1,".repeat(200);
-    assert!(
-        Calendar::of(&Schedule::of(long))
-            .unwrap_err()
-            .to_string()
-            .contains("longer than 256")
-    );
+    assert!(Calendar::of(&Schedule::of(long)).unwrap_err().to_string().contains("longer than 256"));
     for zone in ["Mars/Olympus", "Europe/Berlinn", "+02:00", " "] {
         let mut schedule = Schedule::of("* * * * *");
         schedule.time_zone = zone.into();
@@ -93,43 +75,24 @@ fn rejects_invalid_cron_and_time_zone() {
 fn an_expression_that_never_fires_has_no_next_time() {
     let from = at(2026, 3, 1, 0, 0);
     for cron in ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "0 0 0 1 1 * 2020"] {
-        assert_eq!(
-            calendar(cron, "America/New_York").next_after(from),
-            None,
-            "{cron}"
-        );
+        assert_eq!(calendar(cron, "America/New_York").next_after(from), None, "{cron}");
     }
     let leap_day = calendar("0 0 29 2 *", "").next_after(at(2096, 3, 1, 0, 0));
-    assert_eq!(
-        leap_day,
-        Some(at(2104, 2, 29, 0, 0)),
-        "eight years are not never"
-    );
+    assert_eq!(leap_day, Some(at(2104, 2, 29, 0, 0)), "eight years are not never");
 }
 
 #[test]
 fn time_in_skipped_dst_hour_is_due_right_after_it() {
     let spring = at(2026, 3, 28, 23, 0);
-    assert_eq!(
-        due(&calendar("30 2 * * *", "Europe/Berlin"), spring, 24),
-        ["01:00"]
-    );
+    assert_eq!(due(&calendar("30 2 * * *", "Europe/Berlin"), spring, 24), ["01:00"]);
     let half_hours = due(&calendar("*/30 * * * *", "Europe/Berlin"), spring, 4);
-    assert_eq!(
-        half_hours,
-        [
-            "23:30", "00:00", "00:30", "01:00", "01:30", "02:00", "02:30"
-        ]
-    );
+    assert_eq!(half_hours, ["23:30", "00:00", "00:30", "01:00", "01:30", "02:00", "02:30"]);
 }
 
 #[test]
 fn repeated_dst_hour_fires_fixed_time_once_and_interval_twice() {
     let autumn = at(2026, 10, 24, 23, 0);
-    assert_eq!(
-        due(&calendar("30 2 * * *", "Europe/Berlin"), autumn, 24),
-        ["00:30"]
-    );
+    assert_eq!(due(&calendar("30 2 * * *", "Europe/Berlin"), autumn, 24), ["00:30"]);
     let half_hours = due(&calendar("*/30 * * * *", "Europe/Berlin"), autumn, 3);
     assert_eq!(half_hours, ["23:30", "00:00", "00:30", "01:00", "01:30"]);
 }
@@ -201,11 +164,7 @@ fn manual_run_and_schedule_change_skip_nothing() {
 #[test]
 fn skip_reason_depends_on_schedule_policies() {
     let reason = |concurrency, missed| {
-        let schedule = Schedule {
-            concurrency,
-            missed,
-            ..Schedule::of("@hourly")
-        };
+        let schedule = Schedule { concurrency, missed, ..Schedule::of("@hourly") };
         let (begun, due) = (at(2026, 5, 1, 12, 1), at(2026, 5, 1, 13, 0));
         SkippedRuns::of(&schedule, begun, due).unwrap().reason
     };
@@ -228,10 +187,6 @@ fn day_field_with_leading_star_requires_both_day_fields() {
         let calendar = Calendar::of(&Schedule::of(cron)).unwrap();
         let due = std::iter::successors(Some(Timestamp::ZERO), |at| calendar.next_after(*at));
         let due = due.skip(1).map(|at| at.secs() / 86_400 + 1);
-        assert_eq!(
-            due.take_while(|day| *day <= 31).collect::<Vec<_>>(),
-            days,
-            "{cron}"
-        );
+        assert_eq!(due.take_while(|day| *day <= 31).collect::<Vec<_>>(), days, "{cron}");
     }
 }

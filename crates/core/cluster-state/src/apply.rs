@@ -38,10 +38,7 @@ impl State {
     /// As [`apply`](Self::apply).
     pub fn applied(mut self, tx: &Transaction) -> Result<(Self, Commit), ApplyError> {
         if tx.version != self.version + 1 {
-            return Err(ApplyError::OutOfOrder {
-                have: self.version,
-                given: tx.version,
-            });
+            return Err(ApplyError::OutOfOrder { have: self.version, given: tx.version });
         }
         self.version = tx.version;
         self.time = self.time.max(tx.at);
@@ -50,11 +47,7 @@ impl State {
         for action in &tx.actions {
             step.run(action)?;
         }
-        let commit = Commit {
-            version: tx.version,
-            at: tx.at,
-            changes: step.changes,
-        };
+        let commit = Commit { version: tx.version, at: tx.at, changes: step.changes };
         Ok((self, commit))
     }
 }
@@ -86,12 +79,7 @@ impl<'a> Applier<'a> {
             Action::NewTask(new) => self.new_task(new),
             Action::Attach { task, addresses } => self.attach(*task, addresses),
             Action::Allocate { task } => self.allocate(*task),
-            Action::Assign {
-                task,
-                node,
-                generic,
-                volumes,
-            } => {
+            Action::Assign { task, node, generic, volumes } => {
                 let stamp = self.at;
                 self.advance(*task, TaskState::Pending, TaskState::Assigned, |t| {
                     t.node_id = Some(*node);
@@ -123,11 +111,7 @@ impl<'a> Applier<'a> {
         let mut cluster = types::Cluster::clone(cluster);
         cluster.feature_level = level;
         self.update(&cluster.into())?;
-        debug_assert_eq!(
-            self.state.feature_level(),
-            level,
-            "the conversion writes the new forms"
-        );
+        debug_assert_eq!(self.state.feature_level(), level, "the conversion writes the new forms");
         migration.iter().try_for_each(|action| self.run(action))
     }
 
@@ -147,11 +131,7 @@ impl<'a> Applier<'a> {
     }
 
     fn stamp(&self) -> Meta {
-        Meta {
-            version: self.state.version,
-            created_at: self.at,
-            updated_at: self.at,
-        }
+        Meta { version: self.state.version, created_at: self.at, updated_at: self.at }
     }
 
     fn create(&mut self, object: &Object) -> Result<(), ApplyError> {
@@ -170,10 +150,7 @@ impl<'a> Applier<'a> {
             Object::Task(row) => {
                 let task = state.shared(Task::clone(row));
                 state.count_task(&task, true);
-                Change::Task(Diff {
-                    old: None,
-                    new: Some(state.tasks.create(task, stamp)?),
-                })
+                Change::Task(Diff { old: None, new: Some(state.tasks.create(task, stamp)?) })
             }
             Object::Network(row) => created(&mut state.networks, row, stamp)?,
             Object::Secret(row) => created(&mut state.secrets, row, stamp)?,
@@ -263,10 +240,7 @@ impl<'a> Applier<'a> {
             Key::Task(id) => {
                 let task = state.tasks.remove(id)?;
                 state.count_task(&task, false);
-                Change::Task(Diff {
-                    old: Some(task),
-                    new: None,
-                })
+                Change::Task(Diff { old: Some(task), new: None })
             }
             Key::Network(id) => removed(&mut state.networks, id)?,
             Key::Secret(id) => removed(&mut state.secrets, id)?,
@@ -296,10 +270,7 @@ impl<'a> Applier<'a> {
     fn new_task(&mut self, new: &NewTask) -> Result<(), ApplyError> {
         let (service, version) = (new.service, new.spec_version);
         let revision = self.state.revision(service, version);
-        let spec = revision
-            .ok_or(ApplyError::NoRevision { service, version })?
-            .spec
-            .clone();
+        let spec = revision.ok_or(ApplyError::NoRevision { service, version })?.spec.clone();
         let log_driver = self.default_log_driver(&spec);
         let task = Task {
             spec_version: Some(version),
@@ -314,10 +285,7 @@ impl<'a> Applier<'a> {
         };
         self.state.count_task(&task, true);
         let task = self.state.tasks.create(task, self.stamp())?;
-        self.record_change(Change::Task(Diff {
-            old: None,
-            new: Some(task),
-        }));
+        self.record_change(Change::Task(Diff { old: None, new: Some(task) }));
         Ok(())
     }
 
@@ -346,9 +314,7 @@ impl<'a> Applier<'a> {
             })
         };
         let networks: Arc<[_]> = given.iter().map(attachment).collect::<Result<_, _>>()?;
-        self.advance(id, TaskState::New, TaskState::New, |t| {
-            t.networks = networks
-        })
+        self.advance(id, TaskState::New, TaskState::New, |t| t.networks = networks)
     }
 
     fn allocate(&mut self, id: TaskId) -> Result<(), ApplyError> {
@@ -424,29 +390,19 @@ impl State {
     fn check_kind(&self, row: &Resource) -> Result<(), ApplyError> {
         match self.extensions.by_name(&row.kind).next() {
             Some(_) => Ok(()),
-            None => Err(ApplyError::NoKind {
-                kind: row.kind.clone(),
-            }),
+            None => Err(ApplyError::NoKind { kind: row.kind.clone() }),
         }
     }
 
     /// Records the current and the previous spec of a service as revisions.
     pub(crate) fn keep_revision(&mut self, service: &Service) {
         let current = (service.spec_version, Some(&service.spec));
-        let previous = service
-            .previous_spec_version
-            .map(|v| (v, service.previous_spec.as_ref()));
+        let previous = service.previous_spec_version.map(|v| (v, service.previous_spec.as_ref()));
         for (version, spec) in [Some(current), previous].into_iter().flatten() {
             let Some(spec) = spec else { continue };
             let key = (service.id, version);
             if !self.revisions.contains_key(&key) {
-                self.revisions.insert(
-                    key,
-                    Revision {
-                        spec: spec.clone(),
-                        tasks: 0,
-                    },
-                );
+                self.revisions.insert(key, Revision { spec: spec.clone(), tasks: 0 });
             }
         }
     }
@@ -502,10 +458,7 @@ impl State {
         let spec = || Arc::<ServiceSpec>::clone(&task.service_spec);
         let mut revision = match self.revisions.get(&key) {
             Some(revision) => revision.clone(),
-            None => Revision {
-                spec: spec(),
-                tasks: 0,
-            },
+            None => Revision { spec: spec(), tasks: 0 },
         };
         if added {
             revision.tasks += 1;
@@ -538,12 +491,7 @@ fn endpoint_of(task: &Task, given: &Arc<Endpoint>) -> Arc<Endpoint> {
 }
 
 fn manager_status(state: TaskState, text: &'static str, at: Timestamp) -> TaskStatus {
-    TaskStatus {
-        timestamp: at,
-        state,
-        message: message(text),
-        ..TaskStatus::default()
-    }
+    TaskStatus { timestamp: at, state, message: message(text), ..TaskStatus::default() }
 }
 
 fn created<T: Record>(table: &mut Table<T>, row: &Arc<T>, stamp: Meta) -> Result<Change, ApplyError>
@@ -551,11 +499,7 @@ where
     Diff<T>: Into<Change>,
 {
     let new = table.create(T::clone(row), stamp)?;
-    Ok(Diff {
-        old: None,
-        new: Some(new),
-    }
-    .into())
+    Ok(Diff { old: None, new: Some(new) }.into())
 }
 
 fn updated<T: Record>(table: &mut Table<T>, row: &Arc<T>, stamp: Meta) -> Result<Change, ApplyError>
@@ -570,20 +514,12 @@ where
     Diff<T>: Into<Change>,
 {
     let old = table.remove(id)?;
-    Ok(Diff {
-        old: Some(old),
-        new: None,
-    }
-    .into())
+    Ok(Diff { old: Some(old), new: None }.into())
 }
 
 fn diff<T: Record>(replaced: Replaced<T>) -> Change
 where
     Diff<T>: Into<Change>,
 {
-    Diff {
-        old: Some(replaced.old),
-        new: Some(replaced.new),
-    }
-    .into()
+    Diff { old: Some(replaced.old), new: Some(replaced.new) }.into()
 }

@@ -35,10 +35,7 @@ impl<T> Diff<T> {
     /// # Panics
     /// Never: a change has a before or an after.
     pub fn latest(&self) -> &Arc<T> {
-        self.new
-            .as_ref()
-            .or(self.old.as_ref())
-            .expect("a change has a before or an after")
+        self.new.as_ref().or(self.old.as_ref()).expect("a change has a before or an after")
     }
 }
 
@@ -136,12 +133,7 @@ impl Change {
             Self::Operation(diff) => size_of_val(&diff.latest().outcome.snapshots[..]),
             Self::Inventory(diff) => {
                 let inventory = diff.latest();
-                inventory
-                    .local
-                    .iter()
-                    .chain(&inventory.shared)
-                    .map(String::len)
-                    .sum()
+                inventory.local.iter().chain(&inventory.shared).map(String::len).sum()
             }
             _ => 0,
         };
@@ -197,13 +189,7 @@ impl History {
     /// Creates an empty history at `version` that keeps about `changes_max` changes. Every 512
     /// bytes of payload count as one more change.
     pub fn new(version: u64, changes_max: usize) -> Self {
-        Self {
-            commits: VecDeque::new(),
-            weight: 0,
-            weight_max: changes_max,
-            removals: 0,
-            version,
-        }
+        Self { commits: VecDeque::new(), weight: 0, weight_max: changes_max, removals: 0, version }
     }
 
     /// The latest version.
@@ -213,11 +199,7 @@ impl History {
 
     /// Adds a commit; it must follow the latest one.
     pub fn push(&mut self, commit: Arc<Commit>) {
-        assert_eq!(
-            commit.version,
-            self.version + 1,
-            "commits are pushed in order"
-        );
+        assert_eq!(commit.version, self.version + 1, "commits are pushed in order");
         self.version = commit.version;
         self.weight += commit.weight();
         self.removals += commit.removals();
@@ -252,22 +234,11 @@ impl History {
             return Resume::Commits(Vec::new());
         }
         let first = self.commits.front().map_or(self.version + 1, |c| c.version);
-        assert_eq!(
-            first + self.commits.len() as u64,
-            self.version + 1,
-            "the history has no gaps"
-        );
+        assert_eq!(first + self.commits.len() as u64, self.version + 1, "the history has no gaps");
         if version + 1 < first {
             return Resume::Compacted;
         }
         let skip = usize::try_from(version + 1 - first).unwrap_or(usize::MAX);
-        Resume::Commits(
-            self.commits
-                .iter()
-                .skip(skip)
-                .take(limit)
-                .cloned()
-                .collect(),
-        )
+        Resume::Commits(self.commits.iter().skip(skip).take(limit).cloned().collect())
     }
 }

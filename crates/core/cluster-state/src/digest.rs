@@ -43,14 +43,7 @@ impl fmt::Debug for Digest {
 fn hash<T: Record>(row: &T) -> u64 {
     let (high, low) = halves(row.id_number());
     let state = halves(row.state_number());
-    let words = [
-        T::KIND as u64,
-        high,
-        low,
-        row.meta().version,
-        state.0,
-        state.1,
-    ];
+    let words = [T::KIND as u64, high, low, row.meta().version, state.0, state.1];
     words.into_iter().fold(0, |sum, word| mix(sum ^ word))
 }
 

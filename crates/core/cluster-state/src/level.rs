@@ -23,8 +23,7 @@ use crate::volumes::has_generations;
 impl State {
     /// The feature level of the cluster.
     pub fn feature_level(&self) -> u32 {
-        self.cluster()
-            .map_or(OLDEST, |c| c.feature_level.max(OLDEST))
+        self.cluster().map_or(OLDEST, |c| c.feature_level.max(OLDEST))
     }
 
     /// Why a task was evicted, if it was.
@@ -129,10 +128,7 @@ impl State {
     pub(crate) fn migration(&self, level: u32) -> Vec<Action> {
         let typed = |task: &Task| {
             let cause = eviction_from_message(&task.status)?;
-            Some(Action::Evict {
-                task: task.id,
-                cause,
-            })
+            Some(Action::Evict { task: task.id, cause })
         };
         match level {
             TYPED_EVICTIONS => self.tasks().iter().filter_map(|task| typed(task)).collect(),
@@ -194,10 +190,11 @@ fn has_backup_checks(object: &Object) -> bool {
         Object::Target(target) => !target.check_cron.is_empty(),
         Object::Operation(operation) => match &operation.work {
             OperationKind::Verify(_) => true,
-            OperationKind::Backup {
-                method: Method::Command { timeout, .. },
-                ..
-            } if timeout.is_some() => true,
+            OperationKind::Backup { method: Method::Command { timeout, .. }, .. }
+                if timeout.is_some() =>
+            {
+                true
+            }
             _ => operation.outcome.integrity != Integrity::Unknown,
         },
         _ => false,
@@ -258,43 +255,28 @@ mod tests {
 
     const TASK: TaskId = TaskId::MIN;
     const CAUSE: Eviction = Eviction::PreemptedBy(TaskId::MAX);
-    const EVICT: Action = Action::Evict {
-        task: TASK,
-        cause: CAUSE,
-    };
+    const EVICT: Action = Action::Evict { task: TASK, cause: CAUSE };
 
     fn write(state: &mut State, actions: &[Action]) -> Result<Transaction, StepError> {
         let mut draft = Draft::new(state, Timestamp::ZERO);
         draft.add(Step::together(actions.to_vec()))?;
         let (transaction, ..) = draft.finish();
         state.apply(&transaction)?;
-        assert!(
-            transaction.matches_digest(state),
-            "a follower comes to the leader's tables"
-        );
+        assert!(transaction.matches_digest(state), "a follower comes to the leader's tables");
         Ok(transaction)
     }
 
     fn at_level(feature_level: u32) -> State {
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
-        };
+        let cluster =
+            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
         let task = Task::new(TASK, ServiceSpec::default());
         let mut state = State::default();
-        write(
-            &mut state,
-            &[cluster.into(), task.into()].map(Action::Create),
-        )
-        .unwrap();
+        write(&mut state, &[cluster.into(), task.into()].map(Action::Create)).unwrap();
         state
     }
 
     fn report(err: &str) -> Action {
-        let status = Box::new(TaskStatus {
-            err: err.into(),
-            ..TaskStatus::default()
-        });
+        let status = Box::new(TaskStatus { err: err.into(), ..TaskStatus::default() });
         Action::Report { task: TASK, status }
     }
 

@@ -73,18 +73,12 @@ impl Step {
 
     /// Several actions without a guard.
     pub fn together(actions: impl IntoIterator<Item = Action>) -> Self {
-        Self {
-            guards: Guards::new(),
-            actions: actions.into_iter().collect(),
-        }
+        Self { guards: Guards::new(), actions: actions.into_iter().collect() }
     }
 
     /// A single action with one guard.
     pub fn guarded(guard: Guard, action: Action) -> Self {
-        Self {
-            guards: smallvec![guard],
-            actions: [action].into(),
-        }
+        Self { guards: smallvec![guard], actions: [action].into() }
     }
 }
 
@@ -112,56 +106,40 @@ impl Plan {
 impl Guard {
     /// Requires the task to be unchanged.
     pub fn task(task: &Task) -> Self {
-        Self::Task {
-            id: task.id,
-            version: task.meta.version,
-        }
+        Self::Task { id: task.id, version: task.meta.version }
     }
 
     /// Requires the service to be unchanged.
     pub fn service(service: &Service) -> Self {
-        Self::Service {
-            id: service.id,
-            version: service.meta.version,
-        }
+        Self::Service { id: service.id, version: service.meta.version }
     }
 
     /// Requires the node to be unchanged.
     pub fn node(node: &Node) -> Self {
-        Self::Node {
-            id: node.id,
-            version: node.meta.version,
-        }
+        Self::Node { id: node.id, version: node.meta.version }
     }
 
     /// Requires the volume claim to be unchanged.
     pub fn claim(claim: &Claim) -> Self {
-        Self::Claim {
-            id: claim.id,
-            version: claim.meta.version,
-        }
+        Self::Claim { id: claim.id, version: claim.meta.version }
     }
 
     /// Whether the object is still at that version.
     pub fn holds(&self, state: &State) -> bool {
         match *self {
-            Self::Task { id, version } => state
-                .tasks()
-                .get(id)
-                .is_some_and(|t| t.meta.version == version),
-            Self::Service { id, version } => state
-                .services()
-                .get(id)
-                .is_some_and(|s| s.meta.version == version),
-            Self::Node { id, version } => state
-                .nodes()
-                .get(id)
-                .is_some_and(|n| n.meta.version == version),
+            Self::Task { id, version } => {
+                state.tasks().get(id).is_some_and(|t| t.meta.version == version)
+            }
+            Self::Service { id, version } => {
+                state.services().get(id).is_some_and(|s| s.meta.version == version)
+            }
+            Self::Node { id, version } => {
+                state.nodes().get(id).is_some_and(|n| n.meta.version == version)
+            }
             Self::Cluster { version } => state.cluster().is_some_and(|c| c.meta.version == version),
-            Self::Claim { id, version } => state
-                .claims()
-                .get(id)
-                .is_some_and(|c| c.meta.version == version),
+            Self::Claim { id, version } => {
+                state.claims().get(id).is_some_and(|c| c.meta.version == version)
+            }
         }
     }
 }
@@ -210,11 +188,7 @@ impl Draft {
         state.version += 1;
         state.time = at;
         Self {
-            savepoint: Savepoint {
-                state: state.clone(),
-                actions: 0,
-                changes: 0,
-            },
+            savepoint: Savepoint { state: state.clone(), actions: 0, changes: 0 },
             saves_each_step: false,
             state,
             at,
@@ -286,25 +260,14 @@ impl Draft {
     /// Returns the transaction, its changes and the resulting state.
     pub fn finish(self) -> (Transaction, Commit, State) {
         let version = self.state.version;
-        assert!(
-            self.changes.len() >= self.actions.len(),
-            "every action is in the feed"
-        );
+        assert!(self.changes.len() >= self.actions.len(), "every action is in the feed");
         let tx = Transaction {
             version,
             at: self.at,
             actions: self.actions,
             digest: Some(self.state.digest()),
         };
-        (
-            tx,
-            Commit {
-                version,
-                at: self.at,
-                changes: self.changes,
-            },
-            self.state,
-        )
+        (tx, Commit { version, at: self.at, changes: self.changes }, self.state)
     }
 }
 

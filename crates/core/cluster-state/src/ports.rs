@@ -28,9 +28,7 @@ impl PortIndex {
 fn entries(service: &Service) -> impl Iterator<Item = Entry> {
     let requested = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     let allocated = service.endpoint.iter().flat_map(|e| &e.ports);
-    let numbered = requested
-        .chain(allocated)
-        .filter(|port| port.published_port != 0);
+    let numbered = requested.chain(allocated).filter(|port| port.published_port != 0);
     numbered.map(|port| (port.protocol, port.published_port, service.id))
 }
 

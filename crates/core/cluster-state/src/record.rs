@@ -111,13 +111,7 @@ record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
 record!(Ingress, IngressId, Ingress, false);
 record!(Proxy, NodeId, Proxy, false);
-record!(
-    HostCertificate,
-    CertificateId,
-    HostCertificate,
-    true,
-    annotations
-);
+record!(HostCertificate, CertificateId, HostCertificate, true, annotations);
 record!(StoredImage, ImageId, StoredImage, false);
 record!(Target, TargetId, Target, true, annotations);
 record!(Operation, OperationId, Operation, false);

@@ -42,20 +42,14 @@ impl State {
     /// Returns all items, in an order that [`StateBuilder`] can load.
     pub fn snapshot_items(&self) -> impl Iterator<Item = SnapshotItem> {
         let tasks = self.tasks.iter().cloned().map(Object::Task);
-        self.snapshot_items_without_tasks()
-            .chain(tasks.map(SnapshotItem::Object))
+        self.snapshot_items_without_tasks().chain(tasks.map(SnapshotItem::Object))
     }
 
     /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
     pub fn snapshot_items_without_tasks(&self) -> impl Iterator<Item = SnapshotItem> {
-        let revisions =
-            self.revisions
-                .iter()
-                .map(|((service, version), r)| SnapshotItem::Revision {
-                    service: *service,
-                    version: *version,
-                    spec: r.spec.clone(),
-                });
+        let revisions = self.revisions.iter().map(|((service, version), r)| {
+            SnapshotItem::Revision { service: *service, version: *version, spec: r.spec.clone() }
+        });
         let objects = std::iter::empty()
             .chain(self.clusters.iter().cloned().map(Object::Cluster))
             .chain(self.nodes.iter().cloned().map(Object::Node))
@@ -68,12 +62,7 @@ impl State {
             .chain(self.resources.iter().cloned().map(Object::Resource))
             .chain(self.users.iter().cloned().map(Object::User))
             .chain(self.stacks.iter().cloned().map(Object::Stack))
-            .chain(
-                self.user_authorities
-                    .iter()
-                    .cloned()
-                    .map(Object::UserAuthority),
-            )
+            .chain(self.user_authorities.iter().cloned().map(Object::UserAuthority))
             .chain(self.webhooks.iter().cloned().map(Object::Webhook))
             .chain(self.releases.iter().cloned().map(Object::Release))
             .chain(self.mirrors.iter().cloned().map(Object::Mirror))
@@ -81,12 +70,7 @@ impl State {
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.ingresses.iter().cloned().map(Object::Ingress))
             .chain(self.proxies.iter().cloned().map(Object::Proxy))
-            .chain(
-                self.host_certificates
-                    .iter()
-                    .cloned()
-                    .map(Object::HostCertificate),
-            )
+            .chain(self.host_certificates.iter().cloned().map(Object::HostCertificate))
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.targets.iter().cloned().map(Object::Target))
             .chain(self.operations.iter().cloned().map(Object::Operation));
@@ -106,14 +90,8 @@ impl StateBuilder {
     /// Fails if the object has already been added.
     pub fn add(&mut self, item: SnapshotItem) -> Result<(), LoadError> {
         match item {
-            SnapshotItem::Revision {
-                service,
-                version,
-                spec,
-            } => {
-                self.state
-                    .revisions
-                    .insert((service, version), Revision { spec, tasks: 0 });
+            SnapshotItem::Revision { service, version, spec } => {
+                self.state.revisions.insert((service, version), Revision { spec, tasks: 0 });
                 Ok(())
             }
             SnapshotItem::Object(object) => self.add_object(object),
@@ -175,10 +153,7 @@ impl StateBuilder {
 
     /// Returns the state that consists of the added items, at `version`.
     pub fn finish(self, version: u64) -> State {
-        State {
-            version,
-            ..self.state
-        }
+        State { version, ..self.state }
     }
 
     /// Returns an edited copy of `source` for read-only use. The added items must not include

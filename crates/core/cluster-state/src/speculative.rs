@@ -36,12 +36,7 @@ pub struct Speculative {
 impl Speculative {
     /// The view of a leader that has applied everything committed before its term.
     pub fn new(term: u64, committed: State) -> Self {
-        Self {
-            term,
-            committed: committed.version(),
-            head: committed,
-            in_flight: VecDeque::new(),
-        }
+        Self { term, committed: committed.version(), head: committed, in_flight: VecDeque::new() }
     }
 
     /// The term whose leader this view belongs to.
@@ -77,10 +72,8 @@ impl Speculative {
         };
         let commit = Arc::new(self.head.apply(&tx)?);
         tx.digest = Some(self.head.digest());
-        self.in_flight.push_back(CommittedState {
-            state: self.head.clone(),
-            commit: commit.clone(),
-        });
+        self.in_flight
+            .push_back(CommittedState { state: self.head.clone(), commit: commit.clone() });
         Ok((tx, commit))
     }
 
@@ -100,17 +93,10 @@ impl Speculative {
     /// # Panics
     /// Panics if the draft is not based on the current head.
     pub fn accept_finished(&mut self, commit: Commit, state: State) -> Arc<Commit> {
-        assert_eq!(
-            commit.version,
-            self.head.version() + 1,
-            "drafts are made on the head"
-        );
+        assert_eq!(commit.version, self.head.version() + 1, "drafts are made on the head");
         let commit = Arc::new(commit);
         self.head = state.clone();
-        self.in_flight.push_back(CommittedState {
-            state,
-            commit: commit.clone(),
-        });
+        self.in_flight.push_back(CommittedState { state, commit: commit.clone() });
         commit
     }
 

@@ -115,9 +115,7 @@ impl State {
 
     /// Whether a task is still wanted on a node that is down. Its last reported state is stale.
     pub fn is_stranded(&self, task: &types::Task) -> bool {
-        let node = task
-            .node_id
-            .filter(|_| task.is_active() && task.is_runnable());
+        let node = task.node_id.filter(|_| task.is_active() && task.is_runnable());
         let node = node.and_then(|id| self.nodes.get(id));
         node.is_some_and(|node| node.status.state == types::NodeState::Down)
     }
@@ -197,8 +195,6 @@ impl State {
     /// Services that attach to a network.
     pub fn services_using_network(&self, id: NetworkId) -> impl Iterator<Item = &Arc<Service>> {
         let is_it = move |target: &str| self.attached_network(target).is_some_and(|n| n.id == id);
-        self.services
-            .iter()
-            .filter(move |s| s.spec.attachments().iter().any(|n| is_it(&n.target)))
+        self.services.iter().filter(move |s| s.spec.attachments().iter().any(|n| is_it(&n.target)))
     }
 }

@@ -22,10 +22,7 @@ pub struct Table<T: Record> {
 
 impl<T: Record> Default for Table<T> {
     fn default() -> Self {
-        Self {
-            rows: OrdMap::new(),
-            names: OrdSet::new(),
-        }
+        Self { rows: OrdMap::new(), names: OrdSet::new() }
     }
 }
 
@@ -77,9 +74,7 @@ impl<T: Record> Table<T> {
     /// Returns the objects whose ID, as text, starts with `prefix`.
     pub fn by_id_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<T>> {
         let bounds = id_bounds::<T>(prefix);
-        bounds
-            .into_iter()
-            .flat_map(|(low, high)| self.rows.range(low..=high).map(|(_, row)| row))
+        bounds.into_iter().flat_map(|(low, high)| self.rows.range(low..=high).map(|(_, row)| row))
     }
 
     /// Scans the name index from `from`, and yields IDs while their names match.
@@ -105,10 +100,7 @@ impl<T: Record> Table<T> {
         *row.meta_mut() = stamp;
         let row = Arc::new(row);
         if self.rows.insert(id, row.clone()).is_some() {
-            return Err(ApplyError::Exists {
-                kind: T::KIND,
-                id: id.to_string(),
-            });
+            return Err(ApplyError::Exists { kind: T::KIND, id: id.to_string() });
         }
         self.index(&row);
         self.check_name(&row)?;
@@ -120,12 +112,7 @@ impl<T: Record> Table<T> {
         let (have, given) = (self.expect(row.id())?.meta().version, row.meta().version);
         if have != given {
             let id = row.id().to_string();
-            return Err(ApplyError::Stale {
-                kind: T::KIND,
-                id,
-                have,
-                given,
-            });
+            return Err(ApplyError::Stale { kind: T::KIND, id, have, given });
         }
         self.check_name(&row)?;
         self.change(row.id(), stamp, |_| Ok(row))
@@ -145,10 +132,7 @@ impl<T: Record> Table<T> {
         let mut new = edit(row)?;
         assert!(new.id() == id, "an object keeps its id");
         assert!(stamp.version >= row.meta().version, "versions never fall");
-        *new.meta_mut() = Meta {
-            created_at: row.meta().created_at,
-            ..stamp
-        };
+        *new.meta_mut() = Meta { created_at: row.meta().created_at, ..stamp };
         let new = Arc::new(new);
         let old = std::mem::replace(row, new.clone());
         if index_differs(old.as_ref(), new.as_ref()) {
@@ -245,10 +229,7 @@ fn fold_case(name: &str) -> SmolStr {
 }
 
 fn not_found<T: Record>(id: T::Id) -> ApplyError {
-    ApplyError::NotFound {
-        kind: T::KIND,
-        id: id.to_string(),
-    }
+    ApplyError::NotFound { kind: T::KIND, id: id.to_string() }
 }
 
 /// An object before and after an update.
@@ -279,8 +260,5 @@ fn id_bounds<T: Record>(prefix: &str) -> Option<(T::Id, T::Id)> {
         }
         Some(value)
     };
-    Some((
-        T::id_from_u128(fill('0')?.max(1))?,
-        T::id_from_u128(fill('z')?)?,
-    ))
+    Some((T::id_from_u128(fill('0')?.max(1))?, T::id_from_u128(fill('z')?)?))
 }

@@ -84,9 +84,7 @@ impl TaskTable {
     /// the node's, whichever are fewer.
     pub fn of_service_on_node(&self, service: ServiceId, node: NodeId) -> Vec<&Arc<Task>> {
         let slots = (service, 0, TaskId::MIN)..=(service, u64::MAX, TaskId::MAX);
-        let mut there = self
-            .by_node
-            .range((node, TaskId::MIN)..=(node, TaskId::MAX));
+        let mut there = self.by_node.range((node, TaskId::MIN)..=(node, TaskId::MAX));
         let is_both = |t: &&Arc<Task>| t.service_id == Some(service) && t.node_id == Some(node);
         match self.by_slot.range(slots).all(|_| there.next().is_some()) {
             true => self.of_service(service).filter(is_both).collect(),
@@ -126,24 +124,14 @@ impl TaskTable {
         earlier: (&Self, &Self),
         mut edit: impl FnMut(&Arc<Task>) -> Arc<Task>,
     ) -> Self {
-        let keys = |t: &Task| {
-            (
-                t.service_id,
-                t.spec_version,
-                t.slot,
-                t.node_id,
-                t.status.state,
-            )
-        };
+        let keys = |t: &Task| (t.service_id, t.spec_version, t.slot, t.node_id, t.status.state);
         let checked = |task: &Arc<Task>| {
             let new = edit(task);
             assert!(keys(task) == keys(&new), "the indexes remain right");
             new
         };
         Self {
-            table: self
-                .table
-                .map((&earlier.0.table, &earlier.1.table), checked),
+            table: self.table.map((&earlier.0.table, &earlier.1.table), checked),
             ..self.clone()
         }
     }
@@ -153,9 +141,7 @@ impl TaskTable {
         from: (ServiceId, u64, TaskId),
         to: (ServiceId, u64, TaskId),
     ) -> impl Iterator<Item = &Arc<Task>> {
-        self.by_slot
-            .range(from..=to)
-            .filter_map(|(_, _, id)| self.table.get(*id))
+        self.by_slot.range(from..=to).filter_map(|(_, _, id)| self.table.get(*id))
     }
 
     pub(crate) fn expect(&self, id: TaskId) -> Result<&Arc<Task>, ApplyError> {

@@ -23,10 +23,7 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        Self {
-            state: State::default(),
-            entropy: SeededEntropy::new(1),
-        }
+        Self { state: State::default(), entropy: SeededEntropy::new(1) }
     }
 
     pub(crate) fn apply(&mut self, actions: Vec<Action>) -> Result<Commit, ApplyError> {
@@ -42,10 +39,7 @@ impl Fixture {
     fn service(&mut self, name: &str) -> Service {
         Service::new(
             ServiceId::random(&mut self.entropy),
-            ServiceSpec {
-                annotations: Annotations::named(name),
-                ..ServiceSpec::default()
-            },
+            ServiceSpec { annotations: Annotations::named(name), ..ServiceSpec::default() },
         )
     }
 
@@ -94,14 +88,7 @@ fn names_are_unique_regardless_of_case() {
     let second = f.service("web");
     let err = f.apply(vec![Action::Create(second.into())]).unwrap_err();
     let by = first.to_string();
-    assert_eq!(
-        err,
-        ApplyError::NameTaken {
-            kind: Kind::Service,
-            name: "web".into(),
-            by
-        }
-    );
+    assert_eq!(err, ApplyError::NameTaken { kind: Kind::Service, name: "web".into(), by });
     assert_eq!(f.state.services().by_name("WEB").next().unwrap().id, first);
 }
 
@@ -122,17 +109,7 @@ fn an_update_from_an_old_version_is_refused_and_changes_nothing() {
     f.apply(vec![Action::Update(stale.clone().into())]).unwrap();
     let before = f.state.version();
     let err = f.apply(vec![Action::Update(stale.into())]).unwrap_err();
-    assert!(
-        matches!(
-            err,
-            ApplyError::Stale {
-                have: 2,
-                given: 1,
-                ..
-            }
-        ),
-        "{err}"
-    );
+    assert!(matches!(err, ApplyError::Stale { have: 2, given: 1, .. }), "{err}");
     assert_eq!(f.state.version(), before);
 }
 
@@ -141,10 +118,7 @@ fn a_transaction_happens_whole_or_not_at_all() {
     let mut f = Fixture::new();
     let service = f.service("web");
     let missing = ServiceId::random(&mut f.entropy);
-    let actions = vec![
-        Action::Create(service.into()),
-        Action::Remove(Key::Service(missing)),
-    ];
+    let actions = vec![Action::Create(service.into()), Action::Remove(Key::Service(missing))];
     assert!(matches!(f.apply(actions), Err(ApplyError::NotFound { .. })));
     assert!(f.state.services().is_empty());
 }
@@ -152,12 +126,7 @@ fn a_transaction_happens_whole_or_not_at_all() {
 #[test]
 fn a_transaction_made_from_another_version_is_refused() {
     let mut f = Fixture::new();
-    let tx = Transaction {
-        digest: None,
-        version: 5,
-        at: Timestamp::ZERO,
-        actions: Vec::new(),
-    };
+    let tx = Transaction { digest: None, version: 5, at: Timestamp::ZERO, actions: Vec::new() };
     let err = f.state.apply(&tx).unwrap_err();
     assert_eq!(err, ApplyError::OutOfOrder { have: 0, given: 5 });
 }
@@ -182,10 +151,7 @@ fn tasks_share_the_spec_of_their_revision() {
     let mut f = Fixture::new();
     let service = f.create_service("web");
     let (a, b) = (f.create_task(service, 1), f.create_task(service, 2));
-    assert!(Arc::ptr_eq(
-        &f.task(a).service_spec,
-        &f.task(b).service_spec
-    ));
+    assert!(Arc::ptr_eq(&f.task(a).service_spec, &f.task(b).service_spec));
 }
 
 #[test]
@@ -203,10 +169,7 @@ fn a_spec_version_lives_as_long_as_a_task_or_a_rollback_needs_it() {
     assert_eq!(f.state.revision(id, 0).unwrap().tasks, 1);
     f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
     assert!(f.state.revision(id, 0).is_none());
-    assert!(
-        f.state.revision(id, 1).is_some(),
-        "the previous spec is kept for a rollback"
-    );
+    assert!(f.state.revision(id, 1).is_some(), "the previous spec is kept for a rollback");
     f.apply(vec![Action::Remove(Key::Service(id))]).unwrap();
     assert!(f.state.revision(id, 1).is_none());
 }
@@ -215,18 +178,9 @@ fn a_spec_version_lives_as_long_as_a_task_or_a_rollback_needs_it() {
 fn a_task_of_a_forgotten_spec_version_is_refused() {
     let mut f = Fixture::new();
     let id = f.create_service("web");
-    let new = NewTask {
-        spec_version: 9,
-        ..f.new_task(id, 1)
-    };
+    let new = NewTask { spec_version: 9, ..f.new_task(id, 1) };
     let err = f.apply(vec![Action::NewTask(new)]).unwrap_err();
-    assert_eq!(
-        err,
-        ApplyError::NoRevision {
-            service: id,
-            version: 9
-        }
-    );
+    assert_eq!(err, ApplyError::NoRevision { service: id, version: 9 });
 }
 
 #[test]
@@ -238,24 +192,13 @@ fn a_task_is_found_by_slot_by_node_and_while_unplaced() {
     assert_eq!(f.state.tasks().of_slot(service, 3).count(), 1);
     assert_eq!(f.state.tasks().unplaced().count(), 1);
     f.apply(vec![Action::Allocate { task }]).unwrap();
-    let assign = Action::Assign {
-        task,
-        node,
-        generic: Vec::new(),
-        volumes: Vec::new(),
-    };
+    let assign = Action::Assign { task, node, generic: Vec::new(), volumes: Vec::new() };
     f.apply(vec![assign.clone()]).unwrap();
     assert_eq!(f.state.tasks().unplaced().count(), 0);
     assert_eq!(f.state.tasks().on_node(node).count(), 1);
     assert_eq!(f.state.tasks().count(TaskState::Assigned), 1);
-    assert_eq!(
-        f.task(task).status.message,
-        "scheduler assigned task to node"
-    );
-    assert!(matches!(
-        f.apply(vec![assign]),
-        Err(ApplyError::Backwards { .. })
-    ));
+    assert_eq!(f.task(task).status.message, "scheduler assigned task to node");
+    assert!(matches!(f.apply(vec![assign]), Err(ApplyError::Backwards { .. })));
     f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
     assert_eq!(f.state.tasks().on_node(node).count(), 0);
     assert_eq!(f.state.tasks().of_service(service).count(), 0);
@@ -268,30 +211,13 @@ fn task_states_never_move_backwards() {
     let task = f.create_task(service, 1);
     let report = |state| Action::Report {
         task,
-        status: Box::new(TaskStatus {
-            state,
-            message: message("x"),
-            ..TaskStatus::default()
-        }),
+        status: Box::new(TaskStatus { state, message: message("x"), ..TaskStatus::default() }),
     };
     f.apply(vec![report(TaskState::Running)]).unwrap();
-    assert!(matches!(
-        f.apply(vec![report(TaskState::Ready)]),
-        Err(ApplyError::Backwards { .. })
-    ));
-    f.apply(vec![Action::Desire {
-        task,
-        state: TaskState::Shutdown,
-    }])
-    .unwrap();
-    let lower = Action::Desire {
-        task,
-        state: TaskState::Running,
-    };
-    assert!(matches!(
-        f.apply(vec![lower]),
-        Err(ApplyError::Backwards { .. })
-    ));
+    assert!(matches!(f.apply(vec![report(TaskState::Ready)]), Err(ApplyError::Backwards { .. })));
+    f.apply(vec![Action::Desire { task, state: TaskState::Shutdown }]).unwrap();
+    let lower = Action::Desire { task, state: TaskState::Running };
+    assert!(matches!(f.apply(vec![lower]), Err(ApplyError::Backwards { .. })));
 }
 
 #[test]
@@ -300,11 +226,7 @@ fn a_concurrent_report_keeps_the_eviction_message() {
     let service = f.create_service("web");
     let task = f.create_task(service, 1);
     let mut report = |state, err: &'static str| {
-        let status = TaskStatus {
-            state,
-            err: err.into(),
-            ..TaskStatus::default()
-        };
+        let status = TaskStatus { state, err: err.into(), ..TaskStatus::default() };
         let status = Box::new(status);
         f.apply(vec![Action::Report { task, status }]).unwrap();
         f.task(task).status.err.to_string()
@@ -326,12 +248,7 @@ fn resources_need_a_registered_kind() {
         payload: Arc::from(&b""[..]),
     };
     let err = f.apply(vec![Action::Create(resource.into())]).unwrap_err();
-    assert_eq!(
-        err,
-        ApplyError::NoKind {
-            kind: "thing".into()
-        }
-    );
+    assert_eq!(err, ApplyError::NoKind { kind: "thing".into() });
 }
 
 #[test]
@@ -369,13 +286,8 @@ fn a_lagging_reader_must_resynchronize() {
         history.push(Arc::new(commit));
     }
     assert!(matches!(history.after(1, 10), Resume::Compacted));
-    let Resume::Commits(commits) = history.after(2, 10) else {
-        panic!("still kept")
-    };
-    assert_eq!(
-        commits.iter().map(|c| c.version).collect::<Vec<_>>(),
-        [3, 4, 5]
-    );
+    let Resume::Commits(commits) = history.after(2, 10) else { panic!("still kept") };
+    assert_eq!(commits.iter().map(|c| c.version).collect::<Vec<_>>(), [3, 4, 5]);
     assert!(matches!(history.after(5, 10), Resume::Commits(c) if c.is_empty()));
 }
 
@@ -384,17 +296,11 @@ fn large_payloads_shorten_the_history() {
     let config = Arc::new(Config {
         id: ConfigId::MIN,
         meta: Meta::default(),
-        spec: ConfigSpec {
-            data: vec![0_u8; 1 << 20].into(),
-            ..ConfigSpec::default()
-        },
+        spec: ConfigSpec { data: vec![0_u8; 1 << 20].into(), ..ConfigSpec::default() },
     });
     let mut history = History::new(0, 32_768);
     for version in 1..=1_000 {
-        let created = Diff {
-            old: None,
-            new: Some(config.clone()),
-        };
+        let created = Diff { old: None, new: Some(config.clone()) };
         history.push(Arc::new(Commit {
             version,
             at: Timestamp::ZERO,
@@ -411,21 +317,11 @@ fn a_step_whose_guard_fails_is_dropped_alone() {
     let service = f.create_service("web");
     let (a, b) = (f.create_task(service, 1), f.create_task(service, 2));
     let version = f.task(a).meta.version;
-    f.apply(vec![Action::Desire {
-        task: a,
-        state: TaskState::Shutdown,
-    }])
-    .unwrap();
+    f.apply(vec![Action::Desire { task: a, state: TaskState::Shutdown }]).unwrap();
     let mut draft = Draft::new(&f.state, Timestamp::from_secs(9));
     let stale = Guard::Task { id: a, version };
-    assert!(
-        draft
-            .add(Step::guarded(stale, Action::Allocate { task: a }))
-            .is_err()
-    );
-    draft
-        .add(Step::unguarded(Action::Allocate { task: b }))
-        .unwrap();
+    assert!(draft.add(Step::guarded(stale, Action::Allocate { task: a })).is_err());
+    draft.add(Step::unguarded(Action::Allocate { task: b })).unwrap();
     let (tx, commit, state) = draft.finish();
     assert_eq!(tx.actions, [Action::Allocate { task: b }]);
     assert_eq!(commit.changes.len(), 1);
@@ -458,12 +354,7 @@ fn a_step_that_fails_halfway_leaves_no_trace_and_those_before_it_stay() {
 #[test]
 fn a_service_is_found_by_its_ports_as_long_as_it_has_them() {
     use types::service::{Endpoint, EndpointSpec, PortConfig, Protocol};
-    let ports = |published_port| {
-        vec![PortConfig {
-            published_port,
-            ..PortConfig::default()
-        }]
-    };
+    let ports = |published_port| vec![PortConfig { published_port, ..PortConfig::default() }];
     let found = |state: &State| -> Vec<u32> {
         let all = state.services_publishing(Protocol::Tcp, 0..=u32::MAX);
         all.rev().map(|(port, _)| port).collect()
@@ -472,20 +363,13 @@ fn a_service_is_found_by_its_ports_as_long_as_it_has_them() {
     let id = f.create_service("web");
     for (asked, given, both) in [(80, 80, &[80][..]), (81, 80, &[81, 80]), (0, 82, &[82])] {
         let mut service = Service::clone(f.state.services().get(id).unwrap());
-        Arc::make_mut(&mut service.spec).endpoint = Some(EndpointSpec {
-            ports: ports(asked),
-            ..EndpointSpec::default()
-        });
-        service.endpoint = Some(Arc::new(Endpoint {
-            ports: ports(given),
-            ..Endpoint::default()
-        }));
+        Arc::make_mut(&mut service.spec).endpoint =
+            Some(EndpointSpec { ports: ports(asked), ..EndpointSpec::default() });
+        service.endpoint = Some(Arc::new(Endpoint { ports: ports(given), ..Endpoint::default() }));
         f.apply(vec![Action::Update(service.into())]).unwrap();
         assert_eq!(found(&f.state), both);
         let mut builder = StateBuilder::new();
-        f.state
-            .snapshot_items()
-            .for_each(|item| builder.add(item).unwrap());
+        f.state.snapshot_items().for_each(|item| builder.add(item).unwrap());
         assert_eq!(found(&builder.finish(1)), both);
     }
     f.apply(vec![Action::Remove(Key::Service(id))]).unwrap();
@@ -498,15 +382,10 @@ fn the_leader_sees_what_is_in_flight_and_commits_in_order() {
     f.create_service("web");
     let mut view = Speculative::new(3, f.state.clone());
     let (one, two) = (f.service("one"), f.service("two"));
-    view.propose(
-        Timestamp::from_secs(2),
-        vec![Action::Create(one.clone().into())],
-    )
-    .unwrap();
+    view.propose(Timestamp::from_secs(2), vec![Action::Create(one.clone().into())]).unwrap();
     let twice = view.propose(Timestamp::from_secs(2), vec![Action::Create(one.into())]);
     assert!(matches!(twice, Err(ApplyError::Exists { .. })));
-    view.propose(Timestamp::from_secs(3), vec![Action::Create(two.into())])
-        .unwrap();
+    view.propose(Timestamp::from_secs(3), vec![Action::Create(two.into())]).unwrap();
     assert_eq!((view.in_flight(), view.head().services().len()), (2, 3));
     assert!(view.commit(3).is_none(), "commits come in order");
     let first = view.commit(2).unwrap();
@@ -537,9 +416,7 @@ fn a_change_holds_the_old_and_the_new_object() {
     let service = f.create_service("web");
     let task = f.create_task(service, 1);
     let commit = f.apply(vec![Action::Allocate { task }]).unwrap();
-    let [Change::Task(diff)] = &commit.changes[..] else {
-        panic!("one task changed")
-    };
+    let [Change::Task(diff)] = &commit.changes[..] else { panic!("one task changed") };
     assert_eq!(diff.old.as_ref().unwrap().status.state, TaskState::New);
     assert_eq!(diff.new.as_ref().unwrap().status.state, TaskState::Pending);
     let removed = f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
@@ -562,18 +439,14 @@ fn transaction_timestamps_increase_despite_clock_skew() {
     let (_, _, state) = draft.finish();
     // The next leader's clock is behind.
     let mut builder = StateBuilder::new();
-    state
-        .snapshot_items()
-        .for_each(|item| builder.add(item).unwrap());
+    state.snapshot_items().for_each(|item| builder.add(item).unwrap());
     let restored = builder.finish(state.version());
     for before in [&state, &restored] {
         let (tx, _, after) = Draft::new(before, Timestamp::from_secs(40)).finish();
         assert!(tx.at > Timestamp::from_secs(100) && after.time() == tx.at);
         let mut view = Speculative::new(2, before.clone());
         let remove = Action::Remove(Key::Service(service.id));
-        let (tx, _) = view
-            .propose(Timestamp::from_secs(40), vec![remove])
-            .unwrap();
+        let (tx, _) = view.propose(Timestamp::from_secs(40), vec![remove]).unwrap();
         assert!(tx.at > Timestamp::from_secs(100));
     }
 }
@@ -593,14 +466,11 @@ fn the_digest_depends_only_on_the_content() {
     assert!(all.iter().enumerate().all(differ), "{all:?}");
 
     let mut builder = StateBuilder::new();
-    f.state
-        .snapshot_items()
-        .for_each(|item| builder.add(item).unwrap());
+    f.state.snapshot_items().for_each(|item| builder.add(item).unwrap());
     assert_eq!(builder.finish(f.state.version()).digest(), state);
     f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
     assert_eq!(f.state.digest(), before);
-    f.apply(vec![Action::Remove(Key::Service(service))])
-        .unwrap();
+    f.apply(vec![Action::Remove(Key::Service(service))]).unwrap();
     assert_eq!(f.state.digest(), empty);
 }
 

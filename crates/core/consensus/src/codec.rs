@@ -59,11 +59,7 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
     bytes.put_u8(VERSION);
     bytes.put_u32(membership.members.len() as u32);
     for member in membership.members.values() {
-        let role = if membership.voters.contains(&member.raft_id) {
-            VOTER
-        } else {
-            LEARNER
-        };
+        let role = if membership.voters.contains(&member.raft_id) { VOTER } else { LEARNER };
         put_member(&mut bytes, role, member);
     }
     bytes.put_u32(membership.removed.len() as u32);
@@ -106,10 +102,7 @@ fn put_id(bytes: &mut BytesMut, tag: u8, id: RaftId) {
 }
 
 fn put_text(bytes: &mut BytesMut, text: &str) {
-    assert!(
-        text.len() <= MEMBER_TEXT_BYTES_MAX,
-        "texts are checked before they are logged"
-    );
+    assert!(text.len() <= MEMBER_TEXT_BYTES_MAX, "texts are checked before they are logged");
     bytes.put_u16(text.len() as u16);
     bytes.put_slice(text.as_bytes());
 }
@@ -134,11 +127,7 @@ impl Reader<'_> {
     }
 
     fn version(&mut self) -> Result<(), DecodeError> {
-        if self.u8()? == VERSION {
-            Ok(())
-        } else {
-            Err(DecodeError)
-        }
+        if self.u8()? == VERSION { Ok(()) } else { Err(DecodeError) }
     }
 
     fn id(&mut self) -> Result<RaftId, DecodeError> {
@@ -156,19 +145,11 @@ impl Reader<'_> {
     }
 
     fn member(&mut self) -> Result<Member, DecodeError> {
-        Ok(Member {
-            raft_id: self.id()?,
-            node_id: self.text()?,
-            addr: self.text()?,
-        })
+        Ok(Member { raft_id: self.id()?, node_id: self.text()?, addr: self.text()? })
     }
 
     fn end(&self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(DecodeError)
-        }
+        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError) }
     }
 }
 

@@ -120,12 +120,7 @@ impl Default for Limits {
 impl Config {
     /// Returns a configuration with the default limits and no logging.
     pub fn new(raft_id: RaftId, seed: u64) -> Self {
-        Self {
-            raft_id,
-            seed,
-            limits: Limits::default(),
-            log: None,
-        }
+        Self { raft_id, seed, limits: Limits::default(), log: None }
     }
 
     /// Ticks of silence before this member campaigns in `term`.

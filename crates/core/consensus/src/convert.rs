@@ -14,11 +14,7 @@ use crate::types::{Entry, EntryKind, HardState, Message, MessageKind, RaftId, Sn
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
 pub(crate) fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
-    let mut raft = eraftpb::Entry {
-        term: entry.term,
-        index: entry.index,
-        ..Default::default()
-    };
+    let mut raft = eraftpb::Entry { term: entry.term, index: entry.index, ..Default::default() };
     match entry.kind {
         EntryKind::Normal => raft.data = entry.data,
         EntryKind::ConfChange => {
@@ -36,12 +32,7 @@ pub(crate) fn entry_from_raft(raft: &eraftpb::Entry) -> Entry {
             (EntryKind::ConfChange, raft.context.clone())
         }
     };
-    Entry {
-        term: raft.term,
-        index: raft.index,
-        kind,
-        data,
-    }
+    Entry { term: raft.term, index: raft.index, kind, data }
 }
 
 /// Size of an entry for limits.
@@ -50,11 +41,7 @@ pub(crate) fn entry_bytes(raft: &eraftpb::Entry) -> u64 {
 }
 
 pub(crate) fn hard_state_from_raft(raft: &eraftpb::HardState) -> HardState {
-    HardState {
-        term: raft.term,
-        vote: RaftId::new(raft.vote),
-        commit: raft.commit,
-    }
+    HardState { term: raft.term, vote: RaftId::new(raft.vote), commit: raft.commit }
 }
 
 pub(crate) fn hard_state_to_raft(state: HardState) -> eraftpb::HardState {
@@ -83,11 +70,7 @@ pub(crate) fn snapshot_from_raft(raft: &eraftpb::Snapshot) -> SnapshotMeta {
     let membership = codec::decode_membership(&raft.data)
         .expect("every snapshot the library holds was encoded by snapshot_to_raft");
     let metadata = raft.get_metadata();
-    SnapshotMeta {
-        index: metadata.index,
-        term: metadata.term,
-        membership,
-    }
+    SnapshotMeta { index: metadata.index, term: metadata.term, membership }
 }
 
 pub(crate) fn message_to_raft(message: Message) -> eraftpb::Message {
@@ -148,12 +131,7 @@ fn split(head: Message, entries: &[eraftpb::Entry], bytes_max: u64, mut post: im
         bytes += entry_bytes(entry);
         if let (true, Some(last)) = (bytes > bytes_max, part.entries.last()) {
             let (index, log_term) = (last.index, last.term);
-            let next = Message {
-                index,
-                log_term,
-                entries: Vec::new(),
-                ..part.clone_head()
-            };
+            let next = Message { index, log_term, entries: Vec::new(), ..part.clone_head() };
             post(std::mem::replace(&mut part, next));
             bytes = entry_bytes(entry);
         }
@@ -210,11 +188,6 @@ fn kind_from_raft(kind: MessageType) -> MessageKind {
 impl Message {
     /// This message without its entries.
     fn clone_head(&self) -> Message {
-        Message {
-            entries: Vec::new(),
-            context: self.context.clone(),
-            snapshot: None,
-            ..*self
-        }
+        Message { entries: Vec::new(), context: self.context.clone(), snapshot: None, ..*self }
     }
 }

@@ -26,24 +26,16 @@ impl Consensus {
 
     /// Returns the active voter with the longest log, other than this member.
     pub fn best_successor(&self) -> Option<RaftId> {
-        let others = self
-            .membership
-            .voters
-            .iter()
-            .filter(|id| **id != self.config.raft_id);
+        let others = self.membership.voters.iter().filter(|id| **id != self.config.raft_id);
         let active = others.filter(|id| self.is_active(**id));
-        active
-            .max_by_key(|id| self.progress(**id).map(|p| p.matched))
-            .copied()
+        active.max_by_key(|id| self.progress(**id).map(|p| p.matched)).copied()
     }
 
     pub(crate) fn check_leader(&self) -> Result<(), Rejected> {
         if self.raw.raft.state == StateRole::Leader {
             return Ok(());
         }
-        Err(Rejected::NotLeader {
-            leader: RaftId::new(self.raw.raft.leader_id),
-        })
+        Err(Rejected::NotLeader { leader: RaftId::new(self.raw.raft.leader_id) })
     }
 
     pub(crate) fn propose(
@@ -54,25 +46,14 @@ impl Consensus {
     ) -> Result<(), Rejected> {
         self.check_leader()?;
         if term != self.raw.raft.term {
-            return Err(Rejected::StaleTerm {
-                current: self.raw.raft.term,
-            });
+            return Err(Rejected::StaleTerm { current: self.raw.raft.term });
         }
         self.check_ready()?;
         let max = self.config.limits.entry_bytes_max;
         if data.is_empty() || data.len() > max {
-            return Err(Rejected::BadSize {
-                bytes: data.len(),
-                max,
-            });
+            return Err(Rejected::BadSize { bytes: data.len(), max });
         }
-        self.append(
-            id,
-            eraftpb::Entry {
-                data,
-                ..Default::default()
-            },
-        )
+        self.append(id, eraftpb::Entry { data, ..Default::default() })
     }
 
     pub(crate) fn change(&mut self, id: ProposalId, change: &MemberChange) -> Result<(), Rejected> {
@@ -101,9 +82,7 @@ impl Consensus {
 
     pub(crate) fn transfer(&mut self, to: Option<RaftId>) -> Result<(), Rejected> {
         self.check_leader()?;
-        let to = to
-            .or_else(|| self.best_successor())
-            .ok_or(ChangeRefused::NoCandidate)?;
+        let to = to.or_else(|| self.best_successor()).ok_or(ChangeRefused::NoCandidate)?;
         if to == self.config.raft_id {
             return Err(ChangeRefused::IsLeader(to).into());
         }
@@ -125,29 +104,19 @@ impl Consensus {
             return Err(Rejected::Transferring { to });
         }
         let index = self.last_index() + 1;
-        let mut message = eraftpb::Message {
-            from: self.config.raft_id.get(),
-            ..Default::default()
-        };
+        let mut message =
+            eraftpb::Message { from: self.config.raft_id.get(), ..Default::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(vec![entry].into());
         // After the checks above, raft-rs drops a proposal only if too much is uncommitted.
         self.raw.step(message).map_err(|_| Rejected::Busy)?;
-        assert_eq!(
-            self.last_index(),
-            index,
-            "an accepted proposal is the last entry"
-        );
+        assert_eq!(self.last_index(), index, "an accepted proposal is the last entry");
         self.requests.proposed(index, self.raw.raft.term, id);
         Ok(())
     }
 
     fn check_ready(&self) -> Result<(), Rejected> {
-        if self.status().ready_term.is_some() {
-            Ok(())
-        } else {
-            Err(Rejected::NotReady)
-        }
+        if self.status().ready_term.is_some() { Ok(()) } else { Err(Rejected::NotReady) }
     }
 
     fn check_add(&self, member: &Member) -> Result<(), ChangeRefused> {
@@ -160,10 +129,7 @@ impl Consensus {
         }
         if let Some(other) = self.membership.member_of_node(&member.node_id) {
             let node_id = member.node_id.clone();
-            return Err(ChangeRefused::NodeIsMember {
-                node_id,
-                raft_id: other.raft_id,
-            });
+            return Err(ChangeRefused::NodeIsMember { node_id, raft_id: other.raft_id });
         }
         check_texts(member)
     }

@@ -35,18 +35,11 @@ impl MemLog {
         base: (u64, u64),
         entries: VecDeque<Entry>,
     ) -> Self {
-        let conf_state = snapshot.as_ref().map_or_else(
-            || Membership::default().conf_state(),
-            |s| s.membership.conf_state(),
-        );
+        let conf_state = snapshot
+            .as_ref()
+            .map_or_else(|| Membership::default().conf_state(), |s| s.membership.conf_state());
         let initial = RaftState::new(convert::hard_state_to_raft(hard_state), conf_state);
-        Self {
-            initial,
-            base,
-            entries,
-            snapshot,
-            wanted_by: RefCell::default(),
-        }
+        Self { initial, base, entries, snapshot, wanted_by: RefCell::default() }
     }
 
     pub(crate) fn first(&self) -> u64 {
@@ -98,10 +91,7 @@ impl MemLog {
 
     /// Replaces the log with a received snapshot.
     pub(crate) fn install(&mut self, snapshot: SnapshotMeta) {
-        assert!(
-            snapshot.index >= self.snapshot_index(),
-            "snapshots never go back"
-        );
+        assert!(snapshot.index >= self.snapshot_index(), "snapshots never go back");
         self.base = (snapshot.index, snapshot.term);
         self.entries.clear();
         self.snapshot = Some(snapshot);
@@ -112,15 +102,10 @@ impl MemLog {
         if snapshot.index <= self.snapshot_index() {
             return;
         }
-        assert!(
-            self.base.0 <= self.snapshot_index(),
-            "only what a snapshot covers is forgotten"
-        );
+        assert!(self.base.0 <= self.snapshot_index(), "only what a snapshot covers is forgotten");
         let base = snapshot.index.saturating_sub(keep_entries).max(self.base.0);
         if base > self.base.0 {
-            let term = self
-                .term_of(base)
-                .expect("a snapshot covers entries that were applied");
+            let term = self.term_of(base).expect("a snapshot covers entries that were applied");
             self.entries.drain(..(base - self.base.0) as usize);
             self.entries.shrink_to(2 * self.entries.len());
             self.base = (base, term);
@@ -137,13 +122,8 @@ impl MemLog {
         if index == self.base.0 {
             return Ok(self.base.1);
         }
-        let offset = index
-            .checked_sub(self.first())
-            .ok_or(StorageError::Compacted)?;
-        self.entries
-            .get(offset as usize)
-            .map(|e| e.term)
-            .ok_or(StorageError::Unavailable)
+        let offset = index.checked_sub(self.first()).ok_or(StorageError::Compacted)?;
+        self.entries.get(offset as usize).map(|e| e.term).ok_or(StorageError::Unavailable)
     }
 }
 
@@ -159,13 +139,8 @@ impl Storage for MemLog {
         max_size: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let low = low
-            .checked_sub(self.first())
-            .ok_or(StorageError::Compacted)? as usize;
-        assert!(
-            high >= self.first() + low as u64,
-            "a range does not end before it begins"
-        );
+        let low = low.checked_sub(self.first()).ok_or(StorageError::Compacted)? as usize;
+        assert!(high >= self.first() + low as u64, "a range does not end before it begins");
         let high = (high - self.first()) as usize;
         if high > self.entries.len() {
             return Err(StorageError::Unavailable.into());
@@ -177,12 +152,7 @@ impl Storage for MemLog {
             bytes += convert::entry_bytes(entry);
             is_first || bytes <= bytes_max
         };
-        Ok(self
-            .entries
-            .range(low..high)
-            .take_while(fits)
-            .cloned()
-            .collect())
+        Ok(self.entries.range(low..high).take_while(fits).cloned().collect())
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -218,12 +188,8 @@ mod tests {
 
     #[test]
     fn entries_are_counted_backwards_as_long_as_they_fit() {
-        let entry = |index| Entry {
-            index,
-            term: 1,
-            data: vec![0; 10_000].into(),
-            ..Entry::default()
-        };
+        let entry =
+            |index| Entry { index, term: 1, data: vec![0; 10_000].into(), ..Entry::default() };
         let entries = (11..=20).map(entry).collect();
         let log = MemLog::new(HardState::default(), None, (10, 1), entries);
         assert_eq!(log.entries_within(18, 35_000), 3);

@@ -17,12 +17,7 @@ struct Line(String);
 pub(crate) fn logger(config: &Config) -> Logger {
     match &config.log {
         None => Logger::root(slog::Discard, slog::o!()),
-        Some(sink) => Logger::root(
-            Forward {
-                sink: AssertUnwindSafe(sink.clone()),
-            },
-            slog::o!(),
-        ),
+        Some(sink) => Logger::root(Forward { sink: AssertUnwindSafe(sink.clone()) }, slog::o!()),
     }
 }
 

@@ -92,10 +92,7 @@ impl Consensus {
         let commit = written.commit.max(applied);
         let raw = RawNode::new(&raft_config, log, &logger::logger(&config))
             .map_err(|e| StartError::Library(e.to_string()))?;
-        let newest_write = snapshot
-            .as_ref()
-            .map(SnapshotMeta::position)
-            .unwrap_or_default();
+        let newest_write = snapshot.as_ref().map(SnapshotMeta::position).unwrap_or_default();
         let membership = Arc::new(snapshot.map_or_else(Membership::default, |s| s.membership));
         let mut member = Self {
             raw,
@@ -157,21 +154,11 @@ impl Consensus {
             Input::Applied { index } => self.applied(index),
             Input::Unreachable(id) => self.raw.report_unreachable(id.get()),
             Input::SnapshotSent { to, ok } => {
-                let status = if ok {
-                    SnapshotStatus::Finish
-                } else {
-                    SnapshotStatus::Failure
-                };
+                let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
                 self.raw.report_snapshot(to.get(), status);
             }
-            Input::Compact {
-                snapshot,
-                keep_entries,
-            } => {
-                assert!(
-                    snapshot.index <= self.applied,
-                    "a snapshot holds what was applied"
-                );
+            Input::Compact { snapshot, keep_entries } => {
+                assert!(snapshot.index <= self.applied, "a snapshot holds what was applied");
                 self.raw.mut_store().compact(snapshot, keep_entries);
             }
             Input::RemovalNotice { by, fork } => self.handle_removal_notice(by, fork),
@@ -195,19 +182,9 @@ impl Consensus {
 
     /// Returns the metadata for a snapshot of the applied state, or `None` if nothing is applied.
     pub fn snapshot_meta(&self) -> Option<SnapshotMeta> {
-        let term = self
-            .raw
-            .raft
-            .raft_log
-            .term(self.applied)
-            .ok()
-            .filter(|term| *term > 0)?;
+        let term = self.raw.raft.raft_log.term(self.applied).ok().filter(|term| *term > 0)?;
         let (_, membership) = self.memberships.front()?;
-        Some(SnapshotMeta {
-            index: self.applied,
-            term,
-            membership: Membership::clone(membership),
-        })
+        Some(SnapshotMeta { index: self.applied, term, membership: Membership::clone(membership) })
     }
 
     /// Returns the first index in the log. After [`Input::Compact`], the caller may delete earlier
@@ -235,10 +212,7 @@ impl Consensus {
     /// Returns the current status.
     pub fn status(&self) -> Status {
         let raft = &self.raw.raft;
-        let ready = self
-            .leadership
-            .as_ref()
-            .filter(|leadership| leadership.start <= self.applied);
+        let ready = self.leadership.as_ref().filter(|leadership| leadership.start <= self.applied);
         Status {
             raft_id: self.config.raft_id,
             role: role(raft.state),
@@ -275,11 +249,7 @@ impl Consensus {
             self.probe_for_removal();
         }
         let unwritten = self.raw.raft.raft_log.committed > self.written.commit;
-        self.commit_unwritten_ticks = if unwritten {
-            self.commit_unwritten_ticks + 1
-        } else {
-            0
-        };
+        self.commit_unwritten_ticks = if unwritten { self.commit_unwritten_ticks + 1 } else { 0 };
         if !self.may_campaign() {
             return;
         }
@@ -411,10 +381,7 @@ impl Consensus {
         let (from, term, commit) = (self.config.raft_id, raft.term, raft.raft_log.committed);
         for to in self.membership.voters.clone() {
             let kind = MessageKind::HeartbeatResponse;
-            let message = Message {
-                commit,
-                ..Message::empty(kind, from, to, term)
-            };
+            let message = Message { commit, ..Message::empty(kind, from, to, term) };
             self.outbox.post(message, &mut self.effects.send);
         }
     }
@@ -427,14 +394,10 @@ impl Consensus {
             self.leader_seen_at = self.ticks;
             self.early_election_timeout = None;
         }
-        let is_answer = matches!(
-            message.kind,
-            MessageKind::AppendResponse | MessageKind::HeartbeatResponse
-        );
-        if let Some(leadership) = self
-            .leadership
-            .as_mut()
-            .filter(|l| is_answer && l.term == message.term)
+        let is_answer =
+            matches!(message.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
+        if let Some(leadership) =
+            self.leadership.as_mut().filter(|l| is_answer && l.term == message.term)
         {
             leadership.last_response.insert(message.from, self.ticks);
         }
@@ -461,10 +424,7 @@ impl Consensus {
     }
 
     fn applied(&mut self, index: u64) {
-        assert!(
-            index <= self.delivered,
-            "entry {index} was applied before it was handed out"
-        );
+        assert!(index <= self.delivered, "entry {index} was applied before it was handed out");
         if index <= self.applied {
             return;
         }
@@ -472,11 +432,7 @@ impl Consensus {
         if index > self.raw.raft.raft_log.applied {
             self.raw.advance_apply_to(index);
         }
-        while self
-            .memberships
-            .get(1)
-            .is_some_and(|(from, _)| *from <= index)
-        {
+        while self.memberships.get(1).is_some_and(|(from, _)| *from <= index) {
             self.memberships.pop_front();
         }
     }
@@ -497,11 +453,8 @@ impl Consensus {
         let leader = RaftId::new(raft.leader_id);
         // A new leader's last entry is the empty one that began its term.
         let start = raft.raft_log.last_index();
-        self.leadership = leads.map(|term| LeaderState {
-            term,
-            start,
-            last_response: BTreeMap::new(),
-        });
+        self.leadership =
+            leads.map(|term| LeaderState { term, start, last_response: BTreeMap::new() });
         for id in self.requests.forget_reads() {
             self.reject(id, Rejected::NotLeader { leader });
         }
@@ -575,11 +528,7 @@ impl Consensus {
     ) {
         let hard_state = convert::hard_state_from_raft(&self.raw.raft.hard_state());
         let is_due = self.commit_unwritten_ticks >= COMMIT_WRITE_TICKS;
-        self.commit_unwritten_ticks = if is_due {
-            0
-        } else {
-            self.commit_unwritten_ticks
-        };
+        self.commit_unwritten_ticks = if is_due { 0 } else { self.commit_unwritten_ticks };
         if !must_sync && (!is_due || hard_state == self.written) {
             return;
         }
@@ -607,11 +556,7 @@ impl Consensus {
 
     fn deliver_committed(&mut self, raft_entry: &raft::eraftpb::Entry) {
         let entry = convert::entry_from_raft(raft_entry);
-        assert_eq!(
-            entry.index,
-            self.delivered + 1,
-            "entries are handed out without a hole"
-        );
+        assert_eq!(entry.index, self.delivered + 1, "entries are handed out without a hole");
         self.delivered = entry.index;
         let id = self.requests.committed(entry.index, entry.term);
         let payload = match entry.kind {
@@ -628,12 +573,7 @@ impl Consensus {
         if matches!(payload, Payload::Normal(_)) {
             self.newest_write = LogPosition { term, index };
         }
-        self.effects.apply.push(Apply::Entry(Committed {
-            index,
-            term,
-            id,
-            payload,
-        }));
+        self.effects.apply.push(Apply::Entry(Committed { index, term, id, payload }));
     }
 
     fn apply_change(&mut self, index: u64, change: &MemberChange) {
@@ -682,15 +622,9 @@ impl Consensus {
     /// Whether a snapshot taken now would help a member that lacks one.
     fn wants_snapshot(&mut self) -> bool {
         let wanted_by = self.raw.mut_store().take_wanted_by();
-        let (_, membership) = self
-            .memberships
-            .front()
-            .expect("the applied one is always there");
+        let (_, membership) = self.memberships.front().expect("the applied one is always there");
         let is_newer = self.applied > self.raw.store().snapshot_index();
-        is_newer
-            && wanted_by
-                .iter()
-                .any(|id| membership.members.contains_key(id))
+        is_newer && wanted_by.iter().any(|id| membership.members.contains_key(id))
     }
 
     fn changed_status(&mut self) -> Option<Status> {

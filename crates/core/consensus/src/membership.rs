@@ -49,10 +49,7 @@ impl Membership {
                 self.voters.remove(id);
                 self.learners.remove(id);
                 self.removed.insert(*id);
-                assert!(
-                    self.is_consistent(),
-                    "a removal leaves a voter, and no trace but the id"
-                );
+                assert!(self.is_consistent(), "a removal leaves a voter, and no trace but the id");
                 RaftChange::Config(ConfChangeType::RemoveNode, *id)
             }
         }
@@ -77,9 +74,7 @@ impl Membership {
         !self.voters.is_empty()
             && self.voters.is_disjoint(&self.learners)
             && known.clone().count() == self.members.len()
-            && known
-                .clone()
-                .all(|id| self.members.get(id).is_some_and(|m| m.raft_id == *id))
+            && known.clone().all(|id| self.members.get(id).is_some_and(|m| m.raft_id == *id))
             && known.clone().all(|id| !self.removed.contains(id))
     }
 

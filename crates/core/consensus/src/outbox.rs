@@ -28,20 +28,14 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Creates an outbox for a log whose stored commit index is `durable_commit`.
     pub(crate) fn new(durable_commit: u64) -> Self {
-        Self {
-            durable_commit,
-            ..Self::default()
-        }
+        Self { durable_commit, ..Self::default() }
     }
 
     /// Records a write that was given to the log writer.
     pub(crate) fn wrote(&mut self, number: u64, changes_vote: bool, commit: u64) {
         assert!(number > self.newest, "numbers of writes rise");
         self.newest = number;
-        assert!(
-            commit >= self.durable_commit,
-            "the commit index on disk never falls"
-        );
+        assert!(commit >= self.durable_commit, "the commit index on disk never falls");
         self.commits.push_back((number, commit));
         if changes_vote {
             self.newest_vote = number;
@@ -76,11 +70,7 @@ impl Outbox {
     /// Adds a message to `send` if the writes that it depends on are durable, and holds it
     /// otherwise.
     pub(crate) fn post(&mut self, message: Message, send: &mut Vec<Message>) {
-        let needs = if depends_on_log(message.kind) {
-            self.newest
-        } else {
-            self.newest_vote
-        };
+        let needs = if depends_on_log(message.kind) { self.newest } else { self.newest_vote };
         if needs <= self.durable {
             send.push(message);
         } else {
@@ -91,10 +81,7 @@ impl Outbox {
     /// Marks the writes up to `number` as durable and releases their messages. Returns the newest
     /// snapshot among them.
     pub(crate) fn durable(&mut self, number: u64, send: &mut Vec<Message>) -> Option<SnapshotMeta> {
-        assert!(
-            number <= self.newest,
-            "write {number} was reported durable and never given out"
-        );
+        assert!(number <= self.newest, "write {number} was reported durable and never given out");
         self.durable = self.durable.max(number);
         let durable = self.durable;
         let written = self.commits.partition_point(|(write, _)| *write <= durable);
@@ -107,17 +94,9 @@ impl Outbox {
                 other => self.held.extend(other),
             }
         }
-        assert!(
-            !self.is_durable() || self.held.is_empty(),
-            "messages are held for writes alone"
-        );
-        let installed = self
-            .snapshots
-            .partition_point(|(needs, _)| *needs <= durable);
-        self.snapshots
-            .drain(..installed)
-            .next_back()
-            .map(|(_, snapshot)| snapshot)
+        assert!(!self.is_durable() || self.held.is_empty(), "messages are held for writes alone");
+        let installed = self.snapshots.partition_point(|(needs, _)| *needs <= durable);
+        self.snapshots.drain(..installed).next_back().map(|(_, snapshot)| snapshot)
     }
 }
 

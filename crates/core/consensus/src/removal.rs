@@ -56,12 +56,7 @@ impl Consensus {
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
         let waits =
             self.leadership.is_some() || self.ticks < self.leader_seen_at + UNCOMMITTED_WAIT_TICKS;
-        waits
-            && self
-                .raw
-                .store()
-                .last_write()
-                .is_some_and(|last| last.is_past(fork))
+        waits && self.raw.store().last_write().is_some_and(|last| last.is_past(fork))
     }
 
     fn has_quorum_contact(&self) -> bool {
@@ -69,11 +64,7 @@ impl Consensus {
             return self.raw.raft.leader_id != 0
                 && self.ticks < self.leader_seen_at + ELECTION_TICKS as u64;
         }
-        let active = self
-            .membership
-            .voters
-            .iter()
-            .filter(|id| self.is_active(**id));
+        let active = self.membership.voters.iter().filter(|id| self.is_active(**id));
         active.count() >= self.membership.quorum()
     }
 }

@@ -52,12 +52,7 @@ impl Requests {
             return Vec::new();
         }
         let lost = |term: u64| Some(term) != leads;
-        let ids = self
-            .proposals
-            .values()
-            .filter(|(t, _)| lost(*t))
-            .map(|(_, id)| *id)
-            .collect();
+        let ids = self.proposals.values().filter(|(t, _)| lost(*t)).map(|(_, id)| *id).collect();
         self.proposals.retain(|_, (term, _)| !lost(*term));
         ids
     }
@@ -86,9 +81,7 @@ impl Requests {
     /// Records that the quorum confirmed a round, whose reads may be served at `index`.
     pub(crate) fn answered(&mut self, round: u64, index: u64) {
         assert!(
-            self.in_flight
-                .as_ref()
-                .is_none_or(|(in_flight, _)| *in_flight == self.rounds),
+            self.in_flight.as_ref().is_none_or(|(in_flight, _)| *in_flight == self.rounds),
             "only the newest question is out"
         );
         if let Some((_, reads)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == round) {
@@ -98,10 +91,7 @@ impl Requests {
 
     /// Removes the unconfirmed reads. Confirmed reads stay valid under any leader.
     pub(crate) fn forget_reads(&mut self) -> Vec<ReadId> {
-        let mut reads = self
-            .in_flight
-            .take()
-            .map_or_else(Vec::new, |(_, reads)| reads);
+        let mut reads = self.in_flight.take().map_or_else(Vec::new, |(_, reads)| reads);
         reads.append(&mut self.queued);
         reads
     }

@@ -24,11 +24,7 @@ struct StallTimer {
 impl StallTimer {
     fn tick(&mut self, done: u64, is_idle: bool) {
         assert!(done >= self.done, "work is never undone");
-        self.ticks = if is_idle || done > self.done {
-            0
-        } else {
-            self.ticks + 1
-        };
+        self.ticks = if is_idle || done > self.done { 0 } else { self.ticks + 1 };
         self.done = done;
     }
 }
@@ -62,23 +58,15 @@ impl Consensus {
     pub(crate) fn watch_progress(&mut self) {
         let last_index = self.last_index();
         let watchdog = &mut self.watchdog;
-        watchdog
-            .disk
-            .tick(self.outbox.durable_number(), self.outbox.is_durable());
-        watchdog
-            .apply
-            .tick(self.applied, self.applied >= self.delivered);
+        watchdog.disk.tick(self.outbox.durable_number(), self.outbox.is_durable());
+        watchdog.apply.tick(self.applied, self.applied >= self.delivered);
         if watchdog.disk.ticks.max(watchdog.apply.ticks) <= 1 {
             (watchdog.last_index, watchdog.outrun_ticks) = (last_index, 0);
             return;
         }
         let is_outrun = self.is_outrun();
         let watchdog = &mut self.watchdog;
-        watchdog.outrun_ticks = if is_outrun {
-            watchdog.outrun_ticks + 1
-        } else {
-            0
-        };
+        watchdog.outrun_ticks = if is_outrun { watchdog.outrun_ticks + 1 } else { 0 };
         if watchdog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
             self.watchdog.outrun_ticks = 0;
             // A failed transfer is retried after the same delay.

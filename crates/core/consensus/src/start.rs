@@ -79,25 +79,14 @@ pub enum ForceError {
 pub fn bootstrap(first_member: &Member) -> (Restored, Persist) {
     let change = MemberChange::AddLearner(first_member.clone());
     let entry = change_entry(1, 1, &change);
-    let hard_state = HardState {
-        term: 1,
-        vote: None,
-        commit: 1,
-    };
+    let hard_state = HardState { term: 1, vote: None, commit: 1 };
     let persist = Persist {
         number: 0,
         snapshot: None,
         entries: vec![entry.clone()],
         hard_state: Some(hard_state),
     };
-    (
-        Restored {
-            hard_state,
-            snapshot: None,
-            entries: vec![entry],
-        },
-        persist,
-    )
+    (Restored { hard_state, snapshot: None, entries: vec![entry] }, persist)
 }
 
 /// Returns the state of the first member of a cluster that starts in `term` from an imported
@@ -110,10 +99,7 @@ pub fn import(first_member: &Member, term: u64) -> (SnapshotMeta, HardState) {
         membership: last_membership(&bootstrapped),
     };
     assert!(term > 0 && snapshot.membership.is_last_voter(first_member.raft_id));
-    let hard_state = HardState {
-        term,
-        ..bootstrapped.hard_state
-    };
+    let hard_state = HardState { term, ..bootstrapped.hard_state };
     (snapshot, hard_state)
 }
 
@@ -128,16 +114,11 @@ pub fn force_new_cluster(
     restored: Restored,
 ) -> Result<(Restored, Persist), ForceError> {
     if addr.is_empty() || addr.len() > MEMBER_TEXT_BYTES_MAX {
-        return Err(ForceError::BadAddr {
-            max: MEMBER_TEXT_BYTES_MAX,
-        });
+        return Err(ForceError::BadAddr { max: MEMBER_TEXT_BYTES_MAX });
     }
     let log = checked_log(restored.clone(), &Limits::default())?;
     let membership = last_membership(&restored);
-    let me = membership
-        .members
-        .get(&raft_id)
-        .ok_or(ForceError::NotMember(raft_id))?;
+    let me = membership.members.get(&raft_id).ok_or(ForceError::NotMember(raft_id))?;
 
     let mut changes = Vec::new();
     if membership.learners.contains(&raft_id) {
@@ -146,10 +127,7 @@ pub fn force_new_cluster(
     let others = membership.members.keys().filter(|id| **id != raft_id);
     changes.extend(others.map(|id| MemberChange::Remove(*id)));
     if me.addr != addr {
-        changes.push(MemberChange::UpdateAddr(Member {
-            addr: addr.to_owned(),
-            ..me.clone()
-        }));
+        changes.push(MemberChange::UpdateAddr(Member { addr: addr.to_owned(), ..me.clone() }));
     }
 
     let term = restored.hard_state.term + 1;
@@ -159,26 +137,11 @@ pub fn force_new_cluster(
         .map(|(change, index)| change_entry(term, index, change))
         .collect();
     let commit = log.last() + entries.len() as u64;
-    let hard_state = HardState {
-        term,
-        vote: Some(raft_id),
-        commit,
-    };
-    let mut restored = Restored {
-        hard_state,
-        ..restored
-    };
+    let hard_state = HardState { term, vote: Some(raft_id), commit };
+    let mut restored = Restored { hard_state, ..restored };
     restored.entries.extend(entries.iter().cloned());
-    assert!(
-        last_membership(&restored).is_last_voter(raft_id),
-        "a forced member is its own quorum"
-    );
-    let persist = Persist {
-        number: 0,
-        snapshot: None,
-        entries,
-        hard_state: Some(hard_state),
-    };
+    assert!(last_membership(&restored).is_last_voter(raft_id), "a forced member is its own quorum");
+    let persist = Persist { number: 0, snapshot: None, entries, hard_state: Some(hard_state) };
     Ok((restored, persist))
 }
 
@@ -190,26 +153,15 @@ impl Restored {
     /// Fails if the log, the snapshot and the hard state are inconsistent.
     pub fn end(&self) -> Result<(LogPosition, Membership), StartError> {
         checked_log(self.clone(), &Limits::default())?;
-        let last = self.entries.last().map(|e| LogPosition {
-            term: e.term,
-            index: e.index,
-        });
+        let last = self.entries.last().map(|e| LogPosition { term: e.term, index: e.index });
         let ends = self.snapshot.iter().map(|s| s.position()).chain(last);
-        Ok((
-            ends.max_by_key(|end| end.index).unwrap_or_default(),
-            last_membership(self),
-        ))
+        Ok((ends.max_by_key(|end| end.index).unwrap_or_default(), last_membership(self)))
     }
 }
 
 fn change_entry(term: u64, index: u64, change: &MemberChange) -> Entry {
     let data: Bytes = codec::encode_change(change);
-    Entry {
-        term,
-        index,
-        kind: EntryKind::ConfChange,
-        data,
-    }
+    Entry { term, index, kind: EntryKind::ConfChange, data }
 }
 
 /// Membership after every entry of a checked log.
@@ -227,11 +179,7 @@ fn last_membership(restored: &Restored) -> Membership {
 
 /// Validates the stored state and builds the in-memory log.
 pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog, StartError> {
-    let Restored {
-        mut hard_state,
-        snapshot,
-        mut entries,
-    } = restored;
+    let Restored { mut hard_state, snapshot, mut entries } = restored;
     let mark = snapshot.as_ref().map_or((0, 0), |s| (s.index, s.term));
     if let Some(meta) = &snapshot {
         let problem = if meta.index == 0 || meta.term == 0 {
@@ -242,10 +190,7 @@ pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog,
             None
         };
         if let Some(problem) = problem {
-            return Err(StartError::BadSnapshot {
-                index: meta.index,
-                problem,
-            });
+            return Err(StartError::BadSnapshot { index: meta.index, problem });
         }
     }
     check_entries(&entries, mark, hard_state.term, limits)?;
@@ -266,10 +211,7 @@ pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog,
     };
     let last = base.0 + entries.len() as u64;
     if hard_state.commit > last {
-        return Err(StartError::CommittedMissing {
-            commit: hard_state.commit,
-            last,
-        });
+        return Err(StartError::CommittedMissing { commit: hard_state.commit, last });
     }
     // The commit index is written lazily; a snapshot contains only what was committed.
     hard_state.commit = hard_state.commit.max(mark.0);
@@ -284,30 +226,18 @@ fn check_entries(
 ) -> Result<(), StartError> {
     let Some(first) = entries.first() else {
         return if term < mark.1 {
-            Err(StartError::BadSnapshot {
-                index: mark.0,
-                problem: "of a later term than the vote",
-            })
+            Err(StartError::BadSnapshot { index: mark.0, problem: "of a later term than the vote" })
         } else {
             Ok(())
         };
     };
     if first.index == 0 || first.index > mark.0 + 1 {
-        return Err(StartError::Gap {
-            expected: mark.0 + 1,
-            found: first.index,
-        });
+        return Err(StartError::Gap { expected: mark.0 + 1, found: first.index });
     }
-    let mut before = (
-        first.index - 1,
-        if first.index == mark.0 + 1 { mark.1 } else { 0 },
-    );
+    let mut before = (first.index - 1, if first.index == mark.0 + 1 { mark.1 } else { 0 });
     for entry in entries {
         if entry.index != before.0 + 1 {
-            return Err(StartError::Gap {
-                expected: before.0 + 1,
-                found: entry.index,
-            });
+            return Err(StartError::Gap { expected: before.0 + 1, found: entry.index });
         }
         let problem = if entry.term < before.1 || entry.term > term || entry.term == 0 {
             Some("of an impossible term")
@@ -317,10 +247,7 @@ fn check_entries(
             validate::content_problem(entry, limits.entry_bytes_max)
         };
         if let Some(problem) = problem {
-            return Err(StartError::BadEntry {
-                index: entry.index,
-                problem,
-            });
+            return Err(StartError::BadEntry { index: entry.index, problem });
         }
         before = (entry.index, entry.term);
     }

@@ -634,10 +634,7 @@ impl Message {
 impl Persist {
     /// Merges the next write in sequence into this one, so that they share one sync.
     pub fn merge(&mut self, later: Persist) {
-        assert!(
-            later.number > self.number,
-            "writes are joined in the order of their numbers"
-        );
+        assert!(later.number > self.number, "writes are joined in the order of their numbers");
         self.number = later.number;
         if later.snapshot.is_some() {
             self.snapshot = later.snapshot;
@@ -645,8 +642,7 @@ impl Persist {
         }
         if let Some(first) = later.entries.first() {
             let first = first.index;
-            self.entries
-                .truncate(self.entries.partition_point(|e| e.index < first));
+            self.entries.truncate(self.entries.partition_point(|e| e.index < first));
             assert!(
                 self.entries.last().is_none_or(|e| e.index + 1 == first),
                 "joined writes leave no gap"
@@ -677,9 +673,6 @@ impl Membership {
 
 impl SnapshotMeta {
     pub(crate) fn position(&self) -> LogPosition {
-        LogPosition {
-            term: self.term,
-            index: self.index,
-        }
+        LogPosition { term: self.term, index: self.index }
     }
 }

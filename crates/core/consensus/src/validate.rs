@@ -106,12 +106,7 @@ fn check_entry(
     } else {
         content_problem(entry, bytes_max)
     };
-    problem.map_or(Ok(()), |problem| {
-        Err(MessageRefused::BadEntry {
-            index: entry.index,
-            problem,
-        })
-    })
+    problem.map_or(Ok(()), |problem| Err(MessageRefused::BadEntry { index: entry.index, problem }))
 }
 
 /// What is wrong with the content of an entry.
@@ -145,12 +140,7 @@ fn check_append_response(message: &Message, me: &Receiver<'_>) -> Result<(), Mes
 }
 
 fn check_snapshot(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
-    let Some(SnapshotMeta {
-        index,
-        term,
-        membership,
-    }) = &message.snapshot
-    else {
+    let Some(SnapshotMeta { index, term, membership }) = &message.snapshot else {
         return Err(MessageRefused::Impossible("snapshot"));
     };
     let numbers_fit = (1..=NUMBER_MAX).contains(index) && (1..=message.term).contains(term);

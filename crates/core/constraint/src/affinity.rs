@@ -66,10 +66,8 @@ impl ExpressionKey for Key {
         ("volume", Self::Volume),
         ("image", Self::Image),
     ];
-    const LABELS: LabelKeys<Self> = &[
-        (LABEL_PREFIX, Self::ServiceLabel),
-        (CONTAINER_LABEL_PREFIX, Self::ContainerLabel),
-    ];
+    const LABELS: LabelKeys<Self> =
+        &[(LABEL_PREFIX, Self::ServiceLabel), (CONTAINER_LABEL_PREFIX, Self::ContainerLabel)];
 
     fn label(&self) -> Option<(&'static str, &str)> {
         match self {
@@ -186,10 +184,7 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap().to_string(), text);
         }
-        assert_eq!(
-            parse("Container!=web.*").unwrap().to_string(),
-            "task!=web.*"
-        );
+        assert_eq!(parse("Container!=web.*").unwrap().to_string(), "task!=web.*");
     }
 
     #[test]

@@ -163,12 +163,7 @@ impl<K, V> Expression<K, V> {
 
 impl<K: fmt::Display, V: fmt::Display> fmt::Display for Expression<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            key,
-            operator,
-            strength,
-            value,
-        } = self;
+        let Self { key, operator, strength, value } = self;
         write!(f, "{key}{operator}{strength}{value}")
     }
 }
@@ -188,11 +183,7 @@ pub(crate) fn parse<K: ExpressionKey, V>(
             strength: parts.strength,
         })
     };
-    parse().map_err(|problem| ParseError {
-        what: K::KIND,
-        text: text.to_owned(),
-        problem,
-    })
+    parse().map_err(|problem| ParseError { what: K::KIND, text: text.to_owned(), problem })
 }
 
 /// Writes the canonical name of a key.
@@ -214,9 +205,7 @@ pub(crate) fn label_key<K: ExpressionKey>(text: &str) -> Option<K> {
 }
 
 fn known_key<K: ExpressionKey>(text: &str) -> Result<K, Problem> {
-    let fixed = K::FIXED
-        .iter()
-        .find(|(name, _)| text.eq_ignore_ascii_case(name));
+    let fixed = K::FIXED.iter().find(|(name, _)| text.eq_ignore_ascii_case(name));
     if let Some((_, fixed)) = fixed {
         return Ok(fixed.clone());
     }
@@ -238,9 +227,7 @@ fn nearest_key<K: ExpressionKey>(key: &str) -> String {
         Some(last) if last == lower => 0,
         _ => edit_distance(&lower, known),
     };
-    let fixed = K::FIXED
-        .iter()
-        .map(|(known, _)| (distance(known), (*known).to_owned()));
+    let fixed = K::FIXED.iter().map(|(known, _)| (distance(known), (*known).to_owned()));
     // `node.label.rack` is compared as `node.label.` with `node.labels.`.
     let (head, name) = match lower.match_indices('.').nth(1) {
         Some((at, _)) => (&lower[..=at], &key[at + 1..]),
@@ -266,19 +253,13 @@ fn split(text: &str) -> Result<Parts<'_>, Problem> {
     let (key, value) = (key.trim(), value.trim());
     check_key(key)?;
     check_value(value)?;
-    Ok(Parts {
-        key,
-        operator,
-        strength,
-        value,
-    })
+    Ok(Parts { key, operator, strength, value })
 }
 
 fn check_key(key: &str) -> Result<(), Problem> {
     let begins = key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    let has_valid_chars = key
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+    let has_valid_chars =
+        key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
     if begins && has_valid_chars && key.len() >= 2 {
         return Ok(());
     }
@@ -343,13 +324,9 @@ impl Pattern {
         if regex.len() > REGEX_LEN_MAX {
             return Err(Problem::RegexLength(regex.len()));
         }
-        let built = RegexBuilder::new(regex)
-            .size_limit(REGEX_SIZE_MAX)
-            .nest_limit(REGEX_NEST_MAX)
-            .build();
-        built
-            .map(Self::Regex)
-            .map_err(|error| Problem::Regex(error.to_string()))
+        let built =
+            RegexBuilder::new(regex).size_limit(REGEX_SIZE_MAX).nest_limit(REGEX_NEST_MAX).build();
+        built.map(Self::Regex).map_err(|error| Problem::Regex(error.to_string()))
     }
 
     /// Whether `text` matches. An empty string stands for a missing attribute, so it matches no

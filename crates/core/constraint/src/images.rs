@@ -13,11 +13,7 @@ const IMPLIED: [&str; 3] = ["docker.io/library/", "docker.io/", "index.docker.io
 pub fn held(node: &Node) -> impl Iterator<Item = &str> {
     let described = node.description.as_deref();
     let label = described.and_then(|d| d.engine.labels.get(IMAGES_LABEL));
-    label
-        .map(String::as_str)
-        .unwrap_or_default()
-        .split(' ')
-        .filter(|i| !i.is_empty())
+    label.map(String::as_str).unwrap_or_default().split(' ').filter(|i| !i.is_empty())
 }
 
 /// The name without its tag and digest.

@@ -106,10 +106,8 @@ impl ExpressionKey for Key {
         ("operatingsystem", Self::Fact("operatingsystem")),
         ("ostype", Self::Os),
     ];
-    const LABELS: LabelKeys<Self> = &[
-        (NODE_LABEL, Self::NodeLabel),
-        (ENGINE_LABEL, Self::EngineLabel),
-    ];
+    const LABELS: LabelKeys<Self> =
+        &[(NODE_LABEL, Self::NodeLabel), (ENGINE_LABEL, Self::EngineLabel)];
 
     fn label(&self) -> Option<(&'static str, &str)> {
         match self {
@@ -140,10 +138,9 @@ impl Constraint {
             (Value::Text(pattern), Key::IdOrHostname) => {
                 pattern.matches(node.hostname()) || pattern.matches(&node.id.to_string())
             }
-            (Value::Text(pattern), Key::Ip) => node
-                .status
-                .ip()
-                .is_some_and(|addr| pattern.matches(&addr.to_string())),
+            (Value::Text(pattern), Key::Ip) => {
+                node.status.ip().is_some_and(|addr| pattern.matches(&addr.to_string()))
+            }
             (Value::Text(pattern), key) => pattern.matches(&key.read(node)),
         }
     }

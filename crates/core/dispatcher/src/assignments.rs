@@ -86,8 +86,7 @@ impl AssignmentSet {
     pub(crate) fn mark_all(&mut self, view: &State, node: NodeId) {
         let present = view.tasks().on_node(node).map(|t| t.id);
         let all: Vec<_> = present.chain(self.sent.iter().copied()).collect();
-        self.dirty
-            .extend(all.into_iter().map(|id| (id, Dirty::Task)));
+        self.dirty.extend(all.into_iter().map(|id| (id, Dirty::Task)));
     }
 
     /// Whether there is something to send.
@@ -156,10 +155,7 @@ impl AssignmentSet {
 
     fn send_task(&mut self, view: &State, task: &Arc<Task>, message: &mut Message) {
         self.sync_dependencies(view, task, message);
-        debug_assert!(
-            is_for_node(task),
-            "a node sees only what was committed to it"
-        );
+        debug_assert!(is_for_node(task), "a node sees only what was committed to it");
         self.sent.insert(task.id);
         let update = AssignmentChange::Update(Item::Task(for_agent(view, task)));
         message.tasks.push(update);
@@ -214,11 +210,7 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
         return;
     }
     let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    let mounts = spec
-        .task
-        .container_mut()
-        .into_iter()
-        .flat_map(|c| &mut c.mounts);
+    let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
     for mount in mounts.filter(|mount| required.contains(&mount.source.as_str())) {
         let labels = &mut mount.volume.get_or_insert_default().labels;
         labels.insert(MUST_EXIST_LABEL.to_owned(), true.to_string());
@@ -328,14 +320,11 @@ fn dependencies(task: &Task) -> BTreeSet<ItemId> {
     let container = spec.container();
     let secrets = container.into_iter().flat_map(|c| &c.secrets);
     let configs = container.into_iter().flat_map(|c| &c.configs);
-    let listed = spec
-        .resource_references
-        .iter()
-        .filter_map(|r| match r.kind {
-            ResourceKind::Secret => r.resource_id.parse().ok().map(ItemId::Secret),
-            ResourceKind::Config => r.resource_id.parse().ok().map(ItemId::Config),
-            ResourceKind::Task | ResourceKind::Volume => None,
-        });
+    let listed = spec.resource_references.iter().filter_map(|r| match r.kind {
+        ResourceKind::Secret => r.resource_id.parse().ok().map(ItemId::Secret),
+        ResourceKind::Config => r.resource_id.parse().ok().map(ItemId::Config),
+        ResourceKind::Task | ResourceKind::Volume => None,
+    });
     secrets
         .map(|r| ItemId::Secret(r.secret_id))
         .chain(configs.map(|r| ItemId::Config(r.config_id)))

@@ -129,20 +129,11 @@ impl Entry {
             Presence::Lost { message } => (NodeState::Down, message.as_ref(), addr, None),
             Presence::Present(s) => {
                 let description = s.description.as_ref().map(Cow::Borrowed);
-                (
-                    NodeState::Ready,
-                    s.message.as_str(),
-                    s.addr.clone(),
-                    description,
-                )
+                (NodeState::Ready, s.message.as_str(), s.addr.clone(), description)
             }
         };
         Some(DesiredRecord {
-            status: NodeStatus {
-                state,
-                message: message.to_owned(),
-                addr,
-            },
+            status: NodeStatus { state, message: message.to_owned(), addr },
             description,
         })
     }
@@ -195,9 +186,7 @@ impl Session {
     /// The streams that are open.
     pub(crate) fn streams(&self) -> impl Iterator<Item = StreamId> {
         let session_stream = self.session_stream.as_ref().map(|o| o.stream);
-        session_stream
-            .into_iter()
-            .chain(self.assignments.as_ref().map(|a| a.stream))
+        session_stream.into_iter().chain(self.assignments.as_ref().map(|a| a.stream))
     }
 }
 
@@ -208,10 +197,7 @@ impl DesiredRecord<'_> {
     pub(crate) fn matches(&self, node: &Node) -> bool {
         let described = match &self.description {
             None => true,
-            Some(wanted) => node
-                .description
-                .as_ref()
-                .is_some_and(|d| d == wanted.as_ref()),
+            Some(wanted) => node.description.as_ref().is_some_and(|d| d == wanted.as_ref()),
         };
         // An unknown node keeps the message from the first leader change.
         let same_status = if self.status.state == NodeState::Unknown {

@@ -35,11 +35,7 @@ impl FromStr for SessionId {
         let mut parts = text.split('.').map(|p| u64::from_str_radix(p, 16));
         let mut next = || parts.next()?.ok();
         match (next(), next(), next(), next()) {
-            (Some(term), Some(serial), Some(nonce), None) => Ok(Self {
-                term,
-                serial,
-                nonce,
-            }),
+            (Some(term), Some(serial), Some(nonce), None) => Ok(Self { term, serial, nonce }),
             _ => Err(ParseSessionIdError),
         }
     }
@@ -51,11 +47,7 @@ mod tests {
 
     #[test]
     fn a_written_session_id_reads_back() {
-        let id = SessionId {
-            term: 7,
-            serial: 300,
-            nonce: u64::MAX,
-        };
+        let id = SessionId { term: 7, serial: 300, nonce: u64::MAX };
         assert_eq!(id.to_string().parse(), Ok(id));
         for bad in ["", "1.2", "1.2.3.4", "x.1.2", "abc"] {
             assert_eq!(bad.parse::<SessionId>(), Err(ParseSessionIdError), "{bad}");

@@ -55,18 +55,12 @@ pub fn plan(state: &State, now: Timestamp) -> Option<Ingress> {
         advance(state, &addresses, &mut address, now);
         addresses[at] = address;
     }
-    (addresses != old.addresses).then(|| Ingress {
-        addresses,
-        ..Ingress::clone(old)
-    })
+    (addresses != old.addresses).then(|| Ingress { addresses, ..Ingress::clone(old) })
 }
 
 /// Returns whether a timeout may make a change due, even if the cluster state does not change.
 pub fn is_waiting(state: &State) -> bool {
-    let mut all = state
-        .enabled_ingress()
-        .into_iter()
-        .flat_map(|i| &i.addresses);
+    let mut all = state.enabled_ingress().into_iter().flat_map(|i| &i.addresses);
     all.any(|address| matches!(address.phase, Phase::Probing | Phase::Verifying))
 }
 

@@ -113,9 +113,7 @@ pub fn zone_problem(state: &State, zone: &Zone) -> Option<String> {
     }
     let ingress = state.enabled_ingress().filter(|_| zone.is_managed())?;
     let nodes = state.nodes().iter();
-    let mut working = nodes
-        .filter(|node| eligibility::check(state, node).is_ok())
-        .peekable();
+    let mut working = nodes.filter(|node| eligibility::check(state, node).is_ok()).peekable();
     if working.peek().is_none() {
         return Some("no entry node works, so the records stay as they are".to_owned());
     }

@@ -76,10 +76,7 @@ fn leaf_and_key(
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
     let key = PrivateKeyDer::from_pem_slice(pem);
-    Ok((
-        leaf,
-        key.map_err(|_| "holds no unencrypted PEM private key")?,
-    ))
+    Ok((leaf, key.map_err(|_| "holds no unencrypted PEM private key")?))
 }
 
 #[cfg(test)]

@@ -170,11 +170,7 @@ impl<T> Matcher<T> {
                 None => hosts.insert(host, Host::new(routes)),
             };
         }
-        Self {
-            hosts,
-            wildcards,
-            any,
-        }
+        Self { hosts, wildcards, any }
     }
 
     /// Whether a route has exactly this host.

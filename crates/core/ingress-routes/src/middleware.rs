@@ -106,8 +106,7 @@ impl Compress {
 /// Names the first invalid key. The text never contains a password hash.
 pub fn check(route: &types::route::Route) -> Result<()> {
     if let Some(rule) = &route.rule {
-        rule.parse::<Rule>()
-            .map_err(|why| format!("match: {why}"))?;
+        rule.parse::<Rule>().map_err(|why| format!("match: {why}"))?;
     }
     let all = parse(&route.middlewares)?;
     match route.strip && all.iter().any(|one| matches!(one, Middleware::Rewrite(_))) {
@@ -123,9 +122,7 @@ pub fn check(route: &types::route::Route) -> Result<()> {
 pub fn parse(keys: &[MiddlewareKey]) -> Result<Vec<Middleware>> {
     let bytes: usize = keys.iter().map(|(_, value)| value.len()).sum();
     if keys.len() > KEYS_MAX || bytes > BYTES_MAX {
-        return Err(format!(
-            "a route can have {KEYS_MAX} middleware keys with 32 KiB of values"
-        ));
+        return Err(format!("a route can have {KEYS_MAX} middleware keys with 32 KiB of values"));
     }
     let build = |mut options: Options<'_>| {
         let built = build(&mut options).and_then(|built| options.finish().map(|()| built));
@@ -155,9 +152,7 @@ fn build(options: &mut Options<'_>) -> Result<Middleware> {
         }
         "compress" if ["", "true", "gzip"].contains(&value.as_str()) => {
             Middleware::Compress(Compress {
-                min_size: options
-                    .take("min-size")
-                    .map_or(Ok(COMPRESS_BYTES_MIN), size)?,
+                min_size: options.take("min-size").map_or(Ok(COMPRESS_BYTES_MIN), size)?,
                 only: options.list("only"),
                 except: options.list("except"),
             })
@@ -184,9 +179,7 @@ fn duration(text: &str) -> Option<Duration> {
     let days = || number(text.strip_suffix('d')?).map(|days| days * 24 * 60 * 60);
     let millis = || number(text.strip_suffix("ms")?).map(Duration::from_millis);
     let seconds = number(text).or_else(days).map(Duration::from_secs);
-    seconds
-        .or_else(millis)
-        .or_else(|| types::route::seconds(text))
+    seconds.or_else(millis).or_else(|| types::route::seconds(text))
 }
 
 fn size(text: &str) -> Result<u64> {

@@ -7,9 +7,7 @@ pub type Network = (IpAddr, u8);
 
 /// Reads an address, or a network in CIDR notation.
 pub fn parse(text: &str) -> Option<Network> {
-    let (address, length) = text
-        .split_once('/')
-        .map_or((text, None), |(a, l)| (a, Some(l)));
+    let (address, length) = text.split_once('/').map_or((text, None), |(a, l)| (a, Some(l)));
     let address: IpAddr = address.parse().ok()?;
     let bits = if address.is_ipv4() { 32 } else { 128 };
     let length = length.map_or(Some(bits), |length| length.parse().ok())?;

@@ -35,9 +35,7 @@ pub fn canonical(path: &str) -> Option<Cow<'_, str>> {
     let mut segments = Vec::new();
     for written in path.split('/') {
         let decoded = decode(&decode(written));
-        let (name, rest) = decoded
-            .split_once([';', '?', '#', '\0'])
-            .unwrap_or((&decoded, ""));
+        let (name, rest) = decoded.split_once([';', '?', '#', '\0']).unwrap_or((&decoded, ""));
         let names = name.split(['/', '\\']).map(str::trim);
         if rest.contains(['/', '\\']) || names.clone().any(|name| name == "..") {
             return None;
@@ -68,11 +66,7 @@ pub fn has_dot_segment(path: &str) -> bool {
 /// Whether a path has a dot segment for a server that decodes slashes first. Such a server could
 /// resolve it to a path that is outside of its route.
 pub fn has_hidden_dot_segment(path: &str) -> bool {
-    let decode = || {
-        path.to_ascii_lowercase()
-            .replace("%2f", "/")
-            .replace("%5c", "/")
-    };
+    let decode = || path.to_ascii_lowercase().replace("%2f", "/").replace("%5c", "/");
     path.contains('%') && has_dot_segment(&decode())
 }
 
@@ -93,16 +87,10 @@ mod tests {
             assert!(has_dot_segment(path), "{path}");
         }
         for path in ["/", "/.well-known/x", "/a..b/...", "/a%20b/c.d"] {
-            assert!(
-                !has_dot_segment(path) && !has_hidden_dot_segment(path),
-                "{path}"
-            );
+            assert!(!has_dot_segment(path) && !has_hidden_dot_segment(path), "{path}");
         }
         for path in ["/a%2f..%2Fb", "/a/%2e%2e%5Cb", "/f/.%2Fa.txt"] {
-            assert!(
-                !has_dot_segment(path) && has_hidden_dot_segment(path),
-                "{path}"
-            );
+            assert!(!has_dot_segment(path) && has_hidden_dot_segment(path), "{path}");
         }
     }
 

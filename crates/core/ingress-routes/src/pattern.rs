@@ -21,9 +21,7 @@ pub struct TooLong;
 pub struct Pattern(Regex);
 
 fn bounded(input: &str) -> Result<&str, TooLong> {
-    (input.len() <= INPUT_BYTES_MAX)
-        .then_some(input)
-        .ok_or(TooLong)
+    (input.len() <= INPUT_BYTES_MAX).then_some(input).ok_or(TooLong)
 }
 
 impl Pattern {
@@ -32,12 +30,8 @@ impl Pattern {
     /// # Errors
     /// If it is invalid or too large.
     pub fn new(text: &str) -> Result<Self, String> {
-        let built = RegexBuilder::new(text)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build();
-        built
-            .map(Self)
-            .map_err(|why| format!("invalid regular expression `{text:.80}`: {why}"))
+        let built = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
+        built.map(Self).map_err(|why| format!("invalid regular expression `{text:.80}`: {why}"))
     }
 
     /// Returns the expression as it was written.
@@ -59,12 +53,10 @@ impl Pattern {
 
     /// Replaces the matches, or returns `None` if there is none.
     pub(crate) fn replace(&self, input: &str, with: &str) -> Result<Option<String>, TooLong> {
-        Ok(
-            match self.0.replacen(bounded(input)?, REPLACEMENTS_MAX, with) {
-                Cow::Borrowed(_) => None,
-                Cow::Owned(replaced) => Some(replaced),
-            },
-        )
+        Ok(match self.0.replacen(bounded(input)?, REPLACEMENTS_MAX, with) {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(replaced) => Some(replaced),
+        })
     }
 }
 

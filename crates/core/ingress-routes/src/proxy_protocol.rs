@@ -112,11 +112,7 @@ mod tests {
         assert_eq!(take(b"PROXY UNKNOWN\r\n"), (Header::Client(None), 15));
         let local = [BINARY_START, &[0x20, 0, 0, 0]].concat();
         assert_eq!(take(&local), (Header::Client(None), 16));
-        for other in [
-            "GET / HTTP/1.1\r\n",
-            "PROXY TCP4 ::1 ::1 1 2\r\n",
-            "PROXY TCP4 ",
-        ] {
+        for other in ["GET / HTTP/1.1\r\n", "PROXY TCP4 ::1 ::1 1 2\r\n", "PROXY TCP4 "] {
             assert_eq!(take(other.as_bytes()).0, Header::Invalid, "{other}");
         }
     }

@@ -14,10 +14,7 @@ pub enum Failure {
 
 /// Whether sending a request twice has the same effect as sending it once (RFC 9110).
 pub fn is_idempotent(method: &str) -> bool {
-    matches!(
-        method,
-        "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE"
-    )
+    matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE")
 }
 
 /// The attempts of one request.

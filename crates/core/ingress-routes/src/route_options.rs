@@ -92,11 +92,7 @@ pub(crate) mod guarded {
             host: route.host.clone(),
             path: String::new(),
             strip: false,
-            target: Target::Tasks {
-                port: 0,
-                h2c: false,
-                backends: Vec::new(),
-            },
+            target: Target::Tasks { port: 0, h2c: false, backends: Vec::new() },
             owner: <_>::default(),
             options: <_>::default(),
         }
@@ -127,21 +123,13 @@ mod tests {
     fn a_reader_that_ignores_options_gets_no_task_of_their_host() {
         let route = |text: &str| {
             let route: types::route::Route = text.parse().unwrap();
-            let backend = Backend {
-                task: "t".to_owned(),
-                node: "n".to_owned(),
-                upstream: None,
-            };
+            let backend = Backend { task: "t".to_owned(), node: "n".to_owned(), upstream: None };
             Route {
                 options: RouteOptions::of(&route),
                 host: route.host,
                 path: route.path,
                 strip: false,
-                target: Target::Tasks {
-                    port: 80,
-                    h2c: false,
-                    backends: vec![backend],
-                },
+                target: Target::Tasks { port: 80, h2c: false, backends: vec![backend] },
                 owner: <_>::default(),
             }
         };

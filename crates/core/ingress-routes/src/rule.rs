@@ -186,9 +186,9 @@ impl Node {
 
     fn for_host(&self, host: &str, is_negated: bool) -> Self {
         match self {
-            Self::Test(test) => test
-                .for_host(host, is_negated)
-                .map_or_else(|| self.clone(), Self::constant),
+            Self::Test(test) => {
+                test.for_host(host, is_negated).map_or_else(|| self.clone(), Self::constant)
+            }
             Self::Not(inner) => {
                 let inner = inner.for_host(host, !is_negated);
                 match inner.as_constant() {

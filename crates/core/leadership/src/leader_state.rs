@@ -58,9 +58,7 @@ pub struct Limits {
 impl Default for Limits {
     /// Keeps most log entries well under a megabyte.
     fn default() -> Self {
-        Self {
-            plan_actions_max: 5_000,
-        }
+        Self { plan_actions_max: 5_000 }
     }
 }
 
@@ -186,10 +184,7 @@ impl LeaderState {
 
     /// Returns the basis that a new draft would have.
     pub fn basis(&self) -> Basis {
-        Basis {
-            leadership: self.leadership,
-            version: self.head().version(),
-        }
+        Basis { leadership: self.leadership, version: self.head().version() }
     }
 
     /// Returns an empty draft for a client's write, or `None` while too much is in flight.
@@ -211,19 +206,12 @@ impl LeaderState {
     /// Fails, leaving the head unchanged, if the entry would be too large.
     pub fn accept(&mut self, draft: Draft) -> Result<Bytes, TooLarge> {
         let (tx, commit, state) = draft.finish();
-        assert_eq!(
-            tx.version,
-            self.head().version() + 1,
-            "drafts are made on the head"
-        );
+        assert_eq!(tx.version, self.head().version() + 1, "drafts are made on the head");
         let entry = (self.encode)(&tx);
         let bytes = entry.len();
 
         if bytes > TRANSACTION_BYTES_MAX {
-            return Err(TooLarge {
-                bytes,
-                actions: tx.actions,
-            });
+            return Err(TooLarge { bytes, actions: tx.actions });
         }
         self.changes += commit.changes.len();
         self.feed.push(self.view.accept_finished(commit, state));
@@ -270,11 +258,7 @@ impl LeaderState {
                     let step = |length: &usize| Step::together(actions.by_ref().take(*length));
                     self.pack(&mut half.iter().map(step), now, out);
                 }
-                assert_eq!(
-                    actions.len(),
-                    0,
-                    "a half has no more actions than the whole"
-                );
+                assert_eq!(actions.len(), 0, "a half has no more actions than the whole");
             }
         }
     }
@@ -292,11 +276,7 @@ impl LeaderState {
             self.bytes == 0 || !self.sizes.is_empty(),
             "only what is in flight takes room"
         );
-        assert_eq!(
-            self.sizes.len(),
-            self.in_flight(),
-            "one size for each in flight"
-        );
+        assert_eq!(self.sizes.len(), self.in_flight(), "one size for each in flight");
         Some(done)
     }
 }

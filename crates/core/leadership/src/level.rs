@@ -50,12 +50,8 @@ pub fn level_status(state: &State, members: &[MemberLevel]) -> LevelStatus {
     };
     let label = cluster.spec.annotations.labels.get(POLICY_LABEL);
     // Raising the level is irreversible, so an invalid policy means "hold".
-    let policy = label.map_or(LevelPolicy::Auto, |text| {
-        text.parse().unwrap_or(LevelPolicy::Hold)
-    });
-    let behind = members
-        .iter()
-        .filter(|member| member.level_max < Some(next));
+    let policy = label.map_or(LevelPolicy::Auto, |text| text.parse().unwrap_or(LevelPolicy::Hold));
+    let behind = members.iter().filter(|member| member.level_max < Some(next));
     let behind: Vec<_> = behind.copied().collect();
     match policy {
         LevelPolicy::Hold => LevelStatus::Held,
@@ -98,9 +94,9 @@ impl LevelRaiser {
                 self.since = Some(since);
                 None
             }
-            LevelStatus::AfterGrace | LevelStatus::Now => Some(Action::Raise {
-                level: head.feature_level() + 1,
-            }),
+            LevelStatus::AfterGrace | LevelStatus::Now => {
+                Some(Action::Raise { level: head.feature_level() + 1 })
+            }
             LevelStatus::Newest | LevelStatus::Held | LevelStatus::HeldBackBy(_) => None,
         }
     }
@@ -137,25 +133,15 @@ mod tests {
 
     fn cluster(feature_level: u32, policy: Option<&str>) -> State {
         let mut spec = ClusterSpec::default();
-        spec.annotations
-            .labels
-            .extend(policy.map(|text| (POLICY_LABEL.into(), text.into())));
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, spec)
-        };
+        spec.annotations.labels.extend(policy.map(|text| (POLICY_LABEL.into(), text.into())));
+        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId::MIN, spec) };
         let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
-        draft
-            .add(Step::unguarded(Action::Create(cluster.into())))
-            .unwrap();
+        draft.add(Step::unguarded(Action::Create(cluster.into()))).unwrap();
         draft.finish().2
     }
 
     fn with(other: Option<u32>) -> [MemberLevel; 2] {
-        [Some(2), other].map(|level_max| MemberLevel {
-            node: NodeId::MIN,
-            level_max,
-        })
+        [Some(2), other].map(|level_max| MemberLevel { node: NodeId::MIN, level_max })
     }
 
     #[test]
@@ -178,10 +164,7 @@ mod tests {
         }
         assert_eq!(ahead("2", Some(2)), LevelStatus::Now);
         for other in [None, Some(1)] {
-            assert_eq!(
-                ahead("2", other),
-                LevelStatus::HeldBackBy(vec![with(other)[1]])
-            );
+            assert_eq!(ahead("2", other), LevelStatus::HeldBackBy(vec![with(other)[1]]));
         }
         assert_eq!(
             level_status(&cluster(NEWEST, Some("99")), &with(Some(99))),
@@ -192,9 +175,6 @@ mod tests {
     #[test]
     fn rejects_manager_below_cluster_level() {
         assert_eq!(admit(&cluster(1, None), 1), Ok(()));
-        assert_eq!(
-            admit(&cluster(2, None), 1),
-            Err(TooOld { level: 2, known: 1 })
-        );
+        assert_eq!(admit(&cluster(2, None), 1), Err(TooOld { level: 2, known: 1 }));
     }
 }

@@ -123,12 +123,8 @@ impl LeaderLifecycle {
 mod tests {
     use super::*;
 
-    const READY: LogStatus = LogStatus {
-        leads: Some(3),
-        ready_term: Some(3),
-        applied: 7,
-        has_free_space: true,
-    };
+    const READY: LogStatus =
+        LogStatus { leads: Some(3), ready_term: Some(3), applied: 7, has_free_space: true };
 
     fn with(change: impl FnOnce(&mut LogStatus)) -> LogStatus {
         let mut status = READY;
@@ -152,11 +148,7 @@ mod tests {
 
     #[test]
     fn next_leadership_waits_for_pending_entries() {
-        for why in [
-            EndReason::Refused(String::new()),
-            EndReason::Behind,
-            EndReason::Lost(""),
-        ] {
+        for why in [EndReason::Refused(String::new()), EndReason::Behind, EndReason::Lost("")] {
             let mut lifecycle = LeaderLifecycle::default();
             let first = lifecycle.begin(&READY);
             assert_eq!(lifecycle.end(&why), Some(LEADERSHIP_PAUSE));

@@ -115,11 +115,7 @@ impl Relay {
         nodes.retain(|node| !self.nodes.contains_key(node));
         for node in nodes {
             match send(node) {
-                true => {
-                    _ = self
-                        .nodes
-                        .insert(node, NodePhase::Subscribed(now + BEGIN_MAX))
-                }
+                true => _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX)),
                 false => self.abandon(view, node, "is not available"),
             }
         }
@@ -194,11 +190,7 @@ impl Relay {
             let known = view.nodes().get(node);
             let is_up = known.is_some_and(|n| n.status.state != NodeState::Down);
             match is_up && listens(node) {
-                true => {
-                    _ = self
-                        .nodes
-                        .insert(node, NodePhase::Subscribed(now + BEGIN_MAX))
-                }
+                true => _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX)),
                 false => self.abandon(view, node, "did not answer in time"),
             }
         }
@@ -207,11 +199,7 @@ impl Relay {
 
     /// Whether all nodes have finished.
     pub fn is_over(&self) -> bool {
-        !self.follow
-            && self
-                .nodes
-                .values()
-                .all(|phase| *phase == NodePhase::Finished)
+        !self.follow && self.nodes.values().all(|phase| *phase == NodePhase::Finished)
     }
 
     /// Records that this manager has lost leadership.
@@ -253,18 +241,12 @@ mod tests {
     }
 
     fn stream(stream: u64) -> Source {
-        Source {
-            node: node(),
-            stream,
-        }
+        Source { node: node(), stream }
     }
 
     /// A subscription to one node, which has begun its first stream.
     fn sending(view: &State, follow: bool) -> Relay {
-        let selector = Selector {
-            nodes: vec![node()],
-            ..Selector::default()
-        };
+        let selector = Selector { nodes: vec![node()], ..Selector::default() };
         let mut relay = Relay::new(view, selector, follow);
         relay.subscribe_nodes(view, Duration::ZERO, |_| true);
         relay.stream_started(stream(1));

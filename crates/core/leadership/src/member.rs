@@ -33,20 +33,14 @@ pub fn member_of(members: &[Member], node: NodeId) -> Option<&Member> {
 /// Returns the managers to announce to agents, which are the voters.
 pub fn announced(members: &[Member]) -> Arc<[Manager]> {
     let voters = members.iter().filter(|m| m.voter);
-    let managers = voters.map(|m| Manager {
-        node: m.node_id,
-        addr: m.addr.clone(),
-        weight: MANAGER_WEIGHT,
-    });
+    let managers =
+        voters.map(|m| Manager { node: m.node_id, addr: m.addr.clone(), weight: MANAGER_WEIGHT });
     managers.collect()
 }
 
 /// Whether a majority of the remaining voters is reachable after `node` has left.
 pub fn has_quorum_without(members: &[Member], node: NodeId) -> bool {
-    let rest: Vec<_> = members
-        .iter()
-        .filter(|m| m.voter && m.node_id != node)
-        .collect();
+    let rest: Vec<_> = members.iter().filter(|m| m.voter && m.node_id != node).collect();
     let reachable = rest.iter().filter(|m| m.reachable).count();
     !rest.is_empty() && reachable > rest.len() / 2
 }

@@ -42,16 +42,11 @@ impl Pipeline {
 
     /// Advances to a newer head. `changes` leads from [`Self::head`] to it.
     pub fn catch_up(&mut self, head: State, changes: Resume, now: Timestamp) {
-        assert!(
-            head.version() >= self.head.version(),
-            "a head never goes back"
-        );
+        assert!(head.version() >= self.head.version(), "a head never goes back");
         match changes {
             Resume::Commits(commits) => {
                 for change in commits.iter().flat_map(|commit| &commit.changes) {
-                    self.stages
-                        .iter_mut()
-                        .for_each(|stage| stage.observe(change));
+                    self.stages.iter_mut().for_each(|stage| stage.observe(change));
                 }
             }
             Resume::Compacted => self.stages = (self.factory)(&head, now),
@@ -86,11 +81,7 @@ impl Pipeline {
 
     /// Returns when the next pass is due, unless the head changes first.
     pub fn next_pass(&self, now: Timestamp) -> Option<Timestamp> {
-        assert_eq!(
-            self.turns,
-            self.stages.len(),
-            "every stage has had its turn"
-        );
+        assert_eq!(self.turns, self.stages.len(), "every stage has had its turn");
         // Stages that planned before a change have observed it but not acted on it. This includes a
         // client's write that caused all steps of a plan to be dropped.
         match self.head.version() == self.began {

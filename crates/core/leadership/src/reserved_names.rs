@@ -147,9 +147,7 @@ fn escape_mount(mount: &mut Mount, level: u32) {
 fn escape_port(port: &mut PortConfig, level: u32) {
     let is_valid = |text: &String| constraint::parse(text).is_ok_and(|c| !c.is_soft());
     let is_usable = port.publish_mode == PublishMode::Ingress
-        && port
-            .scope()
-            .is_some_and(|scope| scope.constraints.iter().all(is_valid));
+        && port.scope().is_some_and(|scope| scope.constraints.iter().all(is_valid));
     let is_invalid = port.is_scoped() && !is_usable;
     escaped::escape_port(port, |name| is_invalid || is_above(name, level));
 }

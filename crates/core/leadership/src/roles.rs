@@ -42,12 +42,7 @@ pub fn pending_changes(state: &State, members: &[Member], own: NodeId) -> Vec<Ro
         id if id == own => RoleChange::StepDown(own),
         id => RoleChange::Remove(id, m.raft_id),
     });
-    state
-        .nodes()
-        .iter()
-        .filter_map(of_node)
-        .chain(stray)
-        .collect()
+    state.nodes().iter().filter_map(of_node).chain(stray).collect()
 }
 
 impl RoleChange {

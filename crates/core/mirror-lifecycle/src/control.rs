@@ -116,9 +116,9 @@ fn lead(duty: &Duty<'_>, device: Device, seen: &Observed) -> Option<Control> {
             let is_idle = !seen.is_mounted && !seen.is_busy;
             (device.is_primary && is_idle).then_some(Control::Demote)
         }
-        _ if !device.is_primary => may_promote(duty, device).then_some(Control::Promote {
-            is_forced: spec.is_forced,
-        }),
+        _ if !device.is_primary => {
+            may_promote(duty, device).then_some(Control::Promote { is_forced: spec.is_forced })
+        }
         MirrorPhase::Paired if device.is_in_sync() => maintain(duty, seen),
         _ => None,
     }
@@ -126,10 +126,7 @@ fn lead(duty: &Duty<'_>, device: Device, seen: &Observed) -> Option<Control> {
 
 /// Whether the primary of the spec may take that role in DRBD.
 fn may_promote(duty: &Duty<'_>, device: Device) -> bool {
-    let is_peer_behind = matches!(
-        device.peer_disk,
-        DiskState::Inconsistent | DiskState::Outdated
-    );
+    let is_peer_behind = matches!(device.peer_disk, DiskState::Inconsistent | DiskState::Outdated);
     match (duty.spec.phase, device.disk) {
         (MirrorPhase::Alone, DiskState::UpToDate | DiskState::Consistent) => true,
         (MirrorPhase::Alone, DiskState::Outdated) => duty.spec.is_forced,

@@ -17,9 +17,8 @@ const STANDBY: NodeId = NodeId::MAX;
 const SIZE: u64 = 64;
 const TERM: u64 = 10;
 
-const PHASES: [MirrorPhase; 9] = [
-    Creating, Paired, Switching, Fencing, Isolating, Alone, Syncing, Confirming, Deleting,
-];
+const PHASES: [MirrorPhase; 9] =
+    [Creating, Paired, Switching, Fencing, Isolating, Alone, Syncing, Confirming, Deleting];
 const DISKS: [DiskState; 5] = [Diskless, Inconsistent, Outdated, Consistent, UpToDate];
 
 fn data() -> String {
@@ -40,12 +39,7 @@ fn order_with(phase: MirrorPhase, stage: MemberStage) -> Order {
         is_verifying: false,
         volumes: [(data(), Member { size: SIZE, stage })].into(),
     };
-    Order {
-        id: MirrorId::MIN,
-        spec,
-        secret: <_>::default(),
-        is_obsolete: phase == Deleting,
-    }
+    Order { id: MirrorId::MIN, spec, secret: <_>::default(), is_obsolete: phase == Deleting }
 }
 
 fn order(phase: MirrorPhase) -> Order {
@@ -109,16 +103,12 @@ fn leaves_a_healthy_pair_alone() {
 #[test]
 fn admits_only_newer_terms() {
     let (order, mut stored) = (order(Paired), order(Alone).spec);
-    let store = Admission::Store {
-        grants_resync: false,
-    };
+    let store = Admission::Store { grants_resync: false };
     assert_eq!(admit(None, &order, PRIMARY), store);
     assert_eq!(admit(Some(&order.spec), &order, PRIMARY), Admission::Known);
-    for (term, expected) in [
-        (TERM - 1, store),
-        (TERM, Admission::Ignore),
-        (TERM + 1, Admission::Ignore),
-    ] {
+    for (term, expected) in
+        [(TERM - 1, store), (TERM, Admission::Ignore), (TERM + 1, Admission::Ignore)]
+    {
         stored.term = term;
         assert_eq!(admit(Some(&stored), &order, PRIMARY), expected);
     }
@@ -126,9 +116,7 @@ fn admits_only_newer_terms() {
 
 #[test]
 fn grants_the_resync_permit_only_to_the_pair_and_only_in_syncing() {
-    let granted = Admission::Store {
-        grants_resync: true,
-    };
+    let granted = Admission::Store { grants_resync: true };
     for (phase, node, _) in situations() {
         let is_granted = admit(None, &order(phase), node) == granted;
         assert_eq!(is_granted, phase == Syncing, "{phase:?}");
@@ -157,11 +145,7 @@ fn connects_a_copy_that_is_not_current_only_with_the_resync_permit() {
         let connects = matches!(step(StandAlone), Some(Control::Connect { .. }));
         let keeps_waiting = step(Connecting) != Some(Control::Disconnect);
         let expected = is_fit && phase.is_connected();
-        assert_eq!(
-            [connects, keeps_waiting],
-            [expected; 2],
-            "{phase:?} {disk:?}"
-        );
+        assert_eq!([connects, keeps_waiting], [expected; 2], "{phase:?} {disk:?}");
     }
     let mut seen = secondary(StandAlone, Consistent, Unknown);
     seen.has_resync_permit = true;
@@ -231,10 +215,7 @@ fn serves_from_the_disk_of_the_standby_only_while_paired() {
 
 #[test]
 fn allocates_an_empty_copy_only_if_it_is_new_or_will_be_filled() {
-    let seen = Observed {
-        guarded: [data()].into(),
-        ..Observed::default()
-    };
+    let seen = Observed { guarded: [data()].into(), ..Observed::default() };
     for (phase, node, _) in situations() {
         let allocates = work(&order(phase), node, &seen) == Some(Work::Allocate);
         let expected = phase == Creating || (phase, node) == (Syncing, STANDBY);
@@ -276,10 +257,7 @@ fn copies_a_volume_again_in_each_term() {
         (Exported, Exported, true),
         (Removing, Removing, true),
     ] {
-        let mut record = Record {
-            finished: [data()].into(),
-            ..Record::default()
-        };
+        let mut record = Record { finished: [data()].into(), ..Record::default() };
         record.advance(&order_with(Paired, old).spec, &order_with(Alone, new).spec);
         assert_eq!(record.finished.contains("data"), is_kept, "{old:?} {new:?}");
     }

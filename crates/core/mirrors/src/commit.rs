@@ -84,10 +84,7 @@ fn claim(
     let node = mirror.spec.primary;
     let Some(known) = view.claim(volume, 1) else {
         // A new volume gets its claim late, so that a failed creation pins it to no node.
-        let exists = view
-            .inventories()
-            .get(node)
-            .is_some_and(|i| i.contains(volume));
+        let exists = view.inventories().get(node).is_some_and(|i| i.contains(volume));
         let created = stage.is_replicated() || exists;
         let is_due = stage == MemberStage::Importing || (created && stage != MemberStage::Removing);
         let new = || Claim {
@@ -97,12 +94,7 @@ fn claim(
         };
         return is_due.then(new).map(|claim| Action::Create(claim.into()));
     };
-    let mut next = Claim {
-        node,
-        pinned: true,
-        created: true,
-        ..Claim::clone(known)
-    };
+    let mut next = Claim { node, pinned: true, created: true, ..Claim::clone(known) };
     // The mirror has proved where the current copy is, so no other node needs to confirm that.
     if known.node != node || volume_claims::obstacle(view, known).is_some() {
         next.generation = next_generation(view, known, Data::Same);

@@ -25,9 +25,7 @@ impl<'a> Copies<'a> {
 
     /// Whether both nodes have seen that the copies are in sync.
     pub(crate) fn are_in_sync(&self) -> bool {
-        [self.primary, self.standby]
-            .iter()
-            .all(|copy| copy.is_some_and(CopyReport::is_in_sync))
+        [self.primary, self.standby].iter().all(|copy| copy.is_some_and(CopyReport::is_in_sync))
     }
 }
 

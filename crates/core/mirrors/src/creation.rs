@@ -42,10 +42,7 @@ pub(crate) fn target<'a>(
     });
     let joining: BTreeMap<_, _> = joining.collect();
     joining.keys().try_for_each(|name| check_data(view, name))?;
-    let existing = group
-        .claims
-        .iter()
-        .find_map(|(name, _)| view.mirror_of(name));
+    let existing = group.claims.iter().find_map(|(name, _)| view.mirror_of(name));
     if existing.map_or(0, |mirror| mirror.spec.volumes.len()) + joining.len() > VOLUMES_MAX {
         let cause = format!("more than {VOLUMES_MAX} volumes would fail over together");
         return Err(Refusal::new(cause, "let fewer volumes share a service"));
@@ -125,10 +122,7 @@ fn check_reports(view: &State) -> Result<(), Refusal> {
 
 /// Returns the lowest index that no mirror and no reported copy has, and whose port is free.
 fn free_index(view: &State) -> Option<u32> {
-    let reported = view
-        .inventories()
-        .iter()
-        .flat_map(|i| i.mirrors.copies.values());
+    let reported = view.inventories().iter().flat_map(|i| i.mirrors.copies.values());
     let specs = view.mirrors().iter().map(|mirror| &mirror.spec);
     let specs = specs.chain(reported.map(|copy| &copy.spec));
     let taken: std::collections::BTreeSet<_> = specs.map(|spec| spec.index).collect();

@@ -31,11 +31,7 @@ pub struct MirrorKeeper {
 impl MirrorKeeper {
     /// Creates the stage, which reconciles everything in its first plan.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
-        Self {
-            is_stale: true,
-            wake_at: None,
-            is_in_use: false,
-        }
+        Self { is_stale: true, wake_at: None, is_in_use: false }
     }
 
     /// Marks the stage as stale if a change affects it.
@@ -107,9 +103,8 @@ fn add(
     timer: &mut Timer,
     entropy: &mut dyn Entropy,
 ) -> Option<Step> {
-    let (now, create) = (timer.now, |mirror: Mirror| {
-        Step::unguarded(Action::Create(mirror.into()))
-    });
+    let (now, create) =
+        (timer.now, |mirror: Mirror| Step::unguarded(Action::Create(mirror.into())));
     if let Some(adopted) = recovery::adopt(view, now, entropy) {
         return Some(create(adopted));
     }

@@ -23,10 +23,8 @@ pub(crate) fn advance(view: &State, mirror: &Mirror, demands: &Demands) -> Optio
     let (copies, mut next) = (Copies::of(view, mirror), mirror.clone());
     // A new term restarts the primary's work, so the volumes that it copies advance together.
     let is_copied = mirror.spec.volumes.iter().all(|(name, member)| {
-        !matches!(
-            member.stage,
-            MemberStage::Importing | MemberStage::Exporting
-        ) || copies.primary.is_some_and(|c| c.finished.contains(name))
+        !matches!(member.stage, MemberStage::Importing | MemberStage::Exporting)
+            || copies.primary.is_some_and(|c| c.finished.contains(name))
     });
     next.spec.volumes.retain(|name, member| {
         let wanted = demands.get(name).map(|demand| demand.replication);

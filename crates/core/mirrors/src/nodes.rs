@@ -16,9 +16,7 @@ pub fn orders(view: &State, node: NodeId) -> Vec<Order> {
         is_addressed.then(|| Order {
             id: mirror.id,
             spec: spec.clone(),
-            secret: Some(mirror.secret.clone())
-                .filter(|_| is_member)
-                .unwrap_or_default(),
+            secret: Some(mirror.secret.clone()).filter(|_| is_member).unwrap_or_default(),
             is_obsolete: !is_member && needs_no_other_copy(view, mirror),
         })
     };
@@ -39,10 +37,7 @@ pub fn report(view: &State, node: NodeId, mut report: NodeReport) -> Option<Acti
     report.epoch = view.epoch();
     let known = view.inventories().get(node)?;
     (known.mirrors != report).then(|| {
-        let next = Inventory {
-            mirrors: report,
-            ..Inventory::clone(known)
-        };
+        let next = Inventory { mirrors: report, ..Inventory::clone(known) };
         Action::Update(next.into())
     })
 }

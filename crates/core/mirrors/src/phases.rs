@@ -44,12 +44,7 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(30);
 /// Returns the mirror after its next transition, if one is due.
 pub(crate) fn advance(view: &State, mirror: &Mirror, timer: &mut Timer) -> Option<Mirror> {
     let copies = Copies::of(view, mirror);
-    let mut decision = Decision {
-        view,
-        mirror,
-        copies,
-        timer,
-    };
+    let mut decision = Decision { view, mirror, copies, timer };
     match mirror.spec.phase {
         MirrorPhase::Creating => decision.creating(),
         MirrorPhase::Paired => decision.failure().or_else(|| decision.maintenance()),
@@ -64,8 +59,7 @@ pub(crate) fn advance(view: &State, mirror: &Mirror, timer: &mut Timer) -> Optio
 }
 
 fn disk(copy: &CopyReport) -> DiskState {
-    copy.device
-        .map_or(DiskState::Diskless, |device| device.disk)
+    copy.device.map_or(DiskState::Diskless, |device| device.disk)
 }
 
 /// Whether the primary's copy is current after a resync permit has let it connect. DRBD's word is
@@ -118,18 +112,12 @@ impl Decision<'_> {
             |c: &CopyReport| matches!(disk(c), DiskState::Consistent | DiskState::Outdated);
         let is_spoiled = primary.into_iter().chain(standby).any(is_stale)
             || primary.is_some_and(|copy| copy.is_up_to_date() && !copy.is_in_sync());
-        let timeout = if is_spoiled {
-            CREATION_DELAY
-        } else {
-            STEP_TIMEOUT
-        };
+        let timeout = if is_spoiled { CREATION_DELAY } else { STEP_TIMEOUT };
         if self.is_primary_lost() || self.is_standby_lost() || self.has_lasted(timeout) {
             return Some(self.enter(MirrorPhase::Deleting));
         }
         let is_ready = |copy: &CopyReport| copy.is_mounted && copy.is_in_sync();
-        primary
-            .is_some_and(is_ready)
-            .then(|| self.enter(MirrorPhase::Paired))
+        primary.is_some_and(is_ready).then(|| self.enter(MirrorPhase::Paired))
     }
 
     /// Leaves `Paired` if the pair cannot continue.
@@ -151,13 +139,11 @@ impl Decision<'_> {
 
     /// The standby's last report, in any term. It only decides whether fencing is worth trying.
     fn last_of_standby(&self) -> Option<&CopyReport> {
-        self.view
-            .mirror_copy(self.mirror.id, self.mirror.spec.standby?)
+        self.view.mirror_copy(self.mirror.id, self.mirror.spec.standby?)
     }
 
     fn may_fail_over(&self) -> bool {
-        self.last_of_standby()
-            .is_some_and(CopyReport::is_up_to_date)
+        self.last_of_standby().is_some_and(CopyReport::is_up_to_date)
             && failover_obstacle(self.view, self.mirror).is_none()
     }
 
@@ -189,9 +175,7 @@ impl Decision<'_> {
             return Some(next);
         }
         self.relocation(primary).or_else(|| {
-            let is_due = self
-                .timer
-                .has_passed(self.mirror.verified_at, VERIFY_PERIOD);
+            let is_due = self.timer.has_passed(self.mirror.verified_at, VERIFY_PERIOD);
             let mut next = self.mirror.clone();
             next.spec.is_verifying = true;
             (is_due && !self.mirror.spec.is_verifying).then_some(next)
@@ -203,9 +187,7 @@ impl Decision<'_> {
         let (spec, destination) = (&self.mirror.spec, self.mirror.destination);
         if self.wanted_standby().is_some() {
             // Right after a switchover, a disconnection would interrupt the promotion.
-            return primary
-                .is_mounted
-                .then(|| self.enter(MirrorPhase::Isolating));
+            return primary.is_mounted.then(|| self.enter(MirrorPhase::Isolating));
         }
         let node = self.view.nodes().get(spec.primary)?;
         if destination.is_none() && node.spec.availability != Availability::Drain {
@@ -227,12 +209,8 @@ impl Decision<'_> {
     fn wanted_standby(&self) -> Option<NodeId> {
         let (view, spec) = (self.view, &self.mirror.spec);
         if let Some(id) = self.mirror.destination.filter(|id| !spec.involves(*id)) {
-            let why = rejects_copy(
-                view,
-                &group_of(view, self.mirror),
-                view.nodes().get(id)?,
-                spec.size,
-            );
+            let why =
+                rejects_copy(view, &group_of(view, self.mirror), view.nodes().get(id)?, spec.size);
             return why.is_none().then_some(id);
         }
         let standby = view.nodes().get(spec.standby?);
@@ -267,10 +245,7 @@ impl Decision<'_> {
         let mut ended_at = self.mirror.since;
         for task in view.tasks().on_node(spec.primary) {
             let uses = volume_claims::uses(view, task);
-            if uses
-                .iter()
-                .any(|one| spec.volumes.contains_key(&one.volume))
-            {
+            if uses.iter().any(|one| spec.volumes.contains_key(&one.volume)) {
                 if task.is_active() {
                     return false;
                 }

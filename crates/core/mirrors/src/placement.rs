@@ -36,22 +36,13 @@ pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
         mirror.spec.size.saturating_sub(allocated)
     });
     let free = report.free_bytes.saturating_sub(promised.sum());
-    (free < size).then(|| {
-        format!(
-            "it has {} MiB free, and needs {} MiB",
-            free >> 20,
-            size >> 20
-        )
-    })
+    (free < size).then(|| format!("it has {} MiB free, and needs {} MiB", free >> 20, size >> 20))
 }
 
 /// Why a node would not run the tasks of a group, however many resources it had.
 fn rejects_tasks(group: &Group, node: &Node) -> Option<String> {
     if node.spec.availability != Availability::Active {
-        return Some(format!(
-            "its availability is {}",
-            node.spec.availability.name()
-        ));
+        return Some(format!("its availability is {}", node.spec.availability.name()));
     }
     let rejection = scheduler::groups::rejection_on(group, node)?;
     let (service, why) = (rejection.service, rejection.filter.reason(1));
@@ -133,10 +124,9 @@ pub fn choose_pair(view: &State, group: &Group, size: u64) -> Result<[NodeId; 2]
 pub(crate) fn home(view: &State, group: &Group) -> Result<Option<NodeId>, Refusal> {
     match group.home(view, &|_| true) {
         Ok(home) => Ok(home.and_then(|home| home.nodes.first().copied())),
-        Err(conflict) => Err(Refusal::new(
-            conflict.describe(view),
-            "pin or move the volumes to one node first",
-        )),
+        Err(conflict) => {
+            Err(Refusal::new(conflict.describe(view), "pin or move the volumes to one node first"))
+        }
     }
 }
 

@@ -59,10 +59,7 @@ pub(crate) fn confirm(view: &State, mirror: &Mirror, now: Timestamp) -> Option<A
             |name: &str| spec.volumes.contains_key(name) || may_join(view, mirror.id, name);
         // The primary may never have heard of a volume that was about to join. It joins again.
         let is_new = |stage| {
-            matches!(
-                stage,
-                MemberStage::Joining | MemberStage::Importing | MemberStage::Removing
-            )
+            matches!(stage, MemberStage::Joining | MemberStage::Importing | MemberStage::Removing)
         };
         next.spec = newer.clone();
         let volumes = &mut next.spec.volumes;

@@ -74,19 +74,13 @@ fn planned(view: &State, mirror: &Mirror, node: NodeId) -> Result<Mirror> {
     if let Some(refusal) = failover_obstacle(view, &next) {
         return Err(refusal);
     }
-    let new = view
-        .nodes()
-        .get(node)
-        .filter(|_| !mirror.spec.involves(node));
+    let new = view.nodes().get(node).filter(|_| !mirror.spec.involves(node));
     let group = group_of(view, mirror);
     if let Some(why) = new.and_then(|new| rejects_copy(view, &group, new, mirror.spec.size)) {
         let cause = format!("node {name} cannot hold a copy: {why}");
         return Err(Refusal::new(cause, "select another node"));
     }
-    Ok(Mirror {
-        destination: Some(node),
-        ..mirror.clone()
-    })
+    Ok(Mirror { destination: Some(node), ..mirror.clone() })
 }
 
 /// Whether a copy holds a whole file system. A copy that is not attached may.

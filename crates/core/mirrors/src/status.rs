@@ -155,21 +155,13 @@ fn failure(view: &State, mirror: &Mirror, problem: Option<Refusal>) -> Option<Re
     let mut nodes = [mirror.spec.primary].into_iter().chain(mirror.spec.standby);
     let error = nodes.find_map(|node| {
         let copy = last_report(view, mirror, Some(node)).filter(|c| !c.error.is_empty())?;
-        Some(format!(
-            "node {} reports: {}",
-            view.node_name(node),
-            copy.error
-        ))
+        Some(format!("node {} reports: {}", view.node_name(node), copy.error))
     });
     match (problem, error) {
-        (Some(problem), Some(error)) => Some(Refusal {
-            cause: format!("{}; {error}", problem.cause),
-            ..problem
-        }),
-        (None, Some(error)) => Some(Refusal::new(
-            error,
-            "correct that, and the node tries again",
-        )),
+        (Some(problem), Some(error)) => {
+            Some(Refusal { cause: format!("{}; {error}", problem.cause), ..problem })
+        }
+        (None, Some(error)) => Some(Refusal::new(error, "correct that, and the node tries again")),
         (problem, None) => problem,
     }
 }

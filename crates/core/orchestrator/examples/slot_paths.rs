@@ -52,13 +52,7 @@ fn run(slots: u64, events: u64, shape: &str) -> Result<usize, LoadError> {
     let now = Timestamp::from_secs(1_000_000);
     let (state, service) = cluster(slots)?;
     let stage = path_start(&state, now);
-    let mut world = World {
-        state,
-        stage,
-        now,
-        entropy: SeededEntropy::new(1),
-        steps: 0,
-    };
+    let mut world = World { state, stage, now, entropy: SeededEntropy::new(1), steps: 0 };
     let victims: Vec<TaskId> = world.state.tasks().iter().map(|t| t.id).collect();
     let mut carried = Vec::new();
     if shape == "update" {
@@ -69,9 +63,7 @@ fn run(slots: u64, events: u64, shape: &str) -> Result<usize, LoadError> {
     for _ in 0..events {
         let plan = match shape {
             "death" => {
-                let report = victims
-                    .next()
-                    .and_then(|v| world.reported(v, TaskState::Failed));
+                let report = victims.next().and_then(|v| world.reported(v, TaskState::Failed));
                 let death = world.apply(report.into_iter().collect());
                 carried.extend(death.changes);
                 path_death(&mut world, &carried)
@@ -162,10 +154,7 @@ impl World {
             applied_at: self.now,
             ..self.state.tasks().get(task)?.status.clone()
         };
-        Some(Step::unguarded(Action::Report {
-            task,
-            status: Box::new(status),
-        }))
+        Some(Step::unguarded(Action::Report { task, status: Box::new(status) }))
     }
 }
 
@@ -192,10 +181,7 @@ fn cluster(slots: u64) -> Result<(State, Service), LoadError> {
             spec_version: Some(service.spec_version),
             slot,
             node_id: Some(*node),
-            status: TaskStatus {
-                state: TaskState::Running,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
             ..Task::new(TaskId::random(&mut entropy), service.spec.clone())
         };
         image.add(SnapshotItem::Object(task.into()))?;

@@ -21,10 +21,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new() -> Self {
-        Self {
-            plan: Plan::default(),
-            left: ACTIONS_PER_PLAN_MAX,
-        }
+        Self { plan: Plan::default(), left: ACTIONS_PER_PLAN_MAX }
     }
 
     /// Returns the number of actions that still fit.

@@ -33,11 +33,7 @@ pub(crate) fn limit_to_canaries(
     update_plan.slots.truncate(remaining);
     // Stopping an outdated task without a node is pointless during a hold, because its slot would
     // be refilled with the previous spec.
-    update_plan.unplaced.truncate(if service.is_canary_held() {
-        0
-    } else {
-        remaining
-    });
+    update_plan.unplaced.truncate(if service.is_canary_held() { 0 } else { remaining });
     update_plan
 }
 

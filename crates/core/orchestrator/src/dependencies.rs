@@ -20,7 +20,5 @@ pub fn removed(view: &State, spec: &ServiceSpec) -> Option<String> {
     let config = configs.find(|r| !view.configs().contains(r.config_id));
     let secret = secret.map(|r| format!("secret {:?}", r.secret_name));
     let config = config.map(|r| format!("config {:?}", r.config_name));
-    secret
-        .or(config)
-        .map(|what| format!("{what} was removed from the cluster"))
+    secret.or(config).map(|what| format!("{what} was removed from the cluster"))
 }

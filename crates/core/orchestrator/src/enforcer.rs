@@ -63,18 +63,13 @@ impl Enforcer {
         self.shared_networks.observe(change);
         let planned = &self.planned;
         match change {
-            Change::Node(Diff {
-                old,
-                new: Some(new),
-            }) if old.as_ref().is_none_or(|old| eligibility_changed(old, new))
-                || planned.nodes.contains(&new.id) =>
+            Change::Node(Diff { old, new: Some(new) })
+                if old.as_ref().is_none_or(|old| eligibility_changed(old, new))
+                    || planned.nodes.contains(&new.id) =>
             {
                 self.dirty.insert(new.id);
             }
-            Change::Service(Diff {
-                old: Some(old),
-                new: Some(new),
-            }) => {
+            Change::Service(Diff { old: Some(old), new: Some(new) }) => {
                 if old.spec_version != new.spec_version {
                     self.services.insert(new.id);
                 }
@@ -158,10 +153,7 @@ fn violating_nodes<'a>(
     now: Timestamp,
 ) -> impl Iterator<Item = NodeId> + 'a {
     let spec = &service.spec.task;
-    let asks = spec
-        .placement
-        .as_ref()
-        .is_some_and(|p| !p.constraints.is_empty());
+    let asks = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
     let tasks = || view.tasks().of_service(service.id).filter(move |_| asks);
     let mut service_view = ServiceView::new(view, service, now);
     service_view.cache_differences(tasks());
@@ -277,10 +269,8 @@ fn required_units(task: &Task) -> impl Iterator<Item = GenericResource> {
     let held = task.assigned_generic_resources.iter().cloned();
     let (named, counted): (Vec<_>, Vec<_>) =
         held.partition(|unit| matches!(unit, GenericResource::Named { .. }));
-    let largest = |(kind, value): (&str, i64)| GenericResource::Discrete {
-        kind: kind.to_owned(),
-        value,
-    };
+    let largest =
+        |(kind, value): (&str, i64)| GenericResource::Discrete { kind: kind.to_owned(), value };
     let counted = types::resources::required_by_kind(&counted).into_iter();
     let counted: Vec<_> = counted.map(largest).collect();
     named.into_iter().chain(counted)
@@ -305,31 +295,15 @@ fn take_generic(left: &mut Vec<GenericResource>, unit: &GenericResource) -> bool
 impl Eviction<'_> {
     fn step(&self, view: &State, node: &Node, why: &str, now: Timestamp) -> Step {
         let task = self.task;
-        debug_assert!(
-            !task.is_unmanaged(),
-            "a client's container is never evicted"
-        );
+        debug_assert!(!task.is_unmanaged(), "a client's container is never evicted");
         let service = task.service_id.and_then(|id| view.services().get(id));
         let guards = [Guard::task(task), Guard::node(node)].into_iter();
         let guards = guards.chain(service.map(|s| Guard::service(s)));
         let crowded_by = self.crowded_by.iter().map(|t| Guard::task(t));
-        let status = TaskStatus {
-            timestamp: now,
-            err: why.into(),
-            ..task.status.clone()
-        };
-        let report = Action::Report {
-            task: task.id,
-            status: Box::new(status),
-        };
-        let stop = Action::Desire {
-            task: task.id,
-            state: TaskState::Shutdown,
-        };
-        let evict = Action::Evict {
-            task: task.id,
-            cause: types::task::Eviction::NodeUnfit,
-        };
+        let status = TaskStatus { timestamp: now, err: why.into(), ..task.status.clone() };
+        let report = Action::Report { task: task.id, status: Box::new(status) };
+        let stop = Action::Desire { task: task.id, state: TaskState::Shutdown };
+        let evict = Action::Evict { task: task.id, cause: types::task::Eviction::NodeUnfit };
         Step {
             guards: guards.chain(crowded_by).collect(),
             actions: [report, evict, stop].into_iter().collect(),

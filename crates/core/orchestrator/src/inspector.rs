@@ -48,12 +48,8 @@ impl<'a> TaskInspector<'a> {
             return None;
         }
         let slot = Slot::read(&self.service_view, key);
-        let summary = SlotSummary::of(
-            &self.service_view,
-            &slot,
-            intent(&self.service_view, key),
-            None,
-        );
+        let summary =
+            SlotSummary::of(&self.service_view, &slot, intent(&self.service_view, key), None);
         let is_filled = slot.tasks().any(|t| self.service_view.is_wanted(t));
         let is_updatable = summary.outdated.is_some() || summary.deferred;
         let last = slot.newest()?;

@@ -109,10 +109,7 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     } else if old.options.schedule.as_ref().map(due) != Some(due(schedule))
         || old.options.stopped.is_some()
     {
-        JobStatus {
-            last_execution: now,
-            ..had
-        }
+        JobStatus { last_execution: now, ..had }
     } else {
         had
     })
@@ -120,10 +117,8 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
 
 /// Whether a job has a schedule, or had one that was cancelled before it was ever due.
 pub fn runs_only_when_due(service: &Service) -> bool {
-    let had_one = service
-        .previous_spec
-        .as_ref()
-        .is_some_and(|spec| spec.options.schedule.is_some());
+    let had_one =
+        service.previous_spec.as_ref().is_some_and(|spec| spec.options.schedule.is_some());
     let was_never_due = service.job_status.is_some_and(|job| job.iteration == 0);
     schedule(service).is_some() || (had_one && was_never_due)
 }
@@ -153,16 +148,11 @@ pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, Ser
         return Vec::new();
     }
     let present = iteration(service_view.service);
-    let tasks = service_view
-        .view
-        .tasks()
-        .of_service(service_view.service.id);
+    let tasks = service_view.view.tasks().of_service(service_view.service.id);
     let earlier = tasks.filter(|t| t.job_iteration < present && is_of_open_run(t));
     let mut runs: BTreeMap<u64, &Task> = BTreeMap::new();
     for task in earlier {
-        let newest = task
-            .job_iteration
-            .map(|run| runs.entry(run).or_insert(task));
+        let newest = task.job_iteration.map(|run| runs.entry(run).or_insert(task));
         if let Some(newest) = newest.filter(|n| n.spec_version < task.spec_version) {
             *newest = task;
         }
@@ -174,9 +164,7 @@ pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, Ser
 /// Whether a job run has finished.
 pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> bool {
     let begun = match service_view.mode {
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => {
+        ServiceMode::ReplicatedJob { total_completions, .. } => {
             slot_index.held() >= total_completions
                 || is_before_first_run(service_view)
                 || has_expired(service_view)
@@ -233,10 +221,5 @@ fn handled_until(service: &Service) -> Timestamp {
 /// Shuts down the remaining tasks of a finished run, so that it no longer counts as open.
 pub(crate) fn close(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
     let open = tasks_of_run(service_view).filter(|t| is_of_open_run(t));
-    open.map(|task| {
-        Step::unguarded(Action::Desire {
-            task: task.id,
-            state: TaskState::Shutdown,
-        })
-    })
+    open.map(|task| Step::unguarded(Action::Desire { task: task.id, state: TaskState::Shutdown }))
 }

@@ -34,12 +34,11 @@ fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     let spec = &service_view.service.spec;
     match (service_view.mode, key) {
         (ServiceMode::Replicated { .. }, SlotKey::Number(_)) => SlotIntent::Keep,
-        (
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            },
-            SlotKey::Number(number),
-        ) if number < total_completions => SlotIntent::Keep,
+        (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number))
+            if number < total_completions =>
+        {
+            SlotIntent::Keep
+        }
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
             match service_view.view.nodes().get(node) {
                 None => SlotIntent::Remove,
@@ -91,10 +90,7 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         ServiceMode::Replicated { replicas } => {
             (1, u64::MAX, replicas.saturating_sub(slot_index.held()))
         }
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             let remaining = max_concurrent.saturating_sub(slot_index.busy());
             let open = total_completions.saturating_sub(slot_index.held());
             (0, total_completions, remaining.min(open))

@@ -111,13 +111,7 @@ impl Orchestrator {
             }
         }
         let grouped = self.initial_scan(view);
-        let mut work = Work {
-            view,
-            now,
-            entropy,
-            budget: Budget::new(),
-            grouped,
-        };
+        let mut work = Work { view, now, entropy, budget: Budget::new(), grouped };
         while let Some(id) = self.next_service() {
             if work.budget.is_spent() {
                 break;
@@ -139,10 +133,7 @@ impl Orchestrator {
     }
 
     fn mark(&mut self, service: ServiceId, key: SlotKey) {
-        let dirty = self
-            .dirty
-            .entry(service)
-            .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
+        let dirty = self.dirty.entry(service).or_insert_with(|| Dirty::Slots(BTreeSet::new()));
         if let Dirty::Slots(slots) = dirty {
             slots.insert(key);
         }
@@ -164,9 +155,7 @@ impl Orchestrator {
     }
 
     fn mark_whole(&mut self, service: ServiceId) {
-        self.dirty
-            .entry(service)
-            .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
+        self.dirty.entry(service).or_insert_with(|| Dirty::Slots(BTreeSet::new()));
     }
 
     /// Marks the slots that the changed nodes may affect.
@@ -334,10 +323,7 @@ impl Orchestrator {
             && Deadline::of(service_view, slot.key).is_none()
         {
             self.timers.clear(place);
-            debug_assert_eq!(
-                summary,
-                SlotSummary::of(service_view, slot, intent, before.as_ref())
-            );
+            debug_assert_eq!(summary, SlotSummary::of(service_view, slot, intent, before.as_ref()));
             debug_assert!(reconcile_slot(service_view, slot, intent, work.entropy).is_settled());
             return Some(summary);
         }
@@ -421,8 +407,7 @@ impl Orchestrator {
             let run = RunState::of(service_view, slot_index, untouched);
             update::next_of_job(service_view, run)
         };
-        self.timers
-            .set((service_view.service.id, None), update_plan.wake_at);
+        self.timers.set((service_view.service.id, None), update_plan.wake_at);
         if let Some(step) = update_plan.status {
             work.budget.push(step);
         }
@@ -509,13 +494,7 @@ fn node_matters(diff: &Diff<Node>) -> bool {
     };
     let described = |n: &Node| {
         let d = n.description.as_ref();
-        d.map(|d| {
-            (
-                d.hostname.clone(),
-                d.platform.clone(),
-                d.engine.labels.clone(),
-            )
-        })
+        d.map(|d| (d.hostname.clone(), d.platform.clone(), d.engine.labels.clone()))
     };
     old.status.state != new.status.state
         || old.status.addr != new.status.addr

@@ -35,9 +35,9 @@ pub(crate) fn iteration(service: &Service) -> Option<u64> {
 
 /// Returns the task history limit per slot. `None` means unlimited.
 pub(crate) fn retention(view: &State) -> Option<usize> {
-    let limit = view.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
-        c.spec.task_history_retention_limit
-    });
+    let limit = view
+        .cluster()
+        .map_or(TASK_HISTORY_RETENTION_LIMIT, |c| c.spec.task_history_retention_limit);
     usize::try_from(limit).ok()
 }
 
@@ -62,10 +62,7 @@ pub(crate) fn was_stopped(task: &Task) -> bool {
 /// Returns how many slots may use the current spec, or `None` if all may. Returning to the previous
 /// task spec needs no canary.
 pub(crate) fn canary_limit(service: &Service) -> Option<u64> {
-    let (status, previous) = (
-        service.update_status.as_ref()?,
-        service.previous_spec.as_ref()?,
-    );
+    let (status, previous) = (service.update_status.as_ref()?, service.previous_spec.as_ref()?);
     let is_canary = service.spec.options.canary > 0
         && matches!(status.state, UpdateState::Updating | UpdateState::Paused)
         && status.canary != CanaryPhase::Promoted

@@ -187,20 +187,13 @@ impl Reaper {
         while !budget.is_spent()
             && let Some(id) = self.strays.pop_first()
         {
-            match view
-                .tasks()
-                .get(id)
-                .and_then(|t| Some((t, stray_expiry(t)?)))
-            {
+            match view.tasks().get(id).and_then(|t| Some((t, stray_expiry(t)?))) {
                 Some((task, at)) if at <= now => delete(task, budget),
                 Some((_, at)) => _ = self.kept.insert((at, id)),
                 None => {}
             }
         }
-        debug_assert!(
-            self.kept.first().is_none_or(|(at, _)| *at > now),
-            "what is kept is not due"
-        );
+        debug_assert!(self.kept.first().is_none_or(|(at, _)| *at > now), "what is kept is not due");
     }
 
     /// Marks the slots with tasks on removed nodes, which will never report that they stopped.
@@ -374,9 +367,7 @@ fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let version = newest.and_then(|t| t.spec_version);
     let ends = tasks.iter().rev();
-    ends.filter(move |t| ended_by_itself(t) && t.spec_version == version)
-        .take(count)
-        .map(|t| t.id)
+    ends.filter(move |t| ended_by_itself(t) && t.spec_version == version).take(count).map(|t| t.id)
 }
 
 /// Returns the records that an unfinished update needs in a slot: the last outdated task, and the

@@ -173,9 +173,7 @@ impl Evaluation<'_> {
         let mut proposal =
             planner::plan_with_failures(self.view, &scope_of(&request), self.failures);
         // A request tries each move once, and does not wait for one that has failed.
-        proposal
-            .moves
-            .retain(|found| !was_tried(self.view, found, request.asked_at, self.now));
+        proposal.moves.retain(|found| !was_tried(self.view, found, request.asked_at, self.now));
         let mut step = Step::default();
         let mut created = 0;
         for found in &proposal.moves {
@@ -274,10 +272,7 @@ fn scope_of(request: &Rebalancing) -> Scope {
 impl<'a> Work<'a> {
     fn of(view: &'a State, autos: BTreeSet<ServiceId>) -> Self {
         let cluster = view.cluster().map(AsRef::as_ref);
-        Self {
-            autos,
-            request: cluster.and_then(|c| Some((c, c.spec.options.rebalancing?))),
-        }
+        Self { autos, request: cluster.and_then(|c| Some((c, c.spec.options.rebalancing?))) }
     }
 }
 
@@ -313,9 +308,6 @@ impl MoveBudget {
             0 => u64::MAX,
             n => n,
         };
-        Self {
-            moves: most.saturating_sub(replicas.saturating_sub(settled)),
-            settled_at,
-        }
+        Self { moves: most.saturating_sub(replicas.saturating_sub(settled)), settled_at }
     }
 }

@@ -133,11 +133,7 @@ pub(crate) fn delay(
     };
     let failed = |t: &&Arc<Task>| t.status.has_failed();
     let earlier = || slot.tasks().filter(before).rev().take_while(ended_quickly);
-    backoff_delay(
-        base,
-        earlier().count(),
-        earlier().take_while(failed).count(),
-    )
+    backoff_delay(base, earlier().count(), earlier().take_while(failed).count())
 }
 
 /// Returns the delay after rejections, if the candidate is on a node that has not rejected it. An
@@ -195,9 +191,7 @@ pub(crate) fn start_at(
     if others().any(|t| volume_claims::blocks_successor(service_view.view, t, candidate.spec)) {
         return None;
     }
-    let after_delay = candidate
-        .created_at
-        .plus(delay(service_view, candidate, slot));
+    let after_delay = candidate.created_at.plus(delay(service_view, candidate, slot));
     // A standby is created long before its predecessor is asked to stop, so its wait counts from
     // the predecessor's last change instead.
     let since = |old: &Task| match standby::may_follow(service_view, old, candidate.spec) {

@@ -90,9 +90,7 @@ impl<'a> ServiceView<'a> {
                 continue;
             };
             let (old, new) = (&task.service_spec, &self.service.spec);
-            self.differences
-                .entry(version)
-                .or_insert_with(|| difference(old, new));
+            self.differences.entry(version).or_insert_with(|| difference(old, new));
         }
     }
 
@@ -173,8 +171,7 @@ impl<'a> ServiceView<'a> {
     pub(crate) fn node_of(&self, task: &Task) -> Option<&'a Node> {
         let id = task.node_id?;
         if self.last_node.get().is_none_or(|node| node.id != id) {
-            self.last_node
-                .set(self.view.nodes().get(id).map(Arc::as_ref));
+            self.last_node.set(self.view.nodes().get(id).map(Arc::as_ref));
         }
         self.last_node.get()
     }
@@ -231,11 +228,7 @@ impl<'a> ServiceView<'a> {
 
     /// Returns the desired state of the service's active tasks.
     pub(crate) fn goal(&self) -> TaskState {
-        if self.service.spec.mode.is_job() {
-            TaskState::Complete
-        } else {
-            TaskState::Running
-        }
+        if self.service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
     }
 
     /// Whether a task is still meant to run.
@@ -299,9 +292,5 @@ fn drains(node: &Node) -> bool {
 }
 
 fn difference(old: &Arc<types::ServiceSpec>, new: &Arc<types::ServiceSpec>) -> Difference {
-    if Arc::ptr_eq(old, new) {
-        Difference::NONE
-    } else {
-        Difference::between(old, new)
-    }
+    if Arc::ptr_eq(old, new) { Difference::NONE } else { Difference::between(old, new) }
 }

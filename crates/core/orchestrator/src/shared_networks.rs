@@ -44,10 +44,7 @@ pub(crate) fn was_interrupted(task: &Task) -> bool {
 impl SharedNetworks {
     pub(crate) fn new(view: &State) -> Self {
         let tasks = view.tasks().iter().filter(|task| takes_part(task));
-        Self {
-            tasks: tasks.map(|task| task.id).collect(),
-            is_dirty: true,
-        }
+        Self { tasks: tasks.map(|task| task.id).collect(), is_dirty: true }
     }
 
     pub(crate) fn observe(&mut self, change: &Change) {

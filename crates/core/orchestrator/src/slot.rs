@@ -30,33 +30,20 @@ impl<'a> Slot<'a> {
             records.retain(|t| t.job_iteration == service_view.run || left(t));
         }
         debug_assert!(
-            records
-                .iter()
-                .all(|t| t.service_id == Some(service_view.service.id)),
+            records.iter().all(|t| t.service_id == Some(service_view.service.id)),
             "a slot holds tasks of its service"
         );
         records.sort_by_key(|t| age(t));
-        Self {
-            key,
-            records,
-            run: service_view.run,
-        }
+        Self { key, records, run: service_view.run }
     }
 
     pub(crate) fn read(service_view: &ServiceView<'a>, key: SlotKey) -> Self {
-        Self::new(
-            service_view,
-            key,
-            records(service_view.view, service_view.service.id, key),
-        )
+        Self::new(service_view, key, records(service_view.view, service_view.service.id, key))
     }
 
     /// Reads all slots that have records. For a global service, includes every node's slot.
     pub(crate) fn read_all(service_view: &ServiceView<'a>) -> Vec<Self> {
-        let tasks = service_view
-            .view
-            .tasks()
-            .of_service(service_view.service.id);
+        let tasks = service_view.view.tasks().of_service(service_view.service.id);
         Self::sort_all(service_view, tasks.map(|t| (t.slot, t)).collect())
     }
 
@@ -81,9 +68,7 @@ impl<'a> Slot<'a> {
             slots.entry(SlotKey::of(task)).or_default().push(task);
         }
         let slots = slots.into_iter();
-        slots
-            .map(|(key, records)| Self::new(service_view, key, records))
-            .collect()
+        slots.map(|(key, records)| Self::new(service_view, key, records)).collect()
     }
 
     /// Returns the records, oldest first, except those marked for removal or from an earlier job
@@ -104,9 +89,7 @@ impl<'a> Slot<'a> {
     /// because an update may have tried a different spec alongside it.
     pub(crate) fn displaced(&self, service_view: &ServiceView<'_>) -> Option<&'a Arc<Task>> {
         let newest = self.newest()?;
-        let last = self
-            .tasks()
-            .rfind(|t| service_view.view.eviction(t).is_some())?;
+        let last = self.tasks().rfind(|t| service_view.view.eviction(t).is_some())?;
         let younger = || self.tasks().filter(|t| age(t) > age(last));
         let tried = || {
             version_after(service_view, last) == last.spec_version
@@ -138,19 +121,12 @@ pub(crate) fn age(task: &Task) -> (Timestamp, Reverse<TaskState>, TaskId) {
 
 /// Returns when the task reached its state, by a manager's clock if available.
 pub(crate) fn reached_at(task: &Task) -> Timestamp {
-    if task.status.applied_at.is_set() {
-        task.status.applied_at
-    } else {
-        task.status.timestamp
-    }
+    if task.status.applied_at.is_set() { task.status.applied_at } else { task.status.timestamp }
 }
 
 /// Whether the allocator or scheduler has reported that the task cannot be placed.
 pub(crate) fn is_unschedulable(task: &Task) -> bool {
-    matches!(
-        task.status.reason(),
-        Some(TaskReason::Unallocated | TaskReason::Unplaceable)
-    )
+    matches!(task.status.reason(), Some(TaskReason::Unallocated | TaskReason::Unplaceable))
 }
 
 /// Whether the task ended without being asked to stop.
@@ -166,9 +142,7 @@ pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Opti
         && !(task.status.has_failed() && retries_with_current_spec(service_view));
     // If the task's spec was amended, its revision would bring back what has been taken out.
     let is_original = |version: &u64| {
-        let revision = service_view
-            .view
-            .revision(service_view.service.id, *version);
+        let revision = service_view.view.revision(service_view.service.id, *version);
         revision.is_none_or(|revision| {
             Arc::ptr_eq(&revision.spec, &task.service_spec) || revision.spec == task.service_spec
         })

@@ -290,10 +290,7 @@ mod tests {
     use super::*;
 
     fn held() -> Option<SlotSummary> {
-        Some(SlotSummary {
-            held: true,
-            ..SlotSummary::default()
-        })
+        Some(SlotSummary { held: true, ..SlotSummary::default() })
     }
 
     #[test]
@@ -305,10 +302,7 @@ mod tests {
         slot_index.put(SlotKey::Number(5), Some(SlotSummary::default()));
         let free: Vec<_> = slot_index.free_numbers(1..u64::MAX).take(4).collect();
         assert_eq!(free, [5, 3, 6, 8].map(SlotKey::Number));
-        assert_eq!(
-            slot_index.vacant().collect::<Vec<_>>(),
-            [SlotKey::Number(5)]
-        );
+        assert_eq!(slot_index.vacant().collect::<Vec<_>>(), [SlotKey::Number(5)]);
     }
 
     #[test]
@@ -325,23 +319,9 @@ mod tests {
             slot_update: None,
         };
         slot_index.put(key, Some(summary));
-        assert_eq!(
-            (
-                slot_index.held(),
-                slot_index.busy(),
-                slot_index.update_total()
-            ),
-            (1, 1, 1)
-        );
+        assert_eq!((slot_index.held(), slot_index.busy(), slot_index.update_total()), (1, 1, 1));
         slot_index.put(key, None);
-        assert_eq!(
-            (
-                slot_index.held(),
-                slot_index.busy(),
-                slot_index.update_total()
-            ),
-            (0, 0, 0)
-        );
+        assert_eq!((slot_index.held(), slot_index.busy(), slot_index.update_total()), (0, 0, 0));
         assert!(slot_index.get(key).is_none() && !slot_index.is_outdated());
     }
 }

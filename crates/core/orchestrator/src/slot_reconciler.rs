@@ -88,10 +88,7 @@ pub(crate) fn reconcile_slot<'a>(
         SlotIntent::Stop => reconciler.stop(),
         SlotIntent::Remove => reconciler.step.remove_slot(),
     }
-    SlotPlan {
-        step: reconciler.step.finish(),
-        wake_at: reconciler.wake_at,
-    }
+    SlotPlan { step: reconciler.step.finish(), wake_at: reconciler.wake_at }
 }
 
 struct SlotReconciler<'a, 'g> {
@@ -124,11 +121,7 @@ impl SlotReconciler<'_, '_> {
     fn stop(&mut self) {
         let done = |t: &Task| t.status.has_finished();
         let deadline = Deadline::passed(self.service_view, self.slot.key);
-        let stopped = || {
-            self.service_view
-                .is_stopped()
-                .then(|| SERVICE_STOPPED.to_owned())
-        };
+        let stopped = || self.service_view.is_stopped().then(|| SERVICE_STOPPED.to_owned());
         let why = deadline.map(Deadline::reason).or_else(stopped);
         let why = why.unwrap_or_default();
         for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
@@ -157,9 +150,7 @@ impl SlotReconciler<'_, '_> {
                 self.step.create_standby_on(old, None);
             }
             (Some(current), outdated) => {
-                let old = outdated
-                    .into_iter()
-                    .chain(by_condition.leaving.iter().copied());
+                let old = outdated.into_iter().chain(by_condition.leaving.iter().copied());
                 self.take_over(current, old);
                 self.stop_all(&by_condition.gone);
                 self.start_when_due(current);
@@ -289,11 +280,7 @@ impl SlotReconciler<'_, '_> {
             self.stop_all(gone);
             return self.stop_and_replace(task, version);
         }
-        let present = || {
-            self.service_view
-                .is_paused()
-                .then_some(self.current_version())
-        };
+        let present = || self.service_view.is_paused().then_some(self.current_version());
         let Some(version) = version.or_else(present) else {
             // The task keeps running until the update reaches its slot.
             return self.stop_all(gone);
@@ -407,11 +394,8 @@ fn monitored_until(service_view: &ServiceView<'_>, task: &Task) -> Option<Timest
 
 /// Returns the time by which the new task of a move must be running.
 fn move_deadline(new: &Task) -> Timestamp {
-    let timeout = if new.status.state >= TaskState::Assigned {
-        PLACED_DEADLINE
-    } else {
-        MOVE_UNPLACED_MAX
-    };
+    let timeout =
+        if new.status.state >= TaskState::Assigned { PLACED_DEADLINE } else { MOVE_UNPLACED_MAX };
     new.meta.created_at.plus(timeout)
 }
 

@@ -23,12 +23,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         slot: &'g Slot<'a>,
         entropy: &'g mut dyn Entropy,
     ) -> Self {
-        Self {
-            service_view,
-            slot,
-            entropy,
-            step: Step::default(),
-        }
+        Self { service_view, slot, entropy, step: Step::default() }
     }
 
     /// Returns the step, guarded by the service and the relevant nodes, so that a change that is
@@ -65,10 +60,9 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             return;
         };
         let err = why.into();
-        self.step.actions.push(Action::Report {
-            task: task.id,
-            status: Box::new(TaskStatus { err, ..status }),
-        });
+        self.step
+            .actions
+            .push(Action::Report { task: task.id, status: Box::new(TaskStatus { err, ..status }) });
     }
 
     /// Stops a task and marks its record for deletion.
@@ -101,10 +95,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
 
     /// Creates a task that starts once its restart delay has passed and the slot is free.
     pub(crate) fn create(&mut self, spec_version: u64) {
-        let spec = self
-            .service_view
-            .view
-            .revision(self.service_view.service.id, spec_version);
+        let spec = self.service_view.view.revision(self.service_view.service.id, spec_version);
         let Some(revision) = spec else {
             return self.create_as(self.service_view.service.spec_version, TaskState::Ready);
         };
@@ -150,11 +141,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
 
     fn create_on(&mut self, node: Option<NodeId>, spec_version: u64, desired_state: TaskState) {
         debug_assert!(
-            !self
-                .step
-                .actions
-                .iter()
-                .any(|a| matches!(a, Action::NewTask(_))),
+            !self.step.actions.iter().any(|a| matches!(a, Action::NewTask(_))),
             "a step makes one task in its slot"
         );
         let service = self.service_view.service;
@@ -176,10 +163,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             self.step.guards.contains(&Guard::task(task)),
             "a change of the desired state is guarded by its task"
         );
-        self.step.actions.push(Action::Desire {
-            task: task.id,
-            state,
-        });
+        self.step.actions.push(Action::Desire { task: task.id, state });
     }
 
     fn guard_service(&mut self) {

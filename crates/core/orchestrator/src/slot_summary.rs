@@ -26,11 +26,7 @@ impl SlotSummary {
         let quiet = task.desired_state == service_view.goal()
             && !slot.is_past(task)
             && service_view.condition(task) == TaskCondition::Current;
-        quiet.then(|| Self {
-            held: true,
-            busy: true,
-            ..Self::default()
-        })
+        quiet.then(|| Self { held: true, busy: true, ..Self::default() })
     }
 
     /// Summarizes a slot. `before` is its previous summary.
@@ -80,13 +76,7 @@ impl SlotSummary {
             slot_update: (!waits)
                 .then(|| SlotUpdate::of(service_view, slot, previous_update))
                 .flatten()
-                .map(|slot_update| {
-                    if is_over {
-                        slot_update.over(newest)
-                    } else {
-                        slot_update
-                    }
-                }),
+                .map(|slot_update| if is_over { slot_update.over(newest) } else { slot_update }),
         }
     }
 }
@@ -126,10 +116,7 @@ impl SlotUpdate {
         let tasks: Vec<_> = slot.tasks().collect();
         let old = tasks.iter().rposition(|t| service_view.is_outdated(t))?;
         let (old, new) = tasks.split_at(old + 1);
-        let created = new
-            .iter()
-            .copied()
-            .filter(|t| !service_view.stopped_before_update(t));
+        let created = new.iter().copied().filter(|t| !service_view.stopped_before_update(t));
         let created: Vec<_> = created.collect();
         if fills_a_gap(old, &created) {
             return None;
@@ -141,24 +128,14 @@ impl SlotUpdate {
             .or(created.last())?;
         let before = seen(first);
         let runs = first.status.state == TaskState::Running;
-        let ran_at = before
-            .and_then(|b| b.ran_at)
-            .or_else(|| runs.then(|| reached_at(first)));
+        let ran_at = before.and_then(|b| b.ran_at).or_else(|| runs.then(|| reached_at(first)));
         // A resumed update also counts its earlier tasks, if they exit after it resumed.
         let present = !service_view.predates_update(first) || is_resumed(service_view.service);
         let ended = ended_by_itself(first) && reached_at(first) >= service_view.update().0;
-        let monitor = service_view
-            .update_config()
-            .monitor
-            .unwrap_or(UPDATE_MONITOR);
+        let monitor = service_view.update_config().monitor.unwrap_or(UPDATE_MONITOR);
         let early = ran_at.is_none_or(|at| reached_at(first).since(at) <= monitor);
-        let mut progress = Progress::of(
-            service_view,
-            old,
-            &created,
-            before.map(|b| b.progress),
-            ran_at,
-        );
+        let mut progress =
+            Progress::of(service_view, old, &created, before.map(|b| b.progress), ran_at);
         if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
             // The task completed, so there is nothing left to monitor. Move the time back so that
             // the next slot waits only for the update delay.
@@ -217,16 +194,9 @@ impl Progress {
         if let Some(at) = seen.chain(ran_at).chain(known).min() {
             return Self::Done { at };
         }
-        let mut trial = created
-            .iter()
-            .rev()
-            .take_while(|t| !was_stopped(t))
-            .peekable();
+        let mut trial = created.iter().rev().take_while(|t| !was_stopped(t)).peekable();
         let placed = |t: &&&Arc<Task>| t.status.state >= TaskState::Assigned;
-        let newest = trial
-            .peek()
-            .or(created.last().as_ref())
-            .map(|t| t.meta.created_at);
+        let newest = trial.peek().or(created.last().as_ref()).map(|t| t.meta.created_at);
         let trial: Vec<_> = trial.collect();
         let timeout = update::progress_timeout(service_view, trial.iter().any(placed), old);
         let since = trial.last().map(|t| t.meta.created_at).or(newest);

@@ -97,10 +97,7 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
         "update in progress".clone_into(&mut status.message);
     }
     if let UpdateEffect::Resumed = effect {
-        service
-            .update_status
-            .iter_mut()
-            .for_each(|s| resume(s, now));
+        service.update_status.iter_mut().for_each(|s| resume(s, now));
     }
     service.spec = Arc::new(spec);
     service.spec_version = service.meta.version;
@@ -151,11 +148,7 @@ fn carry_over_settings(previous: &mut ServiceSpec, old: &ServiceSpec, new: &Serv
             previous.clone_from(new);
         }
     }
-    keep(
-        &mut previous.annotations,
-        &old.annotations,
-        &new.annotations,
-    );
+    keep(&mut previous.annotations, &old.annotations, &new.annotations);
     keep(&mut previous.mode, &old.mode, &new.mode);
     // Clamp the count to the previous spec's own autoscaling bounds. The new bounds were validated
     // only against the volumes and routes of the new spec.

@@ -25,11 +25,8 @@ pub(crate) enum Difference {
 
 impl Difference {
     /// No difference at all.
-    pub(crate) const NONE: Self = Self::Soft {
-        placement: false,
-        credentials: false,
-        preferences: false,
-    };
+    pub(crate) const NONE: Self =
+        Self::Soft { placement: false, credentials: false, preferences: false };
 
     /// Compares two specs of a service.
     pub(crate) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
@@ -64,21 +61,12 @@ impl Difference {
         {
             return Self::Hard;
         }
-        Self::Soft {
-            placement: *placement != new.placement,
-            credentials,
-            preferences,
-        }
+        Self::Soft { placement: *placement != new.placement, credentials, preferences }
     }
 
     /// Whether a task with this difference must be replaced.
     pub(crate) fn outdates(self, task: &Task, misplaced: bool) -> bool {
-        let Self::Soft {
-            placement,
-            credentials,
-            preferences,
-        } = self
-        else {
+        let Self::Soft { placement, credentials, preferences } = self else {
             return true;
         };
         let has_image = (TaskState::Ready..=TaskState::Complete).contains(&task.status.state);
@@ -98,13 +86,7 @@ impl Difference {
     /// Whether only the placement requires a replacement, because it no longer allows the node.
     pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
         let fits = || node.is_some_and(|n| node_fit::constraints_hold(n, &new.task));
-        matches!(
-            self,
-            Self::Soft {
-                placement: true,
-                ..
-            }
-        ) && !fits()
+        matches!(self, Self::Soft { placement: true, .. }) && !fits()
     }
 }
 
@@ -145,13 +127,9 @@ fn without_backups(runtime: &Runtime) -> Runtime {
     if let Runtime::Container(container) = &mut copy {
         for mount in &mut container.mounts {
             if let Some(volume) = &mut mount.volume {
-                volume
-                    .labels
-                    .retain(|key, _| !backup::ALL.contains(&key.as_str()));
+                volume.labels.retain(|key, _| !backup::ALL.contains(&key.as_str()));
             }
-            mount
-                .volume
-                .take_if(|volume| *volume == VolumeOptions::default());
+            mount.volume.take_if(|volume| *volume == VolumeOptions::default());
         }
     }
     copy
@@ -184,11 +162,8 @@ mod tests {
             }),
             ..Mount::default()
         };
-        let container = ContainerSpec {
-            image: image.to_owned(),
-            mounts: vec![mount],
-            ..<_>::default()
-        };
+        let container =
+            ContainerSpec { image: image.to_owned(), mounts: vec![mount], ..<_>::default() };
         let mut spec = ServiceSpec::default();
         spec.task.runtime = Runtime::Container(container.into());
         spec
@@ -210,10 +185,8 @@ mod tests {
 
     #[test]
     fn backup_settings_rerun_no_job() {
-        let job = |image, labels| ServiceSpec {
-            mode: ServiceMode::GlobalJob,
-            ..spec(image, labels)
-        };
+        let job =
+            |image, labels| ServiceSpec { mode: ServiceMode::GlobalJob, ..spec(image, labels) };
         let mut service = Service::new(ServiceId::MIN, job("db", &[]));
         service.job_status = Some(<_>::default());
         let run = |spec| {

@@ -45,10 +45,7 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
         let mut alike = slot.tasks().filter(|t| t.spec() == standby.spec());
         alike.any(|t| t.status.state == TaskState::Rejected)
     };
-    let holds_devices = || {
-        slot.tasks()
-            .any(|t| !t.assigned_generic_resources.is_empty())
-    };
+    let holds_devices = || slot.tasks().any(|t| !t.assigned_generic_resources.is_empty());
     let needs_capacity =
         is_unplaceable(standby) && (competes(&standby.service_spec) || holds_devices());
     standby.status.state < TaskState::Ready && (!needs_capacity || was_rejected())
@@ -59,9 +56,7 @@ fn competes(spec: &ServiceSpec) -> bool {
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let placement = spec.task.placement.as_ref();
     let options = run_options::RunOptions::of(&spec.task).ok().flatten();
-    spec.task
-        .reservations()
-        .is_some_and(|r| *r != Resources::default())
+    spec.task.reservations().is_some_and(|r| *r != Resources::default())
         || options.is_some_and(|options| options.gpus.is_some())
         || placement.is_some_and(|p| p.max_replicas > 0)
         || !spec.options.affinities.is_empty()

@@ -59,10 +59,7 @@ pub(crate) fn progress_timeout(
         UNPLACED_DEADLINE
     };
     let stops = |t: &&&Arc<Task>| t.desired_state >= TaskState::Shutdown;
-    let stopped_after = old
-        .last()
-        .filter(stops)
-        .map(|t| wait_max(t, service_view.service));
+    let stopped_after = old.last().filter(stops).map(|t| wait_max(t, service_view.service));
     let after_stop = stopped_after.map_or(default, |stop| stop.saturating_add(default / 2));
     match service_view.service.spec.options.progress_deadline {
         Some(Duration::ZERO) => Duration::MAX,
@@ -124,21 +121,13 @@ fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan
     }
     let pause = config.delay.max(monitored(&config));
     let cooling_since = service_view.now.minus(pause);
-    let cooling: Vec<Timestamp> = slot_index
-        .done()
-        .take_while(|at| *at > cooling_since)
-        .collect();
+    let cooling: Vec<Timestamp> = slot_index.done().take_while(|at| *at > cooling_since).collect();
     let next_delay_over = cooling.last().map(|at| at.plus(pause));
     let deadline = slot_index.waiting().map(|(deadline, _)| deadline);
     let wakes = [next_delay_over, deadline].into_iter().flatten();
     let update_plan = UpdatePlan {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
-        ..select_slots(
-            slot_index,
-            &config,
-            slot_index.waiting_count(),
-            cooling.len(),
-        )
+        ..select_slots(slot_index, &config, slot_index.waiting_count(), cooling.len())
     };
     let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
     match limit {
@@ -179,9 +168,7 @@ fn select_slots(
         0 => usize::MAX,
         n => usize::try_from(n).unwrap_or(usize::MAX),
     };
-    let unplaced = slot_index
-        .unplaced()
-        .take(crate::budget::ACTIONS_PER_PLAN_MAX);
+    let unplaced = slot_index.unplaced().take(crate::budget::ACTIONS_PER_PLAN_MAX);
     // Update unschedulable slots last, or they would compete for capacity with the slots in flight.
     let is_last = slot_index.in_update_order().next().is_none() && waiting == 0;
     UpdatePlan {
@@ -217,9 +204,7 @@ fn failure(
             let ended = service_view.view.tasks().get(*task);
             let how = ended.map_or_else(String::new, |t| format!(": {}", describe_status(t)));
             let name = task_name(service_view, *key, *task);
-            return Some(format!(
-                "due to failure or early termination of task {name}{how}"
-            ));
+            return Some(format!("due to failure or early termination of task {name}{how}"));
         }
     }
     let (deadline, key) = slot_index.waiting()?;
@@ -230,26 +215,17 @@ fn failure(
     let task = slot.newest()?;
     let waited = format_duration(service_view.now.since(task.meta.created_at));
     let (name, how) = (task_name(service_view, key, task.id), describe_status(task));
-    Some(format!(
-        "because task {name} did not run within {waited}, {how}"
-    ))
+    Some(format!("because task {name} did not run within {waited}, {how}"))
 }
 
 /// Formats a task's ID and slot name.
 fn task_name(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
-    format!(
-        "{task} ({}.{key})",
-        service_view.service.spec.annotations.name
-    )
+    format!("{task} ({}.{key})", service_view.service.spec.annotations.name)
 }
 
 fn describe_status(task: &Task) -> String {
     let (state, why) = (task.status.state, &task.status.err);
-    if why.is_empty() {
-        format!("it is {state}")
-    } else {
-        format!("it is {state}: {why}")
-    }
+    if why.is_empty() { format!("it is {state}") } else { format!("it is {state}: {why}") }
 }
 
 /// Formats a duration in seconds up to two minutes, and in minutes above that.
@@ -322,10 +298,7 @@ fn finish(
     if let Some((deadline, _)) = slot_index.waiting() {
         return UpdatePlan::wait(Some(deadline).filter(|d| *d > service_view.now));
     }
-    let until = slot_index
-        .done()
-        .next()
-        .map(|at| at.plus(monitored(config)));
+    let until = slot_index.done().next().map(|at| at.plus(monitored(config)));
     if let Some(until) = until.filter(|at| *at > service_view.now) {
         return UpdatePlan::wait(Some(until));
     }
@@ -334,21 +307,16 @@ fn finish(
 
 fn end(service_view: &ServiceView<'_>) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
-    debug_assert!(
-        !service_view.update_state().is_over(),
-        "an update ends once"
-    );
+    debug_assert!(!service_view.update_state().is_over(), "an update ends once");
     let status = service.update_status.get_or_insert_default();
     (status.state, status.message) = match service_view.update_state() {
         // Keep the reason for the rollback in the final message.
-        UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => (
-            UpdateState::RollbackCompleted,
-            format!("rollback completed; {}", status.message),
-        ),
-        UpdateState::RollbackStarted => (
-            UpdateState::RollbackCompleted,
-            "rollback completed".to_owned(),
-        ),
+        UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => {
+            (UpdateState::RollbackCompleted, format!("rollback completed; {}", status.message))
+        }
+        UpdateState::RollbackStarted => {
+            (UpdateState::RollbackCompleted, "rollback completed".to_owned())
+        }
         _ => (UpdateState::Completed, "update completed".to_owned()),
     };
     status.completed_at = service_view.now;

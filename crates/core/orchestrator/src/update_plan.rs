@@ -27,9 +27,6 @@ impl UpdatePlan {
 
     /// Returns a plan that changes nothing, and asks to plan again at `until`.
     pub(crate) fn wait(until: Option<Timestamp>) -> Self {
-        Self {
-            wake_at: until,
-            ..Self::default()
-        }
+        Self { wake_at: until, ..Self::default() }
     }
 }

@@ -62,10 +62,8 @@ fn service(n: u128, priority: u8, replicas: u64) -> Service {
         ..ServiceSpec::default()
     };
     spec.options.priority = priority;
-    spec.task.resources.reservations = Some(Resources {
-        nano_cpus: 2 * CPU,
-        ..Resources::default()
-    });
+    spec.task.resources.reservations =
+        Some(Resources { nano_cpus: 2 * CPU, ..Resources::default() });
     Service::new(ServiceId::from_u128(n).unwrap(), spec)
 }
 
@@ -77,10 +75,7 @@ fn running(state: &State, n: u128) -> usize {
 
 fn node(n: u128) -> Node {
     let description = NodeDescription {
-        resources: Resources {
-            nano_cpus: 4 * CPU,
-            ..Resources::default()
-        },
+        resources: Resources { nano_cpus: 4 * CPU, ..Resources::default() },
         ..NodeDescription::default()
     };
     ready_node(NodeId::from_u128(n).unwrap(), description)
@@ -108,11 +103,7 @@ fn preempted_task_is_replaced_when_capacity_returns() {
     assert_eq!(waiting.count(), 2, "each displaced slot has a successor");
     let all = || c.state.tasks().iter();
     let displaced = all().filter(|t| t.status.err.starts_with("displaced by task "));
-    assert_eq!(
-        displaced.count(),
-        2,
-        "no more than needed, and no ping-pong"
-    );
+    assert_eq!(displaced.count(), 2, "no more than needed, and no ping-pong");
     create(&mut c, node(3));
     assert_eq!((running(&c.state, 1), running(&c.state, 2)), (4, 2));
 }

@@ -25,10 +25,9 @@ pub(crate) fn differences<K: Ord + Clone, V: Clone + PartialEq>(
     new: &OrdMap<K, V>,
 ) -> Vec<(K, Option<V>)> {
     let difference = |difference: DiffItem<'_, '_, K, V>| match difference {
-        DiffItem::Add(key, value)
-        | DiffItem::Update {
-            new: (key, value), ..
-        } => (key.clone(), Some(value.clone())),
+        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
+            (key.clone(), Some(value.clone()))
+        }
         DiffItem::Remove(key, _) => (key.clone(), None),
     };
     old.diff(new).map(difference).collect()

@@ -76,10 +76,7 @@ impl NodeNetworks {
         }
         let best = ranked.iter().map(|(rank, _)| *rank).min();
         let is_foreign = best.is_none_or(|(is_foreign, ..)| is_foreign);
-        let reserves = |stack| {
-            self.networks_of(network, client)
-                .any(|d| d.reserves(stack, &name))
-        };
+        let reserves = |stack| self.networks_of(network, client).any(|d| d.reserves(stack, &name));
         if is_foreign && stack.map(String::as_str).is_some_and(reserves) {
             return Some(Vec::new());
         }
@@ -140,9 +137,7 @@ impl NodeNetworks {
     }
 
     fn dual_stacks(&self) -> impl Iterator<Item = DualStack> {
-        self.networks
-            .values()
-            .filter_map(|d| d.network.dual_stack())
+        self.networks.values().filter_map(|d| d.network.dual_stack())
     }
 
     /// Returns `network`, then the client's other networks.
@@ -184,11 +179,7 @@ impl Directory {
         let bare = || name.strip_suffix(&network)?.strip_suffix('.');
         let known = self.names.get(name).or_else(|| self.names.get(bare()?));
         known.into_iter().flatten().filter_map(|(address, kind)| {
-            Some(Match {
-                address: *address,
-                entry: self.entries.get(address)?,
-                kind: *kind,
-            })
+            Some(Match { address: *address, entry: self.entries.get(address)?, kind: *kind })
         })
     }
 }

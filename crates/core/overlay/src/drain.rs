@@ -59,10 +59,7 @@ impl Confirmations {
 /// Whether a task has left load balancing while another task of its service serves. Without such a
 /// task, draining would only delay the successor.
 pub fn is_draining(view: &State, task: &Task) -> bool {
-    let mut others = task
-        .service_id
-        .into_iter()
-        .flat_map(|id| view.tasks().of_service(id));
+    let mut others = task.service_id.into_iter().flat_map(|id| view.tasks().of_service(id));
     !serves(task) && others.any(|other| serves(other))
 }
 
@@ -109,10 +106,7 @@ mod tests {
         assert!(!confirmations.has_applied(node(), 7));
         confirmations.confirm(node(), 5);
         assert!(confirmations.has_applied(node(), 7));
-        assert!(
-            !confirmations.has_applied(node(), 8),
-            "it was not compared yet"
-        );
+        assert!(!confirmations.has_applied(node(), 8), "it was not compared yet");
         confirmations.record_sent(node(), 9, true);
         confirmations.record_sent(node(), 12, true);
         confirmations.confirm(node(), 9);

@@ -150,10 +150,7 @@ impl Encryption {
         let settings = EncryptionSettings::of(view)?;
         let nodes = view.nodes().iter();
         let peers = nodes.filter_map(|node| Some((node.id, Peer::of(node, view)?)));
-        Some(Self {
-            settings,
-            peers: peers.collect(),
-        })
+        Some(Self { settings, peers: peers.collect() })
     }
 
     /// Whether the traffic of a network must go through WireGuard.

@@ -67,12 +67,7 @@ pub struct MeshUpdate {
 impl Mesh {
     /// Creates an empty mesh.
     pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
-        Self {
-            network,
-            vxlan_port,
-            nodes: OrdMap::new(),
-            backends: OrdMap::new(),
-        }
+        Self { network, vxlan_port, nodes: OrdMap::new(), backends: OrdMap::new() }
     }
 
     /// Applies an update.
@@ -145,11 +140,7 @@ impl MeshNode {
     /// Describes a node, if it has an address on the ingress network.
     pub(crate) fn of(node: &Node, mesh: NetworkId) -> Option<Self> {
         let attached = node.attachments.iter().find(|a| a.network.id == mesh)?;
-        let own = node
-            .data_path
-            .links
-            .iter()
-            .flat_map(|links| &links.addresses);
+        let own = node.data_path.links.iter().flat_map(|links| &links.addresses);
         let ipv6 = own.filter_map(|address| match address {
             IpAddr::V6(address) => Some(*address),
             IpAddr::V4(_) => None,

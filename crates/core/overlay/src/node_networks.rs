@@ -65,25 +65,15 @@ impl NodeNetworks {
     pub fn apply(&mut self, update: NetworkUpdate) {
         self.host = self.own_host(&update).or(self.host);
         match update {
-            NetworkUpdate::Joined {
-                network,
-                vxlan_port,
-            } if network.spec.ingress => {
+            NetworkUpdate::Joined { network, vxlan_port } if network.spec.ingress => {
                 self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
             }
-            NetworkUpdate::Joined {
-                network,
-                vxlan_port,
-            } => {
+            NetworkUpdate::Joined { network, vxlan_port } => {
                 let id = network.id;
                 let directory = Directory::new(network, vxlan_port);
                 self.networks.insert(id, Arc::new(directory));
             }
-            NetworkUpdate::Changed {
-                network,
-                entries,
-                gone,
-            } => {
+            NetworkUpdate::Changed { network, entries, gone } => {
                 let Some(directory) = self.networks.get_mut(&network) else {
                     return;
                 };
@@ -107,8 +97,7 @@ impl NodeNetworks {
             }
             NetworkUpdate::Mesh(update) => {
                 let mesh = self.mesh.as_mut();
-                mesh.into_iter()
-                    .for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
+                mesh.into_iter().for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
             }
             NetworkUpdate::Encryption(update) => {
                 self.encryption = Encryption::apply(self.encryption.take(), update);

@@ -96,14 +96,8 @@ impl Registry {
         self.mesh = ingress.map(|network| {
             let mut mesh = Mesh::new(network.clone(), self.vxlan_port);
             let id = network.id;
-            let mesh_nodes = view
-                .nodes()
-                .iter()
-                .map(|node| (node.id, MeshNode::of(node, id)));
-            let backends = view
-                .tasks()
-                .iter()
-                .map(|task| (task.id, Backend::of(task, view)));
+            let mesh_nodes = view.nodes().iter().map(|node| (node.id, MeshNode::of(node, id)));
+            let backends = view.tasks().iter().map(|task| (task.id, Backend::of(task, view)));
             mesh.apply(MeshUpdate {
                 nodes: mesh_nodes.collect(),
                 backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
@@ -201,9 +195,7 @@ impl Registry {
                 diff.new.iter().for_each(|new| self.put(new, view));
                 true
             }
-            Change::Service(diff) => self
-                .reserved
-                .set(diff.latest().id, diff.new.as_deref(), view),
+            Change::Service(diff) => self.reserved.set(diff.latest().id, diff.new.as_deref(), view),
             Change::Node(diff) => {
                 let old = diff.old.as_deref().map(reachability);
                 let new = diff.new.as_deref().map(reachability);
@@ -228,11 +220,7 @@ impl Registry {
             let empty = || Endpoints::new(attached.network.clone());
             let endpoints = self.endpoints.entry(attached.network.id);
             let endpoints = Arc::make_mut(endpoints.or_insert_with(|| Arc::new(empty())));
-            for address in attached
-                .addresses
-                .iter()
-                .filter_map(|a| ipv4_without_prefix(a))
-            {
+            for address in attached.addresses.iter().filter_map(|a| ipv4_without_prefix(a)) {
                 endpoints.change(address, |members| members.push(member.clone()));
                 *endpoints.nodes.entry(node).or_default() += 1;
             }
@@ -250,18 +238,12 @@ impl Registry {
                 continue;
             };
             let endpoints = Arc::make_mut(endpoints);
-            for address in attached
-                .addresses
-                .iter()
-                .filter_map(|a| ipv4_without_prefix(a))
-            {
+            for address in attached.addresses.iter().filter_map(|a| ipv4_without_prefix(a)) {
                 endpoints.change(address, |members| members.retain(|p| p.task.id != task.id));
                 endpoints.leave(node);
             }
-            let (is_left, is_empty) = (
-                !endpoints.nodes.contains_key(&node),
-                endpoints.nodes.is_empty(),
-            );
+            let (is_left, is_empty) =
+                (!endpoints.nodes.contains_key(&node), endpoints.nodes.is_empty());
             if let Some(networks) = self.networks_of.get_mut(&node).filter(|_| is_left) {
                 networks.remove(&attached.network.id);
                 if networks.is_empty() {
@@ -269,10 +251,7 @@ impl Registry {
                 }
             }
             if is_empty {
-                debug_assert!(
-                    endpoints.members.is_empty(),
-                    "a network without nodes has no tasks"
-                );
+                debug_assert!(endpoints.members.is_empty(), "a network without nodes has no tasks");
                 self.endpoints.remove(&attached.network.id);
             }
         }
@@ -286,13 +265,8 @@ impl Registry {
                 continue;
             };
             let endpoints = Arc::make_mut(endpoints);
-            let its = endpoints
-                .members
-                .iter()
-                .filter(|(_, member)| member.node == node);
-            let its = its
-                .map(|(address, _)| address)
-                .chain(endpoints.standby.keys());
+            let its = endpoints.members.iter().filter(|(_, member)| member.node == node);
+            let its = its.map(|(address, _)| address).chain(endpoints.standby.keys());
             for address in its.copied().collect::<Vec<_>>() {
                 endpoints.change(address, |members| {
                     let its = members.iter_mut().filter(|member| member.node == node);
@@ -313,40 +287,25 @@ impl Endpoints {
     }
 
     fn new(network: Arc<Network>) -> Self {
-        Self {
-            network,
-            members: OrdMap::new(),
-            standby: OrdMap::new(),
-            nodes: OrdMap::new(),
-        }
+        Self { network, members: OrdMap::new(), standby: OrdMap::new(), nodes: OrdMap::new() }
     }
 
     /// Edits the tasks that list an address, and makes the one with the best claim its owner.
     fn change(&mut self, address: Ipv4Addr, change: impl FnOnce(&mut Vec<Member>)) {
         let mut members = self.standby.remove(&address).unwrap_or_default();
         members.extend(self.members.remove(&address));
-        debug_assert!(
-            members.is_sorted_by_key(Member::claim),
-            "the address led to the best claim"
-        );
+        debug_assert!(members.is_sorted_by_key(Member::claim), "the address led to the best claim");
         change(&mut members);
         members.sort_by_key(Member::claim);
-        self.members
-            .extend(members.pop().map(|best| (address, best)));
+        self.members.extend(members.pop().map(|best| (address, best)));
         if !members.is_empty() {
             self.standby.insert(address, members);
         }
     }
 
     fn leave(&mut self, node: NodeId) {
-        debug_assert!(
-            self.nodes.contains_key(&node),
-            "only a node that is on it leaves"
-        );
-        let left = self
-            .nodes
-            .get(&node)
-            .map_or(0, |count| count.saturating_sub(1));
+        debug_assert!(self.nodes.contains_key(&node), "only a node that is on it leaves");
+        let left = self.nodes.get(&node).map_or(0, |count| count.saturating_sub(1));
         match left {
             0 => self.nodes.remove(&node),
             left => self.nodes.insert(node, left),
@@ -370,9 +329,7 @@ impl Member {
             name: types::naming::task_name(task),
             service: spec.annotations.name.clone(),
             aliases: attached.aliases.clone(),
-            virtual_ip: virtual_ip
-                .filter_map(|ip| ipv4_without_prefix(&ip.addr))
-                .next(),
+            virtual_ip: virtual_ip.filter_map(|ip| ipv4_without_prefix(&ip.addr)).next(),
             serves: self.serves(),
             is_fallback: self.is_fallback(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
@@ -410,13 +367,7 @@ impl Member {
         let task = &self.task;
         let is_to_run = (TaskState::Running..=TaskState::Complete).contains(&task.desired_state);
         let has_started = task.status.state >= TaskState::Starting;
-        (
-            is_to_run,
-            self.at.is_up,
-            has_started,
-            task.meta.created_at,
-            task.id,
-        )
+        (is_to_run, self.at.is_up, has_started, task.meta.created_at, task.id)
     }
 
     fn serves(&self) -> bool {
@@ -429,9 +380,7 @@ impl Member {
         self.at.is_up
             && task.status.state == TaskState::Starting
             && task.is_runnable()
-            && labels
-                .get(RESOLVE_STARTING_LABEL)
-                .is_some_and(|value| value == "true")
+            && labels.get(RESOLVE_STARTING_LABEL).is_some_and(|value| value == "true")
     }
 }
 

@@ -50,8 +50,7 @@ impl Reservations {
             let services = self.by_network.entry(*network).or_default();
             services.insert(id, names.clone());
         }
-        self.by_service
-            .extend((!new.is_empty()).then_some((id, new)));
+        self.by_service.extend((!new.is_empty()).then_some((id, new)));
         true
     }
 

@@ -45,10 +45,7 @@ impl NodeSubscription {
     /// Starts a subscription for a release without encryption. It omits encrypted networks, because
     /// the node would send their traffic in cleartext.
     pub fn of_older_node(node: NodeId) -> Self {
-        Self {
-            knows_encryption: false,
-            ..Self::new(node)
-        }
+        Self { knows_encryption: false, ..Self::new(node) }
     }
 
     fn may_know(&self, registry: &Registry, network: &Network) -> bool {
@@ -79,15 +76,10 @@ impl NodeSubscription {
             }
             stays
         });
-        for (id, endpoints) in networks
-            .iter()
-            .filter_map(|id| registry.endpoints.get_key_value(id))
+        for (id, endpoints) in networks.iter().filter_map(|id| registry.endpoints.get_key_value(id))
         {
             let sent = self.endpoints.insert(*id, endpoints.clone());
-            if sent
-                .as_ref()
-                .is_some_and(|sent| Arc::ptr_eq(sent, endpoints))
-            {
+            if sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, endpoints)) {
                 continue;
             }
             if sent.is_none() {
@@ -105,18 +97,16 @@ impl NodeSubscription {
     }
 
     fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {
-        self.reserved
-            .retain(|id, _| self.endpoints.contains_key(id));
+        self.reserved.retain(|id, _| self.endpoints.contains_key(id));
         for network in self.endpoints.keys().copied() {
             let known = registry.reserved.on(network);
             let sent = self.reserved.insert(network, known.clone());
             let changes = differences(&sent.unwrap_or_default(), &known);
-            updates.extend(changes.chunks(UPDATE_ENTRIES_MAX).map(|part| {
-                NetworkUpdate::Reserved {
-                    network,
-                    services: part.to_vec(),
-                }
-            }));
+            updates.extend(
+                changes
+                    .chunks(UPDATE_ENTRIES_MAX)
+                    .map(|part| NetworkUpdate::Reserved { network, services: part.to_vec() }),
+            );
         }
     }
 
@@ -125,30 +115,22 @@ impl NodeSubscription {
         let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
         let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
         let id = |mesh: &Mesh| mesh.network.id;
-        if let Some(left) = self
-            .mesh
-            .take_if(|sent| Some(sent.network.id) != mesh.map(id))
-        {
+        if let Some(left) = self.mesh.take_if(|sent| Some(sent.network.id) != mesh.map(id)) {
             updates.push(NetworkUpdate::Left(left.network.id));
         }
         let Some(mesh) = mesh else { return };
         let sent = self.mesh.take().unwrap_or_else(|| {
             let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
-            updates.push(NetworkUpdate::Joined {
-                network: network.clone(),
-                vxlan_port,
-            });
+            updates.push(NetworkUpdate::Joined { network: network.clone(), vxlan_port });
             Mesh::new(network, vxlan_port)
         });
         let MeshUpdate { nodes, backends } = sent.diff(mesh);
-        let nodes = nodes.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshUpdate {
-            nodes: part.to_vec(),
-            ..MeshUpdate::default()
-        });
-        let backends = backends.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshUpdate {
-            backends: part.to_vec(),
-            ..MeshUpdate::default()
-        });
+        let nodes = nodes
+            .chunks(UPDATE_ENTRIES_MAX)
+            .map(|part| MeshUpdate { nodes: part.to_vec(), ..MeshUpdate::default() });
+        let backends = backends
+            .chunks(UPDATE_ENTRIES_MAX)
+            .map(|part| MeshUpdate { backends: part.to_vec(), ..MeshUpdate::default() });
         updates.extend(nodes.chain(backends).map(NetworkUpdate::Mesh));
         self.mesh = Some(mesh.clone());
     }
@@ -165,10 +147,7 @@ fn changes(
     let differences = sent.diff(&endpoints.members);
     let change = |difference: DiffItem<'_, '_, Ipv4Addr, Member>| match difference {
         DiffItem::Add(address, member) => (*address, member.entry(network)),
-        DiffItem::Update {
-            new: (address, member),
-            ..
-        } => (*address, member.entry(network)),
+        DiffItem::Update { new: (address, member), .. } => (*address, member.entry(network)),
         DiffItem::Remove(address, _) => (*address, None),
     };
     differences.map(change).collect()
@@ -179,9 +158,7 @@ fn chunked_updates(
     changes: &[(Ipv4Addr, Option<DirectoryEntry>)],
 ) -> impl Iterator<Item = NetworkUpdate> {
     changes.chunks(UPDATE_ENTRIES_MAX).map(move |part| {
-        let entries = part
-            .iter()
-            .filter_map(|(a, entry)| Some((*a, entry.clone()?)));
+        let entries = part.iter().filter_map(|(a, entry)| Some((*a, entry.clone()?)));
         let gone = part.iter().filter(|(_, entry)| entry.is_none());
         NetworkUpdate::Changed {
             network,

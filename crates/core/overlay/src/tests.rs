@@ -31,10 +31,7 @@ fn network(n: u128, name: &str) -> Arc<Network> {
     Arc::new(Network {
         id: NetworkId::from_u128(n).unwrap(),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            annotations: Annotations::named(name),
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { annotations: Annotations::named(name), ..NetworkSpec::default() },
         driver_state: None,
         ipam: None,
         pending_delete: false,
@@ -112,10 +109,8 @@ impl Harness {
             aliases: vec![format!("{service}-alias")],
             driver_attachment_opts: Default::default(),
         };
-        let spec = ServiceSpec {
-            annotations: Annotations::named(service),
-            ..ServiceSpec::default()
-        };
+        let spec =
+            ServiceSpec { annotations: Annotations::named(service), ..ServiceSpec::default() };
         let virtual_ips = vip.iter().map(|addr| VirtualIp {
             network_id: self.networks[networks[0]].id,
             addr: format!("{addr}/24"),
@@ -153,11 +148,7 @@ impl Harness {
     /// Returns a node's state after a full synchronization.
     fn known(&self, n: u128) -> NodeNetworks {
         let mut attached = NodeNetworks::new(node(n));
-        sync(
-            &mut NodeSubscription::new(node(n)),
-            &self.registry,
-            &mut attached,
-        );
+        sync(&mut NodeSubscription::new(node(n)), &self.registry, &mut attached);
         attached
     }
 
@@ -169,9 +160,7 @@ impl Harness {
 
 fn sync(subscription: &mut NodeSubscription, registry: &Registry, attached: &mut NodeNetworks) {
     let updates = subscription.updates(registry);
-    updates
-        .into_iter()
-        .for_each(|update| attached.apply(update));
+    updates.into_iter().for_each(|update| attached.apply(update));
 }
 
 fn addresses(texts: &[&str]) -> Option<Vec<Ipv4Addr>> {
@@ -259,23 +248,13 @@ fn resolves_service_to_virtual_ip_and_tasks_to_addresses() {
     harness.run(2, "web", THERE, &[0], Some("10.0.0.2"));
     harness.run(3, "db", THERE, &[0], None);
     for name in ["web", "WEB.", "web.front", "web-alias"] {
-        assert_eq!(
-            harness.resolve("10.0.0.10", name),
-            addresses(&["10.0.0.2"]),
-            "{name}"
-        );
+        assert_eq!(harness.resolve("10.0.0.10", name), addresses(&["10.0.0.2"]), "{name}");
     }
     let both = addresses(&["10.0.0.10", "10.0.0.11"]);
     assert_eq!(harness.resolve("10.0.0.10", "tasks.web"), both);
     assert_eq!(harness.resolve("10.0.0.10", "tasks.web-alias.front"), both);
-    assert_eq!(
-        harness.resolve("10.0.0.10", "web.2"),
-        addresses(&["10.0.0.11"])
-    );
-    assert_eq!(
-        harness.resolve("10.0.0.10", "db"),
-        addresses(&["10.0.0.12"])
-    );
+    assert_eq!(harness.resolve("10.0.0.10", "web.2"), addresses(&["10.0.0.11"]));
+    assert_eq!(harness.resolve("10.0.0.10", "db"), addresses(&["10.0.0.12"]));
     assert_eq!(harness.resolve("10.0.0.10", "example.com"), None);
 }
 
@@ -289,18 +268,12 @@ fn a_task_reaches_itself_by_the_name_of_its_service_while_no_task_serves() {
     }
     harness.run(3, "client", HERE, &[0], None);
     for name in ["web", "web-alias"] {
-        assert_eq!(
-            harness.resolve("10.0.0.11", name),
-            addresses(&["10.0.0.11"])
-        );
+        assert_eq!(harness.resolve("10.0.0.11", name), addresses(&["10.0.0.11"]));
         assert_eq!(harness.resolve("10.0.0.12", name), addresses(&[]));
     }
     assert_eq!(harness.resolve("10.0.0.11", "tasks.web"), addresses(&[]));
     harness.report(1, TaskState::Running);
-    assert_eq!(
-        harness.resolve("10.0.0.11", "web"),
-        addresses(&["10.0.0.2"])
-    );
+    assert_eq!(harness.resolve("10.0.0.11", "web"), addresses(&["10.0.0.2"]));
 }
 
 #[test]
@@ -320,10 +293,7 @@ fn a_name_leads_to_starting_tasks_on_request_until_one_serves() {
     let starting = addresses(&["10.0.0.10", "10.0.0.11"]);
     assert_eq!(harness.resolve("10.0.0.13", "db"), starting);
     assert_eq!(harness.resolve("10.0.0.11", "tasks.db"), starting);
-    assert_eq!(
-        harness.resolve("10.0.0.11", "db"),
-        addresses(&["10.0.0.11"])
-    );
+    assert_eq!(harness.resolve("10.0.0.11", "db"), addresses(&["10.0.0.11"]));
     harness.report(1, TaskState::Running);
     assert_eq!(harness.resolve("10.0.0.13", "db"), addresses(&["10.0.0.2"]));
 }
@@ -344,22 +314,13 @@ fn tasks_that_do_not_serve_are_found_by_their_own_names_only() {
     harness.run(1, "web", HERE, &[0], Some("10.0.0.2"));
     harness.run(2, "web", THERE, &[0], Some("10.0.0.2"));
     harness.set_node(THERE, NodeState::Down, "192.0.2.2");
-    assert_eq!(
-        harness.resolve("10.0.0.10", "tasks.web"),
-        addresses(&["10.0.0.10"])
-    );
-    assert_eq!(
-        harness.resolve("10.0.0.10", "web.2"),
-        addresses(&["10.0.0.11"])
-    );
+    assert_eq!(harness.resolve("10.0.0.10", "tasks.web"), addresses(&["10.0.0.10"]));
+    assert_eq!(harness.resolve("10.0.0.10", "web.2"), addresses(&["10.0.0.11"]));
     let front = &harness.known(HERE).networks[&harness.networks[0].id];
     let serving = &front.virtual_ips()[&ip("10.0.0.2")];
     assert_eq!(*serving, [ip("10.0.0.10")]);
     harness.report(1, TaskState::Failed);
-    assert!(
-        harness.known(HERE).networks.is_empty(),
-        "nobody of it is here"
-    );
+    assert!(harness.known(HERE).networks.is_empty(), "nobody of it is here");
 }
 
 #[test]
@@ -368,23 +329,14 @@ fn resolves_names_only_on_networks_of_the_client() {
     harness.run(1, "proxy", HERE, &[0, 1], None);
     harness.run(2, "web", HERE, &[0], None);
     harness.run(3, "db", THERE, &[1], None);
-    assert_eq!(
-        harness.resolve("10.0.0.10", "db"),
-        addresses(&["10.0.1.12"])
-    );
-    assert_eq!(
-        harness.resolve("10.0.0.10", "db.back"),
-        addresses(&["10.0.1.12"])
-    );
+    assert_eq!(harness.resolve("10.0.0.10", "db"), addresses(&["10.0.1.12"]));
+    assert_eq!(harness.resolve("10.0.0.10", "db.back"), addresses(&["10.0.1.12"]));
     assert_eq!(harness.resolve("10.0.0.11", "db"), None);
     let known = harness.known(HERE);
     let name = |client| known.name_of(harness.networks[0].id, ip(client), ip("10.0.1.12"));
     let reverse = name("10.0.0.10").unwrap();
     assert!(reverse.starts_with("db.3.") && reverse.contains(".back."));
-    assert_eq!(
-        harness.resolve("10.0.0.10", &reverse),
-        addresses(&["10.0.1.12"])
-    );
+    assert_eq!(harness.resolve("10.0.0.10", &reverse), addresses(&["10.0.1.12"]));
     assert_eq!(name("10.0.0.11"), None);
 }
 
@@ -402,11 +354,7 @@ fn dns_prefers_own_stack_then_services_over_host_names() {
         ("10.0.0.13", "db", &["10.0.0.101", "10.0.0.102"]),
         ("10.0.0.10", "mq4", &["10.0.0.13"]),
     ] {
-        assert_eq!(
-            harness.resolve(client, name),
-            addresses(meant),
-            "{client} {name}"
-        );
+        assert_eq!(harness.resolve(client, name), addresses(meant), "{client} {name}");
     }
 }
 
@@ -442,18 +390,10 @@ fn resolves_container_aliases_and_renames_without_shadowing_services() {
     assert_eq!(harness.resolve(a, "c"), addresses(&["10.0.1.14"]));
     assert_eq!(harness.resolve(b, "c"), None);
 
-    let (mut subscription, mut known) = (
-        NodeSubscription::new(node(THERE)),
-        NodeNetworks::new(node(THERE)),
-    );
+    let (mut subscription, mut known) =
+        (NodeSubscription::new(node(THERE)), NodeNetworks::new(node(THERE)));
     sync(&mut subscription, &harness.registry, &mut known);
-    let mut record = Task::clone(
-        harness
-            .state
-            .tasks()
-            .get(TaskId::from_u128(2).unwrap())
-            .unwrap(),
-    );
+    let mut record = Task::clone(harness.state.tasks().get(TaskId::from_u128(2).unwrap()).unwrap());
     first.name = "new".to_owned();
     first.write(&mut record);
     harness.apply(Action::Update(Object::from(record)));
@@ -474,11 +414,7 @@ fn address_moves_to_successor_when_it_may_start_or_old_node_is_down() {
     harness.apply(Action::Create(Object::from(next)));
     let routes_to = |harness: &Harness| {
         let mut afresh = NodeNetworks::new(node(HERE));
-        sync(
-            &mut NodeSubscription::new(node(HERE)),
-            &Registry::new(&harness.state),
-            &mut afresh,
-        );
+        sync(&mut NodeSubscription::new(node(HERE)), &Registry::new(&harness.state), &mut afresh);
         assert_eq!(afresh, harness.known(HERE));
         afresh.networks[&harness.networks[0].id].entries()[&ip("10.0.0.11")].task
     };
@@ -557,10 +493,8 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
     harness.apply(Action::Create(front.into()));
     harness.run_in(1, ("shop", "shop_web"), "");
     harness.run_in(2, ("blog", "db"), "");
-    let (mut subscription, mut known) = (
-        NodeSubscription::new(node(HERE)),
-        NodeNetworks::new(node(HERE)),
-    );
+    let (mut subscription, mut known) =
+        (NodeSubscription::new(node(HERE)), NodeNetworks::new(node(HERE)));
     let mut resolve = |harness: &Harness, client: &str, name: &str| {
         sync(&mut subscription, &harness.registry, &mut known);
         known.resolve(harness.networks[0].id, ip(client), name)
@@ -568,25 +502,17 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
     let foreign = addresses(&["10.0.0.102"]);
     assert_eq!(resolve(&harness, "10.0.0.10", "db"), foreign);
 
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("shop_db"),
-        ..ServiceSpec::default()
-    };
+    let mut spec =
+        ServiceSpec { annotations: Annotations::named("shop_db"), ..ServiceSpec::default() };
     spec.annotations.labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
     spec.task.networks = vec![types::network::NetworkAttachmentConfig {
         target: "front".to_owned(),
         aliases: vec!["DB".to_owned()],
         ..<_>::default()
     }];
-    harness.apply(Action::Create(
-        types::Service::new(ServiceId::MAX, spec).into(),
-    ));
+    harness.apply(Action::Create(types::Service::new(ServiceId::MAX, spec).into()));
     for name in ["db", "tasks.db", "shop_db"] {
-        assert_eq!(
-            resolve(&harness, "10.0.0.10", name),
-            addresses(&[]),
-            "{name}"
-        );
+        assert_eq!(resolve(&harness, "10.0.0.10", name), addresses(&[]), "{name}");
     }
     assert_eq!(resolve(&harness, "10.0.0.11", "db"), foreign);
 

@@ -51,10 +51,7 @@ impl NetworkUpdate {
     pub fn of(directory: &Directory) -> [Self; 3] {
         let entries = directory.entries().iter();
         [
-            Self::Joined {
-                network: directory.network.clone(),
-                vxlan_port: directory.vxlan_port,
-            },
+            Self::Joined { network: directory.network.clone(), vxlan_port: directory.vxlan_port },
             Self::Changed {
                 network: directory.network.id,
                 entries: entries.map(|(at, entry)| (*at, entry.clone())).collect(),

@@ -13,17 +13,13 @@ pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
     for digit in digits.iter_mut().rev() {
         *digit = ALPHABET[usize::from(divide_by_36(&mut number))];
     }
-    assert!(
-        number.iter().all(|byte| *byte == 0),
-        "width too small for the number"
-    );
+    assert!(number.iter().all(|byte| *byte == 0), "width too small for the number");
     digits.into_iter().map(char::from).collect()
 }
 
 /// Whether every character is one this encoding writes.
 pub(crate) fn is_text(text: &str) -> bool {
-    text.bytes()
-        .all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
+    text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
 }
 
 /// Divides in place and returns the remainder, always below 36.

@@ -93,11 +93,7 @@ impl RootBundle {
             .map(|der| anchor_from_trusted_cert(der).map(|anchor| anchor.to_owned()))
             .collect::<Result<_, _>>()
             .map_err(|error| RootBundleError::Malformed(error.to_string()))?;
-        Ok(Self {
-            pem: pem.to_vec(),
-            certificates,
-            anchors,
-        })
+        Ok(Self { pem: pem.to_vec(), certificates, anchors })
     }
 
     /// The exact bytes it was read from.
@@ -177,10 +173,7 @@ impl NodeChain {
     /// [`RootBundleError`] if there is no certificate in it.
     pub fn parse(pem: &str) -> Result<Self, RootBundleError> {
         let certificates = certificates(pem.as_bytes())?;
-        Ok(Self {
-            pem: pem.to_owned(),
-            certificates,
-        })
+        Ok(Self { pem: pem.to_owned(), certificates })
     }
 
     /// The exact text it was read from.
@@ -267,9 +260,7 @@ impl NodeChain {
     }
 
     fn split(&self) -> (&CertificateDer<'static>, &[CertificateDer<'static>]) {
-        self.certificates
-            .split_first()
-            .expect("parse refuses an empty chain")
+        self.certificates.split_first().expect("parse refuses an empty chain")
     }
 }
 
@@ -290,9 +281,5 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, RootBundleEr
         X509Certificate::from_der(der)
             .map_err(|error| RootBundleError::Malformed(error.to_string()))?;
     }
-    if certificates.is_empty() {
-        Err(RootBundleError::Empty)
-    } else {
-        Ok(certificates)
-    }
+    if certificates.is_empty() { Err(RootBundleError::Empty) } else { Ok(certificates) }
 }

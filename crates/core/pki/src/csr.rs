@@ -103,8 +103,7 @@ impl Csr {
         let mut params = CertificateParams::default();
         params.distinguished_name = name;
         let pem = params.serialize_request(&key).and_then(|csr| csr.pem());
-        pem.map(Self)
-            .map_err(|error| CsrError::KeyGeneration(error.to_string()))
+        pem.map(Self).map_err(|error| CsrError::KeyGeneration(error.to_string()))
     }
 
     /// The PEM text to send.
@@ -135,20 +134,12 @@ impl CheckedCsr {
         let spki = &request.certification_request_info.subject_pki;
         let public_key =
             SubjectPublicKeyInfo::from_der(spki.raw).map_err(|_| CsrError::UnsupportedKey)?;
-        let curves = [
-            &rcgen::PKCS_ECDSA_P256_SHA256,
-            &rcgen::PKCS_ECDSA_P384_SHA384,
-        ];
+        let curves = [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384];
         if !curves.contains(&public_key.algorithm()) {
             return Err(CsrError::UnsupportedKey);
         }
-        request
-            .verify_signature()
-            .map_err(|_| CsrError::BadSignature)?;
-        let mut names = request
-            .certification_request_info
-            .subject
-            .iter_common_name();
+        request.verify_signature().map_err(|_| CsrError::BadSignature)?;
+        let mut names = request.certification_request_info.subject.iter_common_name();
         let name = names.next().and_then(|name| name.as_str().ok());
         let name = name.map(str::to_owned);
         Ok(Self { public_key, name })
@@ -214,24 +205,16 @@ mod tests {
     #[test]
     fn keys_that_nodes_do_not_use_are_refused() {
         let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("key");
-        let csr = CertificateParams::default()
-            .serialize_request(&key)
-            .expect("request");
+        let csr = CertificateParams::default().serialize_request(&key).expect("request");
         let pem = csr.pem().expect("pem");
-        assert_eq!(
-            CheckedCsr::parse(pem.as_bytes()),
-            Err(CsrError::UnsupportedKey)
-        );
+        assert_eq!(CheckedCsr::parse(pem.as_bytes()), Err(CsrError::UnsupportedKey));
     }
 
     #[test]
     fn garbage_is_refused_with_its_reason() {
         let refused = |bytes: &[u8]| CheckedCsr::parse(bytes).expect_err("refused");
         assert!(matches!(refused(b""), CsrError::Malformed(_)));
-        assert!(matches!(
-            refused(&to_pem(b"\x30\x03abc")),
-            CsrError::Malformed(_)
-        ));
+        assert!(matches!(refused(&to_pem(b"\x30\x03abc")), CsrError::Malformed(_)));
         let large = vec![b'a'; CSR_BYTES_MAX + 1];
         assert_eq!(refused(&large), CsrError::TooLarge(CSR_BYTES_MAX + 1));
     }

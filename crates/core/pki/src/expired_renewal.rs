@@ -119,10 +119,7 @@ impl Proof {
         chain: &NodeChain,
         csr: &[u8],
     ) -> Result<Self, ExpiredRenewalError> {
-        let end = chain
-            .claimed_identity()
-            .map_err(ChainError::from)?
-            .not_after;
+        let end = chain.claimed_identity().map_err(ChainError::from)?.not_after;
         let identity =
             roots.verify(chain.leaf(), &chain.certificates()[1..], end, Usage::Client)?;
         let csr = CheckedCsr::parse(csr)?;

@@ -131,16 +131,11 @@ pub fn check_cross_signed(
     now: Timestamp,
 ) -> Result<String, String> {
     let chain = NodeChain::parse(answer).map_err(to_message)?;
-    let (intermediate, root) = (
-        parse(chain.leaf()).map_err(to_message)?,
-        single(root).map_err(to_message)?,
-    );
+    let (intermediate, root) =
+        (parse(chain.leaf()).map_err(to_message)?, single(root).map_err(to_message)?);
     let text = pem::certificate(chain.leaf());
     let root = parse(&root).map_err(to_message)?;
-    let why = if intermediate
-        .verify_signature(Some(root.public_key()))
-        .is_err()
-    {
+    let why = if intermediate.verify_signature(Some(root.public_key())).is_err() {
         "the certificate was not issued by this cluster's root certificate"
     } else if Issuer::of(text.as_bytes()) != Issuer::of(successor) {
         "the certificate has a different key from the new root, or spells its subject differently"

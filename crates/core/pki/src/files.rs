@@ -67,17 +67,10 @@ impl NodeCredentials {
     ) -> Result<Self, CredentialsError> {
         let roots = RootBundle::parse(roots_pem).map_err(CredentialsError::Roots)?;
         let chain = NodeChain::parse(chain_pem).map_err(CredentialsError::Chain)?;
-        let identity = chain
-            .verify(&roots, &key, now)
-            .map_err(|error| match error {
-                ChainError::Key(_) => CredentialsError::Key(error),
-                error => CredentialsError::Refused(error),
-            })?;
-        Ok(Self {
-            roots,
-            chain,
-            key,
-            identity,
-        })
+        let identity = chain.verify(&roots, &key, now).map_err(|error| match error {
+            ChainError::Key(_) => CredentialsError::Key(error),
+            error => CredentialsError::Refused(error),
+        })?;
+        Ok(Self { roots, chain, key, identity })
     }
 }

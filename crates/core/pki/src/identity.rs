@@ -78,10 +78,7 @@ impl Identity {
         let subject = Subject::read(&certificate)?;
         let role =
             role_of(&subject.unit).ok_or(IdentityError::UnknownRole(subject.unit.clone()))?;
-        let node_id = subject
-            .name
-            .parse()
-            .map_err(|_| IdentityError::NodeId(subject.name))?;
+        let node_id = subject.name.parse().map_err(|_| IdentityError::NodeId(subject.name))?;
         let cluster_id = subject
             .organisation
             .parse()
@@ -110,16 +107,10 @@ struct Subject {
 
 impl Subject {
     fn read(certificate: &X509Certificate<'_>) -> Result<Self, IdentityError> {
-        let known = [
-            OID_X509_COMMON_NAME,
-            OID_X509_ORGANIZATIONAL_UNIT,
-            OID_X509_ORGANIZATION_NAME,
-        ];
+        let known =
+            [OID_X509_COMMON_NAME, OID_X509_ORGANIZATIONAL_UNIT, OID_X509_ORGANIZATION_NAME];
         let subject = certificate.subject();
-        if subject
-            .iter_attributes()
-            .any(|attribute| !known.contains(attribute.attr_type()))
-        {
+        if subject.iter_attributes().any(|attribute| !known.contains(attribute.attr_type())) {
             return Err(IdentityError::ForeignAttribute);
         }
         let one = |oid: &Oid<'static>, what| {
@@ -170,9 +161,5 @@ fn check_usage(certificate: &X509Certificate<'_>) -> Result<(), IdentityError> {
     let extended = certificate.extended_key_usage().ok().flatten();
     let both_ends =
         extended.is_some_and(|usage| usage.value.server_auth && usage.value.client_auth);
-    if signs && both_ends && !certificate.is_ca() {
-        Ok(())
-    } else {
-        Err(IdentityError::Usage)
-    }
+    if signs && both_ends && !certificate.is_ca() { Ok(()) } else { Err(IdentityError::Usage) }
 }

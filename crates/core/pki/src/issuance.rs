@@ -66,16 +66,7 @@ mod tests {
     use types::{NodeId, NodeSpec};
 
     fn node(role: NodeRole, membership: Membership) -> Node {
-        Node {
-            role,
-            ..Node::new(
-                NodeId::MAX,
-                NodeSpec {
-                    membership,
-                    ..NodeSpec::default()
-                },
-            )
-        }
+        Node { role, ..Node::new(NodeId::MAX, NodeSpec { membership, ..NodeSpec::default() }) }
     }
 
     #[test]
@@ -89,16 +80,10 @@ mod tests {
     #[test]
     fn removed_unknown_and_waiting_nodes_get_no_certificate() {
         let accepted = node(NodeRole::Manager, Membership::Accepted);
-        assert_eq!(
-            renewal_role(Some(&accepted), true),
-            Err(RenewalRefused::Removed)
-        );
+        assert_eq!(renewal_role(Some(&accepted), true), Err(RenewalRefused::Removed));
         assert_eq!(renewal_role(None, false), Err(RenewalRefused::Unknown));
         let waiting = node(NodeRole::Worker, Membership::Pending);
-        assert_eq!(
-            renewal_role(Some(&waiting), false),
-            Err(RenewalRefused::NotAccepted)
-        );
+        assert_eq!(renewal_role(Some(&waiting), false), Err(RenewalRefused::NotAccepted));
     }
 
     #[test]
@@ -107,15 +92,9 @@ mod tests {
             worker: JoinToken::new(b"root", [1; 16]),
             manager: JoinToken::new(b"root", [2; 16]),
         };
-        assert_eq!(
-            token_role(&tokens.manager.to_string(), &tokens),
-            Ok(NodeRole::Manager)
-        );
+        assert_eq!(token_role(&tokens.manager.to_string(), &tokens), Ok(NodeRole::Manager));
         assert_eq!(token_role("x", &tokens), Err(TokenError::NotAToken.into()));
         let rotated = JoinToken::new(b"root", [3; 16]).to_string();
-        assert_eq!(
-            token_role(&rotated, &tokens),
-            Err(TokenMismatch::Rotated.into())
-        );
+        assert_eq!(token_role(&rotated, &tokens), Err(TokenMismatch::Rotated.into()));
     }
 }

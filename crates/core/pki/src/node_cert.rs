@@ -111,20 +111,13 @@ pub fn issue(ca: &RootCa, order: &CertificateOrder<'_>) -> Result<String, IssueE
     params.distinguished_name = subject(order);
     params.subject_alt_names = alternative_names(order)?;
     params.is_ca = IsCa::ExplicitNoCa;
-    params.key_usages = vec![
-        KeyUsagePurpose::DigitalSignature,
-        KeyUsagePurpose::KeyEncipherment,
-    ];
-    params.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::ServerAuth,
-        ExtendedKeyUsagePurpose::ClientAuth,
-    ];
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     set_validity(&mut params, order.now.minus(BACKDATE), not_after);
     params.serial_number = Some(SerialNumber::from_slice(order.serial.bytes()));
     params.use_authority_key_identifier_extension = true;
-    let leaf = params
-        .signed_by(&order.csr.public_key, &ca.issuer)
-        .map_err(signing)?;
+    let leaf = params.signed_by(&order.csr.public_key, &ca.issuer).map_err(signing)?;
     Ok(leaf.pem() + &ca.cross_signed_pem)
 }
 

@@ -63,10 +63,7 @@ pub fn retry_delay(failures: u32, left: Duration, random: u64) -> Duration {
         0 => RETRY_MS_MAX,
         left_ms => (left_ms / RETRY_LIFE_PARTS).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
     };
-    let backoff = Backoff::new(
-        Duration::from_millis(RETRY_MS_MIN),
-        Duration::from_millis(longest),
-    );
+    let backoff = Backoff::new(Duration::from_millis(RETRY_MS_MIN), Duration::from_millis(longest));
     equal_jitter(backoff.delay(failures.saturating_sub(1)), random)
 }
 
@@ -78,13 +75,9 @@ pub fn validity_problem(
     now: Timestamp,
 ) -> Option<ClockProblem> {
     if now.secs() < not_before.secs() {
-        Some(ClockProblem::NotYetValid {
-            by: not_before.since(now),
-        })
+        Some(ClockProblem::NotYetValid { by: not_before.since(now) })
     } else if now.secs() > not_after.secs() {
-        Some(ClockProblem::Expired {
-            by: now.since(not_after),
-        })
+        Some(ClockProblem::Expired { by: now.since(not_after) })
     } else {
         None
     }

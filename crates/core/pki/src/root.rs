@@ -82,10 +82,7 @@ impl RootCa {
         let mut params = root_params(name, serial);
         set_validity(&mut params, now.minus(BACKDATE), now.plus(ROOT_VALIDITY));
         let certificate = params.self_signed(&key).map_err(signing)?;
-        Self::from_pem(
-            certificate.pem().as_bytes(),
-            &PrivateKeyPem::new(key.serialize_pem()),
-        )
+        Self::from_pem(certificate.pem().as_bytes(), &PrivateKeyPem::new(key.serialize_pem()))
     }
 
     /// Loads a root; the certificate's bytes are kept exactly as they are.
@@ -108,13 +105,7 @@ impl RootCa {
         let not_after = time::from_asn1(&certificate.validity().not_after);
         let issuer = Issuer::from_ca_cert_der(der, key).map_err(signing)?;
         let key_pem = key_pem.clone();
-        Ok(Self {
-            bundle,
-            not_after,
-            key_pem,
-            issuer,
-            cross_signed_pem: String::new(),
-        })
+        Ok(Self { bundle, not_after, key_pem, issuer, cross_signed_pem: String::new() })
     }
 
     /// Appends `cross_signed_pem` to every issued leaf, so that nodes that still trust the previous
@@ -149,9 +140,7 @@ impl RootCa {
         let (from, to) = (&validity.not_before, &validity.not_after);
         set_validity(&mut params, time::from_asn1(from), time::from_asn1(to));
         params.use_authority_key_identifier_extension = true;
-        let signed = params
-            .signed_by(&public_key, &self.issuer)
-            .map_err(signing)?;
+        let signed = params.signed_by(&public_key, &self.issuer).map_err(signing)?;
         if parse(signed.der())?.subject().as_raw() != other.subject().as_raw() {
             return Err(ODD_SUBJECT);
         }
@@ -200,9 +189,7 @@ impl RootCa {
 
 impl fmt::Debug for RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCa")
-            .field("digest", &self.digest())
-            .finish_non_exhaustive()
+        f.debug_struct("RootCa").field("digest", &self.digest()).finish_non_exhaustive()
     }
 }
 
@@ -300,9 +287,7 @@ mod tests {
     #[test]
     fn a_cross_signed_root_keeps_subject_key_and_validity() {
         let (old, new) = (root(), root());
-        let pem = old
-            .cross_sign(new.certificate_pem(), Serial::new([2; 16]))
-            .expect("sign");
+        let pem = old.cross_sign(new.certificate_pem(), Serial::new([2; 16])).expect("sign");
         let crossed = RootBundle::parse(pem.as_bytes()).expect("parse");
         let crossed = parse(&crossed.certificates()[0]).expect("parse");
         let original = parse(&new.bundle.certificates()[0]).expect("parse");
@@ -310,9 +295,7 @@ mod tests {
         assert_eq!(crossed.public_key().raw, original.public_key().raw);
         assert_eq!(crossed.validity(), original.validity());
         let old_certificate = parse(&old.bundle.certificates()[0]).expect("parse");
-        crossed
-            .verify_signature(Some(old_certificate.public_key()))
-            .expect("signed by the old");
+        crossed.verify_signature(Some(old_certificate.public_key())).expect("signed by the old");
     }
 
     #[test]

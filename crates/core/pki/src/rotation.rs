@@ -49,11 +49,7 @@ pub enum Phase {
 #[must_use]
 pub fn phase(roots: &Roots) -> Option<Phase> {
     let is_trusted = roots.root_rotation.as_ref()?.ca_cert == roots.ca_cert;
-    Some(if is_trusted {
-        Phase::Settle
-    } else {
-        Phase::Reissue
-    })
+    Some(if is_trusted { Phase::Settle } else { Phase::Reissue })
 }
 
 /// The root that signs certificates now.
@@ -84,11 +80,7 @@ impl<'a> Signer<'a> {
     /// Returns the currently trusted root, which cross-signs the next one.
     #[must_use]
     pub fn trusted(roots: &'a Roots) -> Self {
-        Self {
-            certificate: &roots.ca_cert,
-            key: &roots.ca_key,
-            intermediates: &[],
-        }
+        Self { certificate: &roots.ca_cert, key: &roots.ca_key, intermediates: &[] }
     }
 
     /// Loads the certificate and the key for signing.
@@ -130,10 +122,7 @@ fn with_rotation(
         ca_key,
         cross_signed_ca_cert: [intermediate.as_bytes(), earlier_intermediates(roots)].concat(),
     });
-    Roots {
-        root_rotation,
-        ..roots.clone()
-    }
+    Roots { root_rotation, ..roots.clone() }
 }
 
 /// Starts a rotation, replacing any in progress. `intermediate` is the new root, cross-signed by

@@ -177,17 +177,9 @@ impl FromStr for JoinToken {
         let rest: usize = parts.map(|part| part.len() + 1).sum();
         if rest > 0 {
             let (part, expected) = ("secret", SECRET_CHARS);
-            return Err(TokenError::TooLong {
-                part,
-                found: SECRET_CHARS + rest,
-                expected,
-            });
+            return Err(TokenError::TooLong { part, found: SECRET_CHARS + rest, expected });
         }
-        Ok(Self {
-            version,
-            digest,
-            secret,
-        })
+        Ok(Self { version, digest, secret })
     }
 }
 
@@ -195,12 +187,8 @@ impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = match self.version {
             TokenVersion::V1 => "1",
-            TokenVersion::V2 {
-                fips_mandatory: false,
-            } => "2-0",
-            TokenVersion::V2 {
-                fips_mandatory: true,
-            } => "2-1",
+            TokenVersion::V2 { fips_mandatory: false } => "2-0",
+            TokenVersion::V2 { fips_mandatory: true } => "2-1",
         };
         write!(f, "{PREFIX}-{version}-{}-{}", self.digest, self.secret)
     }
@@ -208,9 +196,7 @@ impl fmt::Display for JoinToken {
 
 impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinToken")
-            .field("digest", &self.digest)
-            .finish_non_exhaustive()
+        f.debug_struct("JoinToken").field("digest", &self.digest).finish_non_exhaustive()
     }
 }
 
@@ -250,29 +236,15 @@ fn version<'a>(
     match text {
         "1" => Ok(TokenVersion::V1),
         "2" => match rest.next() {
-            Some("0") => Ok(TokenVersion::V2 {
-                fips_mandatory: false,
-            }),
-            Some("1") => Ok(TokenVersion::V2 {
-                fips_mandatory: true,
-            }),
-            None | Some("") => Err(TokenError::Truncated {
-                part: "FIPS flag",
-                found: 0,
-                expected: 1,
-            }),
-            Some(flag) => Err(TokenError::WrongVersion {
-                found: format!("2-{flag}"),
-            }),
+            Some("0") => Ok(TokenVersion::V2 { fips_mandatory: false }),
+            Some("1") => Ok(TokenVersion::V2 { fips_mandatory: true }),
+            None | Some("") => {
+                Err(TokenError::Truncated { part: "FIPS flag", found: 0, expected: 1 })
+            }
+            Some(flag) => Err(TokenError::WrongVersion { found: format!("2-{flag}") }),
         },
-        "" => Err(TokenError::Truncated {
-            part: "version",
-            found: 0,
-            expected: 1,
-        }),
-        other => Err(TokenError::WrongVersion {
-            found: other.chars().take(16).collect(),
-        }),
+        "" => Err(TokenError::Truncated { part: "version", found: 0, expected: 1 }),
+        other => Err(TokenError::WrongVersion { found: other.chars().take(16).collect() }),
     }
 }
 
@@ -281,16 +253,8 @@ fn checked_part(part: &'static str, text: &str, expected: usize) -> Result<Strin
         return Err(TokenError::WrongCharacter { part });
     }
     match text.len() {
-        found if found < expected => Err(TokenError::Truncated {
-            part,
-            found,
-            expected,
-        }),
-        found if found > expected => Err(TokenError::TooLong {
-            part,
-            found,
-            expected,
-        }),
+        found if found < expected => Err(TokenError::Truncated { part, found, expected }),
+        found if found > expected => Err(TokenError::TooLong { part, found, expected }),
         _ => Ok(text.to_owned()),
     }
 }
@@ -300,10 +264,7 @@ fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
-    let difference = a
-        .iter()
-        .zip(b)
-        .fold(0u8, |seen, (x, y)| black_box(seen | (x ^ y)));
+    let difference = a.iter().zip(b).fold(0u8, |seen, (x, y)| black_box(seen | (x ^ y)));
     black_box(difference) == 0
 }
 
@@ -315,10 +276,7 @@ mod tests {
     const ROOT: &[u8] = b"-----BEGIN CERTIFICATE-----\n";
 
     fn tokens() -> JoinTokens {
-        JoinTokens {
-            worker: JoinToken::new(ROOT, [1; 16]),
-            manager: JoinToken::new(ROOT, [2; 16]),
-        }
+        JoinTokens { worker: JoinToken::new(ROOT, [1; 16]), manager: JoinToken::new(ROOT, [2; 16]) }
     }
 
     fn parse(text: &str) -> Result<JoinToken, TokenError> {
@@ -341,29 +299,14 @@ mod tests {
         assert_eq!(parse(""), Err(TokenError::NotAToken));
         for cut in 7..whole.len() {
             let error = parse(&whole[..cut]).expect_err("cut");
-            assert!(
-                matches!(error, TokenError::Truncated { .. }),
-                "{cut}: {error}"
-            );
+            assert!(matches!(error, TokenError::Truncated { .. }), "{cut}: {error}");
         }
-        assert!(matches!(
-            parse(&format!("{whole}0")),
-            Err(TokenError::TooLong { found: 26, .. })
-        ));
-        assert!(matches!(
-            parse(&format!("{whole}-0")),
-            Err(TokenError::TooLong { .. })
-        ));
+        assert!(matches!(parse(&format!("{whole}0")), Err(TokenError::TooLong { found: 26, .. })));
+        assert!(matches!(parse(&format!("{whole}-0")), Err(TokenError::TooLong { .. })));
         let newer = whole.replacen("-1-", "-3-", 1);
-        assert_eq!(
-            parse(&newer),
-            Err(TokenError::WrongVersion { found: "3".into() })
-        );
+        assert_eq!(parse(&newer), Err(TokenError::WrongVersion { found: "3".into() }));
         let shouted = whole.replacen("-1-", "-1-Ä", 1);
-        assert_eq!(
-            parse(&shouted),
-            Err(TokenError::WrongCharacter { part: "digest" })
-        );
+        assert_eq!(parse(&shouted), Err(TokenError::WrongCharacter { part: "digest" }));
     }
 
     #[test]
@@ -374,16 +317,9 @@ mod tests {
 
     #[test]
     fn version_2_keeps_its_flag() {
-        let text = JoinToken::new(ROOT, [9; 16])
-            .to_string()
-            .replacen("-1-", "-2-1-", 1);
+        let text = JoinToken::new(ROOT, [9; 16]).to_string().replacen("-1-", "-2-1-", 1);
         let token = parse(&text).expect("version 2");
-        assert_eq!(
-            token.version(),
-            TokenVersion::V2 {
-                fips_mandatory: true
-            }
-        );
+        assert_eq!(token.version(), TokenVersion::V2 { fips_mandatory: true });
         assert_eq!(token.to_string(), text);
     }
 
@@ -391,10 +327,7 @@ mod tests {
     fn the_secret_selects_the_role() {
         let tokens = tokens();
         assert_eq!(tokens.role_of(&tokens.worker.clone()), Ok(NodeRole::Worker));
-        assert_eq!(
-            tokens.role_of(&tokens.manager.clone()),
-            Ok(NodeRole::Manager)
-        );
+        assert_eq!(tokens.role_of(&tokens.manager.clone()), Ok(NodeRole::Manager));
     }
 
     #[test]

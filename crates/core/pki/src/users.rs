@@ -124,10 +124,7 @@ pub fn generate(now: Timestamp) -> Result<Issued, Error> {
     set_name_and_validity(&mut params, "swarmd users", now, AUTHORITY_LIFE);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Ok(Issued {
-        certificate: params.self_signed(&key)?.pem(),
-        key: key.serialize_pem(),
-    })
+    Ok(Issued { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
 
 /// Issues a certificate. It allows either client or server authentication, never both, so that a
@@ -156,10 +153,7 @@ pub fn issue(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![usage];
     params.use_authority_key_identifier_extension = true;
-    Ok(Issued {
-        certificate: params.signed_by(&key, &issuer)?.pem(),
-        key: key.serialize_pem(),
-    })
+    Ok(Issued { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
 }
 
 #[cfg(test)]
@@ -178,10 +172,7 @@ mod tests {
             assert_eq!(pinned_by(&whole), Some(authority));
             let at = usize::try_from(entropy.below(whole.len() as u64)).unwrap();
             assert_eq!(login_of(&whole[..at]), None);
-            assert_eq!(
-                login_of(&format!("{}é{}", &whole[..at], &whole[at..])),
-                None
-            );
+            assert_eq!(login_of(&format!("{}é{}", &whole[..at], &whole[at..])), None);
         }
     }
 }

@@ -46,10 +46,7 @@ fn a_proof_needs_a_marked_csr_with_the_same_key_and_root() -> TestResult {
         |root: &RootCa, csr: &Csr| Proof::check(root.bundle(), &chain, csr.pem().as_bytes()).err();
     assert_eq!(refusal(&root, &request(&key)?), None);
     assert_eq!(refusal(&root, &public), Some(ExpiredRenewalError::NoProof));
-    assert_eq!(
-        refusal(&root, &request(&Csr::generate()?.1)?),
-        Some(ExpiredRenewalError::NoProof)
-    );
+    assert_eq!(refusal(&root, &request(&Csr::generate()?.1)?), Some(ExpiredRenewalError::NoProof));
     let foreign = ExpiredRenewalError::Chain(ChainError::UnknownAuthority);
     assert_eq!(refusal(&new_root()?, &request(&key)?), Some(foreign));
     Ok(())
@@ -64,16 +61,10 @@ fn grace_period_exempts_managers_and_superseded_certificates_are_rejected() -> T
     let on =
         |role, chain: &NodeChain, number| proof.admits(&record(role, chain), GRACE, day(number));
     assert_eq!(on(Worker, &chain, 36), Ok(()));
-    assert!(matches!(
-        on(Worker, &chain, 37),
-        Err(ExpiredRenewalError::TooLate { .. })
-    ));
+    assert!(matches!(on(Worker, &chain, 37), Err(ExpiredRenewalError::TooLate { .. })));
     assert_eq!(on(Manager, &chain, 999), Ok(()));
     assert_eq!(on(Manager, &issued(&root, Manager, 4)?.0, 7), Ok(()));
-    assert_eq!(
-        on(Manager, &issued(&root, Manager, 6)?.0, 7),
-        Err(ExpiredRenewalError::Superseded)
-    );
+    assert_eq!(on(Manager, &issued(&root, Manager, 6)?.0, 7), Err(ExpiredRenewalError::Superseded));
     Ok(())
 }
 
@@ -93,21 +84,10 @@ fn accepts_a_node_that_lost_its_last_renewal_response() -> TestResult {
     let mut once = renewed(&record(NodeRole::Worker, &chain), 6)?;
     assert_eq!(admits(&once), Ok(()));
     assert_eq!(admits(&renewed(&once, 6)?), Ok(()), "it tried again");
-    assert_eq!(
-        admits(&renewed(&once, 7)?),
-        Err(ExpiredRenewalError::Superseded)
-    );
+    assert_eq!(admits(&renewed(&once, 7)?), Err(ExpiredRenewalError::Superseded));
     once.status.state = NodeState::Ready;
-    assert_eq!(
-        admits(&once),
-        Err(ExpiredRenewalError::Superseded),
-        "it is connected"
-    );
+    assert_eq!(admits(&once), Err(ExpiredRenewalError::Superseded), "it is connected");
     once.status.state = NodeState::Unknown;
-    assert_eq!(
-        admits(&once),
-        Err(ExpiredRenewalError::Undecided),
-        "it may be"
-    );
+    assert_eq!(admits(&once), Err(ExpiredRenewalError::Undecided), "it may be");
     Ok(())
 }

@@ -47,10 +47,7 @@ fn issued(ca: &RootCa, role: NodeRole) -> (NodeChain, PrivateKeyPem) {
 
 fn names(chain: &NodeChain) -> Vec<String> {
     let (_, certificate) = X509Certificate::from_der(&chain.certificates()[0]).expect("der");
-    let extension = certificate
-        .subject_alternative_name()
-        .expect("one")
-        .expect("some");
+    let extension = certificate.subject_alternative_name().expect("one").expect("some");
     extension
         .value
         .general_names
@@ -93,11 +90,7 @@ fn a_leaf_allows_client_and_server_auth_but_not_signing() {
     assert!(!certificate.is_ca());
     let usage = certificate.key_usage().expect("one").expect("some").value;
     assert!(usage.digital_signature() && usage.key_encipherment() && !usage.key_cert_sign());
-    let extended = certificate
-        .extended_key_usage()
-        .expect("one")
-        .expect("some")
-        .value;
+    let extended = certificate.extended_key_usage().expect("one").expect("some").value;
     assert!(extended.server_auth && extended.client_auth);
 }
 
@@ -106,15 +99,10 @@ fn ignores_names_and_extensions_in_the_csr() {
     let ca = root();
     let key = KeyPair::generate().expect("key");
     let mut params = CertificateParams::new(vec!["swarm-ca".to_owned()]).expect("names");
-    params
-        .distinguished_name
-        .push(DnType::OrganizationalUnitName, "swarm-manager");
+    params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let pem = params
-        .serialize_request(&key)
-        .and_then(|csr| csr.pem())
-        .expect("request");
+    let pem = params.serialize_request(&key).and_then(|csr| csr.pem()).expect("request");
     let csr = CheckedCsr::parse(pem.as_bytes()).expect("signature is right");
     let order = CertificateOrder {
         csr: &csr,
@@ -134,9 +122,7 @@ fn ignores_names_and_extensions_in_the_csr() {
 #[test]
 fn another_clusters_root_does_not_verify() {
     let (chain, key) = issued(&root(), NodeRole::Worker);
-    let refused = chain
-        .verify(root().bundle(), &key, NOW)
-        .expect_err("other root");
+    let refused = chain.verify(root().bundle(), &key, NOW).expect_err("other root");
     assert_eq!(refused, ChainError::UnknownAuthority);
 }
 
@@ -145,10 +131,7 @@ fn rejects_a_mismatched_private_key() {
     let ca = root();
     let (chain, _) = issued(&ca, NodeRole::Worker);
     let (_, other) = Csr::generate().expect("request");
-    assert_eq!(
-        chain.verify(ca.bundle(), &other, NOW),
-        Err(ChainError::KeyMismatch)
-    );
+    assert_eq!(chain.verify(ca.bundle(), &other, NOW), Err(ChainError::KeyMismatch));
 }
 
 #[test]
@@ -167,20 +150,14 @@ fn validity_errors_report_the_time_difference() {
 #[test]
 fn during_a_rotation_a_leaf_is_trusted_by_old_and_new_roots() {
     let (old, new) = (root(), root());
-    let crossed = old
-        .cross_sign(new.certificate_pem(), Serial::new([4; 16]))
-        .expect("cross");
+    let crossed = old.cross_sign(new.certificate_pem(), Serial::new([4; 16])).expect("cross");
     let signer = RootCa::from_pem(new.certificate_pem(), new.key_pem())
         .expect("load")
         .with_cross_signed(crossed);
     let (chain, key) = issued(&signer, NodeRole::Manager);
     assert_eq!(chain.certificates().len(), 2);
-    chain
-        .verify(old.bundle(), &key, NOW)
-        .expect("nodes that know the old root");
-    chain
-        .verify(new.bundle(), &key, NOW)
-        .expect("nodes that know the new root");
+    chain.verify(old.bundle(), &key, NOW).expect("nodes that know the old root");
+    chain.verify(new.bundle(), &key, NOW).expect("nodes that know the new root");
     let leaf = &chain.certificates()[0];
     let alone = old.bundle().verify(leaf, &[], NOW, Usage::Client);
     assert_eq!(alone, Err(ChainError::UnknownAuthority));
@@ -196,10 +173,7 @@ fn a_node_reports_who_signed_its_certificate() {
     assert_eq!(info.cert_issuer_subject, root.subject().as_raw());
     assert_eq!(info.cert_issuer_public_key, root.public_key().raw);
     // Both roots have the same name: only the signature tells them apart.
-    assert_eq!(
-        chain.tls_info(other.bundle()),
-        Err(ChainError::UnknownAuthority)
-    );
+    assert_eq!(chain.tls_info(other.bundle()), Err(ChainError::UnknownAuthority));
 }
 
 #[test]
@@ -209,18 +183,9 @@ fn stored_credentials_are_checked_as_a_whole() {
     let check = |roots: &[u8], chain: &str| {
         NodeCredentials::check(roots, chain, key.clone(), NOW).map(|found| found.identity.role)
     };
-    assert_eq!(
-        check(ca.certificate_pem(), chain.pem()),
-        Ok(NodeRole::Worker)
-    );
-    assert!(matches!(
-        check(b"", chain.pem()),
-        Err(CredentialsError::Roots(_))
-    ));
-    assert!(matches!(
-        check(ca.certificate_pem(), "x"),
-        Err(CredentialsError::Chain(_))
-    ));
+    assert_eq!(check(ca.certificate_pem(), chain.pem()), Ok(NodeRole::Worker));
+    assert!(matches!(check(b"", chain.pem()), Err(CredentialsError::Roots(_))));
+    assert!(matches!(check(ca.certificate_pem(), "x"), Err(CredentialsError::Chain(_))));
     let other = root();
     assert_eq!(
         check(other.certificate_pem(), chain.pem()),
@@ -237,17 +202,11 @@ fn identity_with(change: impl FnOnce(&mut CertificateParams)) -> Result<Identity
         CertificateParams::new(vec!["swarm-worker".to_owned(), id.clone()]).expect("names");
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, id);
-    params
-        .distinguished_name
-        .push(DnType::OrganizationalUnitName, "swarm-worker");
-    params
-        .distinguished_name
-        .push(DnType::OrganizationName, cluster_id().to_string());
+    params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-worker");
+    params.distinguished_name.push(DnType::OrganizationName, cluster_id().to_string());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::ServerAuth,
-        ExtendedKeyUsagePurpose::ClientAuth,
-    ];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     change(&mut params);
     let issuer = Issuer::new(CertificateParams::default(), root_key);
     let certificate = params.signed_by(&key, &issuer).expect("sign");
@@ -260,30 +219,18 @@ fn identities_are_read_strictly() {
     let set = |kind: DnType, value: &'static str| {
         identity_with(move |params| params.distinguished_name.push(kind, value))
     };
-    assert!(matches!(
-        set(DnType::CommonName, "me"),
-        Err(IdentityError::NodeId(_))
-    ));
-    assert!(matches!(
-        set(DnType::OrganizationName, "us"),
-        Err(IdentityError::ClusterId(_))
-    ));
+    assert!(matches!(set(DnType::CommonName, "me"), Err(IdentityError::NodeId(_))));
+    assert!(matches!(set(DnType::OrganizationName, "us"), Err(IdentityError::ClusterId(_))));
     let admin = set(DnType::OrganizationalUnitName, "swarm-admin");
     assert!(matches!(admin, Err(IdentityError::UnknownRole(_))));
-    assert_eq!(
-        set(DnType::CountryName, "CH"),
-        Err(IdentityError::ForeignAttribute)
-    );
+    assert_eq!(set(DnType::CountryName, "CH"), Err(IdentityError::ForeignAttribute));
     // A manager's unit without a manager's alternative name.
     let manager = set(DnType::OrganizationalUnitName, "swarm-manager");
     assert_eq!(manager, Err(IdentityError::AlternativeNames));
     let missing = identity_with(|params| {
         params.distinguished_name.remove(DnType::OrganizationName);
     });
-    assert_eq!(
-        missing,
-        Err(IdentityError::SubjectAttribute("organisation"))
-    );
+    assert_eq!(missing, Err(IdentityError::SubjectAttribute("organisation")));
     let nameless = identity_with(|params| params.subject_alt_names.clear());
     assert_eq!(nameless, Err(IdentityError::AlternativeNames));
     let one_way = identity_with(|params| params.extended_key_usages.truncate(1));
@@ -305,12 +252,6 @@ fn rejects_a_worker_certificate_with_a_managers_name() {
 
 #[test]
 fn rejects_a_malformed_certificate() {
-    assert!(matches!(
-        Identity::from_der(b"garbage"),
-        Err(IdentityError::Malformed(_))
-    ));
-    assert!(matches!(
-        Identity::from_der(b""),
-        Err(IdentityError::Malformed(_))
-    ));
+    assert!(matches!(Identity::from_der(b"garbage"), Err(IdentityError::Malformed(_))));
+    assert!(matches!(Identity::from_der(b""), Err(IdentityError::Malformed(_))));
 }

@@ -92,11 +92,7 @@ impl World {
             now: START,
             csr: CheckedCsr::parse(Csr::generate()?.0.pem().as_bytes())?,
             former: ca_cert.clone(),
-            roots: Roots {
-                ca_cert,
-                ca_key,
-                ..Roots::default()
-            },
+            roots: Roots { ca_cert, ca_key, ..Roots::default() },
             abandoned: None,
             rotator: Rotator::default(),
             machines: Vec::new(),
@@ -140,10 +136,7 @@ impl World {
             Some(signed) if self.may_store(&signed) && self.machines.len() < NODES_MAX => {
                 let mut record = Node::new(NodeId::random(&mut self.entropy), NodeSpec::default());
                 record.certificate.certificate = signed.1.clone().into_bytes();
-                let files = Files {
-                    root: signed.0.ca_cert,
-                    chain: signed.1,
-                };
+                let files = Files { root: signed.0.ca_cert, chain: signed.1 };
                 self.machines.push(Machine {
                     record,
                     memory: files.clone(),
@@ -169,11 +162,8 @@ impl World {
             return Ok(());
         }
         let is_unused = |(root, _): &(Vec<u8>, _)| {
-            let is_used = |root: Issuer| {
-                self.machines
-                    .iter()
-                    .any(|m| rotation::reports(&m.record, &root))
-            };
+            let is_used =
+                |root: Issuer| self.machines.iter().any(|m| rotation::reports(&m.record, &root));
             Issuer::of(root).is_ok_and(|root| !is_used(root))
         };
         let (root, key) = match earlier.filter(is_unused) {
@@ -195,11 +185,7 @@ impl World {
         match self.rotator.step(&self.roots, nodes, self.now) {
             Step::Wait => {}
             Step::RequestRenewal(ids) => {
-                for machine in self
-                    .machines
-                    .iter_mut()
-                    .filter(|m| ids.contains(&m.record.id))
-                {
+                for machine in self.machines.iter_mut().filter(|m| ids.contains(&m.record.id)) {
                     machine.record.certificate.state = IssuanceState::Rotate;
                 }
             }
@@ -239,10 +225,7 @@ impl World {
     }
 
     fn offer_root(&mut self, at: usize, root: Vec<u8>) -> TestResult {
-        let Files {
-            root: trusted,
-            chain,
-        } = self.machines[at].memory.clone();
+        let Files { root: trusted, chain } = self.machines[at].memory.clone();
         if trusted == root || !self.accepts(&root, &chain)? {
             return Ok(());
         }
@@ -259,10 +242,7 @@ impl World {
         let machine = &mut self.machines[at];
         if let Some(report) = machine.report.take() {
             let tls_info = Some(report);
-            let description = NodeDescription {
-                tls_info,
-                ..NodeDescription::default()
-            };
+            let description = NodeDescription { tls_info, ..NodeDescription::default() };
             machine.record.description = Some(Arc::new(description));
             return Ok(());
         }
@@ -320,9 +300,8 @@ impl World {
         let chain = NodeChain::parse(chain)?;
         let (leaf, intermediates) = chain.certificates().split_first().ok_or("no leaf")?;
         assert!(intermediates.len() <= 2, "chains must not grow");
-        let is_good = RootBundle::parse(root)?
-            .verify(leaf, intermediates, START, Usage::Server)
-            .is_ok();
+        let is_good =
+            RootBundle::parse(root)?.verify(leaf, intermediates, START, Usage::Server).is_ok();
         self.accepted.insert(key, is_good);
         Ok(is_good)
     }
@@ -331,10 +310,7 @@ impl World {
         let all = || self.machines.iter().flat_map(|m| [&m.memory, &m.disk]);
         let roots: BTreeSet<_> = all().map(|files| files.root.clone()).collect();
         let chains: BTreeSet<_> = all().map(|files| files.chain.clone()).collect();
-        for (root, chain) in roots
-            .iter()
-            .flat_map(|r| chains.iter().map(move |c| (r, c)))
-        {
+        for (root, chain) in roots.iter().flat_map(|r| chains.iter().map(move |c| (r, c))) {
             if !self.accepts(root, chain)? {
                 return Err(REFUSES.into());
             }
@@ -374,10 +350,7 @@ fn finish_without_faults(mut world: World) -> TestResult<usize> {
 fn every_node_accepts_every_other_at_every_step_and_rotations_end() {
     let play = |seed| play(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     let switches: usize = (0..SEEDS).map(play).sum();
-    assert!(
-        switches as u64 >= 2 * SEEDS,
-        "only {switches} rotations got anywhere"
-    );
+    assert!(switches as u64 >= 2 * SEEDS, "only {switches} rotations got anywhere");
 }
 
 #[test]

@@ -264,13 +264,7 @@ impl Peer {
     /// Returns whether this peer is trusted to forward identities.
     #[must_use]
     pub fn may_forward(&self) -> bool {
-        matches!(
-            self,
-            Self::Node(Subject {
-                role: NodeRole::Manager,
-                ..
-            })
-        )
+        matches!(self, Self::Node(Subject { role: NodeRole::Manager, .. }))
     }
 }
 
@@ -282,9 +276,8 @@ impl Peer {
 /// # Errors
 /// [`Denied`] with one sentence for the caller.
 pub fn decide(call: &Call<'_>, facts: &dyn ClusterFacts) -> Result<Decision, Denied> {
-    let row = row(call.method).ok_or_else(|| Denied::UnknownMethod {
-        method: call.method.to_owned(),
-    })?;
+    let row =
+        row(call.method).ok_or_else(|| Denied::UnknownMethod { method: call.method.to_owned() })?;
     let route = route(call, row, facts);
     let caller = caller(call, row, route, facts)?;
     if !row.allows(caller.kind) {
@@ -338,11 +331,7 @@ fn caller(
         Forwarded::User(login) => (user(login, facts)?, None),
         Forwarded::Node(subject) => (kind_of(&subject, row, route, facts)?, Some(subject)),
     };
-    Ok(Caller {
-        kind,
-        subject,
-        forwarded_by,
-    })
+    Ok(Caller { kind, subject, forwarded_by })
 }
 
 fn direct_caller(
@@ -357,11 +346,7 @@ fn direct_caller(
         Peer::LocalSocket(_) => CallerKind::LocalSocket,
         Peer::User(login) => user(*login, facts)?,
     };
-    Ok(Caller {
-        kind,
-        subject: peer.subject().copied(),
-        forwarded_by: None,
-    })
+    Ok(Caller { kind, subject: peer.subject().copied(), forwarded_by: None })
 }
 
 /// Looks up a user's role. Both the manager that forwards a call and the leader do this.
@@ -417,9 +402,5 @@ fn check_cluster(subject: &Subject, facts: &dyn ClusterFacts) -> Result<(), Deni
     if theirs == ours {
         return Ok(());
     }
-    Err(Denied::OtherCluster {
-        node_id,
-        theirs,
-        ours,
-    })
+    Err(Denied::OtherCluster { node_id, theirs, ours })
 }

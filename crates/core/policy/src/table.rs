@@ -48,33 +48,19 @@ pub struct Row {
     pub serve: Serve,
 }
 
-const ANYONE: &[CallerKind] = &[
-    CallerKind::Anonymous,
-    CallerKind::Worker,
-    CallerKind::Manager,
-    CallerKind::LocalSocket,
-];
-const NODES: &[CallerKind] = &[
-    CallerKind::Worker,
-    CallerKind::Manager,
-    CallerKind::LocalSocket,
-];
+const ANYONE: &[CallerKind] =
+    &[CallerKind::Anonymous, CallerKind::Worker, CallerKind::Manager, CallerKind::LocalSocket];
+const NODES: &[CallerKind] = &[CallerKind::Worker, CallerKind::Manager, CallerKind::LocalSocket];
 const MEMBERS: &[CallerKind] = &[CallerKind::Worker, CallerKind::Manager];
 const OPERATORS: &[CallerKind] = &[CallerKind::Manager, CallerKind::LocalSocket];
 const MANAGERS: &[CallerKind] = &[CallerKind::Manager];
 const MACHINE: &[CallerKind] = &[CallerKind::LocalSocket];
 // Admins may call every RPC that `OPERATORS` may. Viewers and deployers may call only the RPCs that
 // list their role or a weaker one.
-const VIEWERS: &[CallerKind] = &[
-    CallerKind::Manager,
-    CallerKind::LocalSocket,
-    CallerKind::User(Role::Viewer),
-];
-const DEPLOYERS: &[CallerKind] = &[
-    CallerKind::Manager,
-    CallerKind::LocalSocket,
-    CallerKind::User(Role::Deployer),
-];
+const VIEWERS: &[CallerKind] =
+    &[CallerKind::Manager, CallerKind::LocalSocket, CallerKind::User(Role::Viewer)];
+const DEPLOYERS: &[CallerKind] =
+    &[CallerKind::Manager, CallerKind::LocalSocket, CallerKind::User(Role::Deployer)];
 const MACHINE_AND_DEPLOYERS: &[CallerKind] =
     &[CallerKind::LocalSocket, CallerKind::User(Role::Deployer)];
 
@@ -316,12 +302,7 @@ impl fmt::Display for Serve {
 
 impl CallerKind {
     /// All kinds but users, in the order of the rendered table.
-    pub const ALL: [Self; 4] = [
-        Self::Anonymous,
-        Self::Worker,
-        Self::Manager,
-        Self::LocalSocket,
-    ];
+    pub const ALL: [Self; 4] = [Self::Anonymous, Self::Worker, Self::Manager, Self::LocalSocket];
 }
 
 impl fmt::Display for CallerKind {

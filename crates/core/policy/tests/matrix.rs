@@ -72,10 +72,7 @@ fn demoted() -> Subject {
 }
 
 fn of_other_cluster(role: NodeRole) -> Subject {
-    Subject {
-        cluster_id: ClusterId::from_u128(OURS + 1).expect("not zero"),
-        ..subject(3, role)
-    }
+    Subject { cluster_id: ClusterId::from_u128(OURS + 1).expect("not zero"), ..subject(3, role) }
 }
 
 fn peer(kind: CallerKind) -> Peer {
@@ -89,28 +86,12 @@ fn peer(kind: CallerKind) -> Peer {
 }
 
 fn direct(method: &str, peer: Peer, facts: Facts) -> Result<Decision, Denied> {
-    decide(
-        &Call {
-            method,
-            peer,
-            forwarded: None,
-            hops: 0,
-        },
-        &facts,
-    )
+    decide(&Call { method, peer, forwarded: None, hops: 0 }, &facts)
 }
 
 fn via_follower(method: &str, forwarded: Forwarded, facts: Facts) -> Result<Decision, Denied> {
     let peer = Peer::Node(manager());
-    decide(
-        &Call {
-            method,
-            peer,
-            forwarded: Some(forwarded),
-            hops: 1,
-        },
-        &facts,
-    )
+    decide(&Call { method, peer, forwarded: Some(forwarded), hops: 1 }, &facts)
 }
 
 fn word<T>(answer: &Result<T, Denied>) -> &'static str {
@@ -173,10 +154,7 @@ fn rendered_engine_api() -> String {
     );
     for row in policy::ENGINE_TABLE {
         let _ = write!(text, "{:<20}", row.route);
-        for caller in [Socket, ReadOnlySocket]
-            .into_iter()
-            .chain(Role::ALL.map(User))
-        {
+        for caller in [Socket, ReadOnlySocket].into_iter().chain(Role::ALL.map(User)) {
             let word = match policy::decide_engine(row.route, caller) {
                 Some(policy::Reach::Engines) => "engines",
                 Some(policy::Reach::Cluster) => "cluster",
@@ -191,10 +169,7 @@ fn rendered_engine_api() -> String {
 }
 
 fn rendered_console() -> String {
-    let mut text = format!(
-        "\n# The web console.\n{:<20} viewer    deployer  admin\n",
-        "route"
-    );
+    let mut text = format!("\n# The web console.\n{:<20} viewer    deployer  admin\n", "route");
     for (path, method) in policy::CONSOLE_TABLE {
         assert!(policy::console_row(path).is_some(), "{method}");
         let _ = write!(text, "{path:<20}");
@@ -221,10 +196,7 @@ fn the_recorded_table_is_the_one_in_force() {
         std::fs::write(&path, &text).expect("write the table");
     }
     let recorded = std::fs::read_to_string(&path).expect("read the table");
-    assert_eq!(
-        recorded, text,
-        "run with UPDATE_EXPECT=1 and review the difference"
-    );
+    assert_eq!(recorded, text, "run with UPDATE_EXPECT=1 and review the difference");
 }
 
 #[test]
@@ -234,10 +206,7 @@ fn every_rpc_in_proto_has_exactly_one_row_and_every_row_an_rpc() {
     for file in protos(&root) {
         let text = std::fs::read_to_string(&file).expect("read a proto file");
         for method in methods(&text) {
-            assert!(
-                declared.insert(method.clone()),
-                "{method} is declared twice"
-            );
+            assert!(declared.insert(method.clone()), "{method} is declared twice");
         }
     }
     let rows: Vec<_> = TABLE.iter().map(|row| row.method.to_owned()).collect();
@@ -255,10 +224,7 @@ fn protos(dir: &Path) -> Vec<PathBuf> {
         let path = entry.expect("entry").path();
         if path.is_dir() {
             found.extend(protos(&path));
-        } else if path
-            .extension()
-            .is_some_and(|extension| extension == "proto")
-        {
+        } else if path.extension().is_some_and(|extension| extension == "proto") {
             found.push(path);
         }
     }
@@ -268,10 +234,7 @@ fn protos(dir: &Path) -> Vec<PathBuf> {
 fn methods(proto: &str) -> Vec<String> {
     let (mut package, mut service) = (String::new(), String::new());
     let mut found = Vec::new();
-    for line in proto
-        .lines()
-        .map(|line| line.split("//").next().unwrap_or_default())
-    {
+    for line in proto.lines().map(|line| line.split("//").next().unwrap_or_default()) {
         let mut words = line.split(|c: char| c.is_whitespace() || "({;".contains(c));
         let mut words = words.by_ref().filter(|word| !word.is_empty());
         match (words.next(), words.next()) {
@@ -306,10 +269,7 @@ fn a_forwarded_caller_is_checked_against_the_same_row() {
     let callers = [
         (CallerKind::Anonymous, Forwarded::Anonymous),
         (CallerKind::Worker, Forwarded::Node(worker())),
-        (
-            CallerKind::Manager,
-            Forwarded::Node(subject(4, NodeRole::Manager)),
-        ),
+        (CallerKind::Manager, Forwarded::Node(subject(4, NodeRole::Manager))),
     ];
     for row in TABLE {
         for (kind, forwarded) in callers {
@@ -331,16 +291,8 @@ fn removed_nodes_and_other_clusters_are_refused_everywhere() {
         for role in [NodeRole::Worker, NodeRole::Manager] {
             let (gone, other) = (subject(REMOVED, role), of_other_cluster(role));
             let refused = |subject| direct(row.method, Peer::Node(subject), LEADER);
-            assert!(
-                matches!(refused(gone), Err(Denied::Removed { .. })),
-                "{}",
-                row.method
-            );
-            assert!(
-                matches!(refused(other), Err(Denied::OtherCluster { .. })),
-                "{}",
-                row.method
-            );
+            assert!(matches!(refused(gone), Err(Denied::Removed { .. })), "{}", row.method);
+            assert!(matches!(refused(other), Err(Denied::OtherCluster { .. })), "{}", row.method);
             if row.accepts_forwarded() {
                 let refused = |subject| via_follower(row.method, Forwarded::Node(subject), LEADER);
                 assert!(matches!(refused(gone), Err(Denied::Removed { .. })));
@@ -361,10 +313,7 @@ fn only_a_current_manager_can_forward() {
                 hops: 1,
             };
             let refused = decide(&call, &LEADER).expect_err(row.method);
-            assert!(
-                matches!(refused, Denied::InvalidForwarder { .. }),
-                "{refused}"
-            );
+            assert!(matches!(refused, Denied::InvalidForwarder { .. }), "{refused}");
             // The caller itself is not to blame: it tries another manager.
             assert_eq!(refused.kind(), DeniedKind::Unavailable);
         }
@@ -408,18 +357,10 @@ fn raft_calls_are_checked_by_raft_membership_not_by_role() {
 fn only_leader_rejects_unknown_nodes() {
     for row in TABLE {
         let new = Peer::Node(subject(UNKNOWN, NodeRole::Manager));
-        let refused = matches!(
-            direct(row.method, new, LEADER),
-            Err(Denied::UnknownNode { .. })
-        );
+        let refused = matches!(direct(row.method, new, LEADER), Err(Denied::UnknownNode { .. }));
         assert_eq!(refused, row.serve.is_by_leader(), "{}", row.method);
         let behind = direct(row.method, new, FOLLOWER);
-        assert_eq!(
-            behind.is_ok(),
-            row.allows(CallerKind::Manager),
-            "{}",
-            row.method
-        );
+        assert_eq!(behind.is_ok(), row.allows(CallerKind::Manager), "{}", row.method);
     }
 }
 
@@ -445,17 +386,8 @@ fn only_a_removed_node_gets_the_removal_error() {
 fn forwarded_identities_from_other_peers_are_ignored() {
     let forged = Some(Forwarded::Node(manager()));
     for row in TABLE {
-        for kind in [
-            CallerKind::Anonymous,
-            CallerKind::Worker,
-            CallerKind::LocalSocket,
-        ] {
-            let call = Call {
-                method: row.method,
-                peer: peer(kind),
-                forwarded: forged,
-                hops: 1,
-            };
+        for kind in [CallerKind::Anonymous, CallerKind::Worker, CallerKind::LocalSocket] {
+            let call = Call { method: row.method, peer: peer(kind), forwarded: forged, hops: 1 };
             assert_eq!(
                 decide(&call, &FOLLOWER),
                 direct(row.method, peer(kind), FOLLOWER),
@@ -469,17 +401,11 @@ fn forwarded_identities_from_other_peers_are_ignored() {
 #[test]
 fn a_call_is_forwarded_at_most_once() {
     for row in TABLE.iter().filter(|row| row.serve.is_by_leader()) {
-        let call = Call {
-            method: row.method,
-            peer: peer(CallerKind::Manager),
-            forwarded: None,
-            hops: 1,
-        };
+        let call =
+            Call { method: row.method, peer: peer(CallerKind::Manager), forwarded: None, hops: 1 };
         // It may have been elected without serving yet, and must not forward the call again.
         let waits = decide(&call, &FOLLOWER).map(|decision| decision.route);
-        let expected = row
-            .allows(CallerKind::Manager)
-            .then_some(Route::HereOnceLeading);
+        let expected = row.allows(CallerKind::Manager).then_some(Route::HereOnceLeading);
         assert_eq!(waits.ok(), expected, "{}", row.method);
         let served = decide(&call, &LEADER).map(|decision| decision.route);
         assert_eq!(served, Ok(Route::Here), "{}", row.method);
@@ -497,12 +423,8 @@ fn leader_rpcs_that_allow_local_socket_also_allow_managers() {
 #[test]
 fn a_method_without_a_row_is_refused_to_everyone() {
     for kind in CallerKind::ALL {
-        let denied = direct(
-            "/docker.swarmkit.v1.Control/DropEverything",
-            peer(kind),
-            LEADER,
-        )
-        .expect_err("no row");
+        let denied = direct("/docker.swarmkit.v1.Control/DropEverything", peer(kind), LEADER)
+            .expect_err("no row");
         assert_eq!(denied.kind(), DeniedKind::Unimplemented);
     }
 }
@@ -510,15 +432,8 @@ fn a_method_without_a_row_is_refused_to_everyone() {
 #[test]
 fn refusals_are_one_sentence_that_names_what_is_refused() {
     let method = "/docker.swarmkit.v1.Control/ListNodes";
-    let text = |peer| {
-        direct(method, peer, LEADER)
-            .expect_err("refused")
-            .to_string()
-    };
-    assert_eq!(
-        text(Peer::Node(worker())),
-        format!("a worker may not call {method}")
-    );
+    let text = |peer| direct(method, peer, LEADER).expect_err("refused").to_string();
+    assert_eq!(text(Peer::Node(worker())), format!("a worker may not call {method}"));
     assert!(text(Peer::Anonymous).contains("needs a node certificate"));
 }
 
@@ -538,38 +453,21 @@ fn every_role_is_held_to_every_row_whether_it_calls_directly_or_is_forwarded() {
             }
             let forwarded = via_follower(row.method, Forwarded::User(login(role)), LEADER);
             let expected = (expected && row.accepts_forwarded()).then_some(CallerKind::User(role));
-            assert_eq!(
-                forwarded.ok().map(|d| d.caller.kind),
-                expected,
-                "{}",
-                row.method
-            );
+            assert_eq!(forwarded.ok().map(|d| d.caller.kind), expected, "{}", row.method);
         }
         let removed = direct(row.method, Peer::User(Login(Sha256([9; 32]))), LEADER);
         assert_eq!(removed, Err(Denied::UnknownUser), "{}", row.method);
         let is_a_write = row.serve == Serve::Leader;
-        assert!(
-            !is_a_write || !row.allows(CallerKind::User(Role::Viewer)),
-            "{}",
-            row.method
-        );
+        assert!(!is_a_write || !row.allows(CallerKind::User(Role::Viewer)), "{}", row.method);
     }
 }
 
 #[test]
 fn a_user_cannot_forward_an_identity() {
     let peer = Peer::User(login(Role::Viewer));
-    for forwarded in [
-        Forwarded::User(login(Role::Admin)),
-        Forwarded::Node(manager()),
-    ] {
+    for forwarded in [Forwarded::User(login(Role::Admin)), Forwarded::Node(manager())] {
         for row in TABLE {
-            let call = Call {
-                method: row.method,
-                peer,
-                forwarded: Some(forwarded),
-                hops: 1,
-            };
+            let call = Call { method: row.method, peer, forwarded: Some(forwarded), hops: 1 };
             assert_eq!(decide(&call, &LEADER), direct(row.method, peer, LEADER));
             assert_eq!(call.login(), Some(login(Role::Viewer)));
         }

@@ -66,10 +66,7 @@ pub(crate) fn cdi_parts(text: &str) -> Option<(&str, &str, &str)> {
     let (kind, name) = text.split_once('=')?;
     let (vendor, class) = kind.split_once('/')?;
     let parts = [vendor, class, name];
-    parts
-        .into_iter()
-        .all(is_name)
-        .then_some((vendor, class, name))
+    parts.into_iter().all(is_name).then_some((vendor, class, name))
 }
 
 /// Whether a text can be the name of a device, a driver or a runtime.

@@ -44,11 +44,7 @@ impl Gpus {
     /// Returns how many GPUs a task reserves on a node with these resources.
     pub fn wanted(&self, resources: &[GenericResource]) -> usize {
         match &self.choice {
-            GpuChoice::All => resources
-                .iter()
-                .filter(|it| self.includes(it))
-                .count()
-                .max(1),
+            GpuChoice::All => resources.iter().filter(|it| self.includes(it)).count().max(1),
             GpuChoice::Count(count) => *count,
             GpuChoice::Named(names) => names.len(),
         }
@@ -107,11 +103,7 @@ impl FromStr for Gpus {
             (None, false) => GpuChoice::Named(names),
             (count, true) => count.unwrap_or(GpuChoice::Count(1)),
         };
-        Ok(Self {
-            choice,
-            driver,
-            capabilities,
-        })
+        Ok(Self { choice, driver, capabilities })
     }
 }
 

@@ -46,12 +46,8 @@ pub enum Permission {
 
 impl Permission {
     /// All permissions.
-    pub const ALL: [Self; 4] = [
-        Self::Privileged,
-        Self::Devices,
-        Self::HostNamespaces,
-        Self::Unconfined,
-    ];
+    pub const ALL: [Self; 4] =
+        [Self::Privileged, Self::Devices, Self::HostNamespaces, Self::Unconfined];
 
     /// Returns the name that `--allow` accepts.
     pub fn name(self) -> &'static str {
@@ -68,9 +64,7 @@ impl FromStr for Permission {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL
-            .into_iter()
-            .find(|known| known.name() == text.trim());
+        let found = Self::ALL.into_iter().find(|known| known.name() == text.trim());
         found.ok_or_else(|| format!("expected {}", Self::ALL.map(Self::name).join(", ")))
     }
 }
@@ -120,10 +114,11 @@ impl Offer {
         if self.allowed.contains(&Permission::Devices) && !gpus.is_empty() {
             resources.retain(|it| it.kind() != GPU_KIND);
             let distinct: BTreeSet<_> = gpus.into_iter().take(CDI_DEVICES_MAX).collect();
-            resources.extend(distinct.into_iter().map(|value| GenericResource::Named {
-                kind: GPU_KIND.to_owned(),
-                value,
-            }));
+            resources.extend(
+                distinct
+                    .into_iter()
+                    .map(|value| GenericResource::Named { kind: GPU_KIND.to_owned(), value }),
+            );
         }
         node.engine.plugins.extend(listed);
     }
@@ -142,10 +137,7 @@ impl Offer {
 }
 
 fn plugin(kind: &str, name: &str) -> PluginDescription {
-    PluginDescription {
-        kind: kind.to_owned(),
-        name: name.to_owned(),
-    }
+    PluginDescription { kind: kind.to_owned(), name: name.to_owned() }
 }
 
 fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> {
@@ -182,10 +174,7 @@ impl From<&RunOptions> for RunRequirements {
 
 impl From<&InvalidOption> for RunRequirements {
     fn from(invalid: &InvalidOption) -> Self {
-        Self {
-            invalid: Some(invalid.to_string()),
-            ..Self::default()
-        }
+        Self { invalid: Some(invalid.to_string()), ..Self::default() }
     }
 }
 

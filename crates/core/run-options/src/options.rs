@@ -103,10 +103,7 @@ impl RunOptions {
         let mut options = None;
         for (flag, text) in given(labels) {
             let set = options.get_or_insert_with(Self::default).set(flag, text);
-            set.map_err(|problem| InvalidOption {
-                key: label(flag),
-                problem,
-            })?;
+            set.map_err(|problem| InvalidOption { key: label(flag), problem })?;
         }
         Ok(options)
     }
@@ -116,8 +113,7 @@ impl RunOptions {
     /// # Errors
     /// As [`Self::read`].
     pub fn of(task: &TaskSpec) -> Result<Option<Self>, InvalidOption> {
-        task.container()
-            .map_or(Ok(None), |container| Self::read(&container.labels))
+        task.container().map_or(Ok(None), |container| Self::read(&container.labels))
     }
 
     /// Sets one option from the value of its label. Lists have one item on each line.
@@ -171,13 +167,7 @@ impl RunOptions {
 
     /// Returns the permissions that a node must grant to run the container.
     pub fn permissions(&self) -> BTreeSet<Permission> {
-        let modes = [
-            &self.pid,
-            &self.ipc,
-            &self.uts,
-            &self.userns,
-            &self.cgroupns,
-        ];
+        let modes = [&self.pid, &self.ipc, &self.uts, &self.userns, &self.cgroupns];
         let has_devices = !self.devices.is_empty() || !self.device_cgroup_rules.is_empty();
         let shares_namespace = modes.iter().any(|mode| mode.as_deref() == Some(HOST));
         let is_unconfined = self.security.iter().any(|option| may_weaken(option));

@@ -27,9 +27,7 @@ impl Platform {
             _ => &[],
         };
         let architectures = also.iter().copied().chain([&*self.architecture]);
-        architectures
-            .map(|name| (self.os.clone(), name.to_owned()))
-            .collect()
+        architectures.map(|name| (self.os.clone(), name.to_owned())).collect()
     }
 }
 

@@ -4,11 +4,8 @@
 pub const UNMASKED_PATHS: &str = "systempaths=unconfined";
 
 /// Options that cannot give a container more than it has by default.
-const HARMLESS: [&str; 3] = [
-    "no-new-privileges=true",
-    "seccomp=builtin",
-    "apparmor=docker-default",
-];
+const HARMLESS: [&str; 3] =
+    ["no-new-privileges=true", "seccomp=builtin", "apparmor=docker-default"];
 
 const SELINUX_PARTS: [&str; 5] = ["user", "role", "type", "level", "filetype"];
 

@@ -16,14 +16,8 @@ fn texts(items: &[&str]) -> Vec<String> {
 }
 
 fn node(allowed: &[Permission], gpus: &[&str], cdi: Option<&[&str]>) -> NodeDescription {
-    let offer = Offer {
-        allowed: allowed.iter().copied().collect(),
-        gpus: texts(gpus),
-    };
-    let engine = EngineFacts {
-        runtimes: texts(&["runc"]),
-        cdi_devices: cdi.map(texts),
-    };
+    let offer = Offer { allowed: allowed.iter().copied().collect(), gpus: texts(gpus) };
+    let engine = EngineFacts { runtimes: texts(&["runc"]), cdi_devices: cdi.map(texts) };
     let mut node = NodeDescription::default();
     offer.describe(engine, &mut node);
     node
@@ -54,11 +48,7 @@ fn each_option_that_reaches_into_the_node_needs_its_permission() {
         ("ipc", "private", ""),
         ("security-opt", "no-new-privileges\nseccomp:builtin", ""),
         ("security-opt", "no-new-privileges:false", "unconfined"),
-        (
-            "security-opt",
-            "seccomp=builtin\r\nlabel:disable",
-            "unconfined",
-        ),
+        ("security-opt", "seccomp=builtin\r\nlabel:disable", "unconfined"),
         ("security-opt", r#"seccomp={"a":1}"#, "unconfined"),
         ("security-opt", "apparmor=own", "unconfined"),
         ("security-opt", "label=type:spc_t", "unconfined"),
@@ -72,10 +62,7 @@ fn each_option_that_reaches_into_the_node_needs_its_permission() {
         let allowed: Vec<Permission> = needed.parse().into_iter().collect();
         let needs = RunRequirements::from(&options);
         assert_eq!(needs.refused(&node(&allowed, &[], None)), None);
-        assert_eq!(
-            needs.refused(&node(&[], &[], None)).is_none(),
-            needed.is_empty()
-        );
+        assert_eq!(needs.refused(&node(&[], &[], None)).is_none(), needed.is_empty());
     }
 }
 
@@ -118,10 +105,7 @@ fn a_gpu_that_cdi_lists_under_several_names_is_offered_once_and_only_with_consen
     let offered = |allowed: &[Permission], gpus: &[&str]| {
         names(node(allowed, gpus, Some(&cdi)).resources.generic.iter())
     };
-    assert_eq!(
-        offered(&Permission::ALL, &[]),
-        "a.com/gpu=0 b.com/gpu=card0"
-    );
+    assert_eq!(offered(&Permission::ALL, &[]), "a.com/gpu=0 b.com/gpu=card0");
     assert_eq!(offered(&Permission::ALL, &["1", "1"]), "1");
     assert_eq!(offered(&[], &[]), "");
 }
@@ -139,10 +123,7 @@ fn gpu_requests_match_by_driver_and_name() {
         ("device=amd.com/gpu=0,7", 2, &gpus[..1]),
     ] {
         let request: Gpus = text.parse().unwrap();
-        assert_eq!(
-            names(has.iter().filter(|gpu| request.includes(gpu))),
-            candidates.join(" ")
-        );
+        assert_eq!(names(has.iter().filter(|gpu| request.includes(gpu))), candidates.join(" "));
         assert_eq!(request.wanted(&has), wanted, "{text}");
     }
 }
@@ -155,10 +136,7 @@ fn a_node_must_have_the_runtime_and_the_devices() {
     let new = node(&[], &[], Some(&["a.com/nic=0"]));
     assert!(lacking("shm-size", "1", &old).is_some());
     assert_eq!(lacking("runtime", "runc", &new), None);
-    assert_eq!(
-        lacking("runtime", "runsc", &new).unwrap(),
-        "has no runtime runsc"
-    );
+    assert_eq!(lacking("runtime", "runsc", &new).unwrap(), "has no runtime runsc");
     assert_eq!(lacking("gpus", "1", &new).unwrap(), "has no GPU");
     assert_eq!(lacking("device", "a.com/nic=0", &new), None);
     assert!(lacking("device", "a.com/nic=1", &new).is_some());

@@ -118,16 +118,10 @@ fn replace(mut state: State, scheduler: &mut Scheduler) -> State {
     let mut entropy = SeededEntropy::new(9);
     let victims: Vec<Arc<Task>> = state.tasks().iter().take(EVENTS).cloned().collect();
     for victim in victims {
-        let status = TaskStatus {
-            state: TaskState::Complete,
-            ..victim.status.clone()
-        };
+        let status = TaskStatus { state: TaskState::Complete, ..victim.status.clone() };
         let next = Task {
             node_id: None,
-            status: TaskStatus {
-                state: TaskState::Pending,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state: TaskState::Pending, ..TaskStatus::default() },
             ..Task::new(TaskId::random(&mut entropy), victim.service_spec.clone())
         };
         let next = Task {
@@ -136,10 +130,7 @@ fn replace(mut state: State, scheduler: &mut Scheduler) -> State {
             slot: victim.slot,
             ..next
         };
-        let end = Action::Report {
-            task: victim.id,
-            status: Box::new(status),
-        };
+        let end = Action::Report { task: victim.id, status: Box::new(status) };
         let step = cluster_state::Step::together([end, Action::Create(next.into())]);
         let mut draft = Draft::new(&state, now);
         let _ = draft.add(step);
@@ -181,9 +172,7 @@ fn cluster(nodes: u64, tasks: u64, shape: &str) -> Result<State, LoadError> {
     for n in 0..tasks {
         if has_word(shape, "each") || (!has_word(shape, "none") && shared.is_none()) {
             let made = Arc::new(service(ServiceId::random(&mut entropy), n, shape));
-            image.add(SnapshotItem::Object(cluster_state::Object::Service(
-                made.clone(),
-            )))?;
+            image.add(SnapshotItem::Object(cluster_state::Object::Service(made.clone())))?;
             shared = Some(made);
         }
         let task = task(TaskId::random(&mut entropy), n, shared.as_deref());
@@ -198,19 +187,12 @@ fn node(id: NodeId, n: u64) -> Node {
     labels.insert("rack".into(), (n % 10).to_string());
     let description = NodeDescription {
         hostname: format!("node-{n}"),
-        resources: Resources {
-            nano_cpus: 1_000 * CPU,
-            memory_bytes: 1 << 40,
-            generic: Vec::new(),
-        },
+        resources: Resources { nano_cpus: 1_000 * CPU, memory_bytes: 1 << 40, generic: Vec::new() },
         ..NodeDescription::default()
     };
     Node {
         description: Some(Arc::new(description)),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(id, spec)
     }
 }
@@ -228,10 +210,8 @@ fn service(id: ServiceId, n: u64, shape: &str) -> Service {
         Some(_) => 1,
         None => 0,
     };
-    spec.task.resources.reservations = Some(Resources {
-        nano_cpus: cpus * CPU,
-        ..Resources::default()
-    });
+    spec.task.resources.reservations =
+        Some(Resources { nano_cpus: cpus * CPU, ..Resources::default() });
     let both = has_word(shape, "wishes");
     if both || has_word(shape, "affinity") {
         spec.options.affinities = vec!["service!=~service-0".into()];
@@ -241,9 +221,8 @@ fn service(id: ServiceId, n: u64, shape: &str) -> Service {
         placement.constraints = vec!["node.labels.rack!=~/^[0-4]$/".into()];
     }
     if has_word(shape, "racks") {
-        placement.preferences = vec![PlacementPreference::Spread {
-            descriptor: "node.labels.rack".into(),
-        }];
+        placement.preferences =
+            vec![PlacementPreference::Spread { descriptor: "node.labels.rack".into() }];
     }
     spec.task.placement = Some(placement);
     Service::new(id, spec)
@@ -261,10 +240,7 @@ fn task(id: TaskId, n: u64, service: Option<&Service>) -> Task {
         spec_version: service.map(|s| s.spec_version),
         service_id: service.map(|s| s.id),
         slot: n + 1,
-        status: TaskStatus {
-            state: TaskState::Pending,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Pending, ..TaskStatus::default() },
         ..Task::new(id, service.map_or_else(own_spec, |s| s.spec.clone()))
     }
 }

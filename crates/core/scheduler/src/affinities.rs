@@ -15,9 +15,7 @@ pub(crate) fn services(affinity: &Affinity, view: &State) -> BTreeSet<ServiceId>
         return BTreeSet::new();
     }
     let all = view.services().iter();
-    all.filter(|s| affinity.matches_service(s))
-        .map(|s| s.id)
-        .collect()
+    all.filter(|s| affinity.matches_service(s)).map(|s| s.id).collect()
 }
 
 /// Whether a matching task other than `without` is active on the node.

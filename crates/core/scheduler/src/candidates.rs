@@ -238,9 +238,7 @@ impl Search<'_> {
     /// Ranks the exceptions that can take a task.
     fn rank_exceptions(&self, index: &NodeIndex, exceptions: &BTreeSet<NodePos>) -> Vec<Candidate> {
         let fitting = exceptions.iter().filter(|pos| self.class.fits(**pos));
-        fitting
-            .filter_map(|pos| self.candidate(index, *pos))
-            .collect()
+        fitting.filter_map(|pos| self.candidate(index, *pos)).collect()
     }
 
     /// Returns the exceptions and the best other nodes of each branch, or `None` if random draws
@@ -327,10 +325,7 @@ impl Search<'_> {
         };
         for positions in lists {
             if positions.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
-                if positions
-                    .iter()
-                    .fold(false, |_, pos| visit(*pos, &mut found))
-                {
+                if positions.iter().fold(false, |_, pos| visit(*pos, &mut found)) {
                     break;
                 }
                 continue;
@@ -388,14 +383,7 @@ struct StopCondition {
 
 impl StopCondition {
     fn new(tasks: usize, by_image: bool) -> Self {
-        Self {
-            tasks,
-            by_image,
-            good: 0,
-            boundary: None,
-            sure: 0,
-            last: None,
-        }
+        Self { tasks, by_image, good: 0, boundary: None, sure: 0, last: None }
     }
 
     /// Whether no node of this level or a later one can be among the best.
@@ -428,10 +416,7 @@ impl StopCondition {
 pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
     let bytes = node.to_bytes();
     let (high, low) = bytes.split_at(8);
-    let word = |half: &[u8]| {
-        half.iter()
-            .fold(0u64, |word, b| (word << 8) | u64::from(*b))
-    };
+    let word = |half: &[u8]| half.iter().fold(0u64, |word, b| (word << 8) | u64::from(*b));
     let mixed = seed ^ word(high).rotate_left(17) ^ word(low) ^ (u64::from(before) << 32);
     let drawn = SeededEntropy::new(mixed).next_u64() | 1;
     let zeros = drawn.leading_zeros();

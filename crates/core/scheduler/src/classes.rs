@@ -153,10 +153,7 @@ impl Class {
 
     /// Returns [`Class::verdict`] for every position.
     pub(crate) fn verdicts(&self, index: &NodeIndex, view: &State) -> Vec<Verdict> {
-        index
-            .entries()
-            .map(|(pos, _)| self.verdict(pos, index, view))
-            .collect()
+        index.entries().map(|(pos, _)| self.verdict(pos, index, view)).collect()
     }
 
     /// Counts the soft expressions that a node does not satisfy.
@@ -245,10 +242,7 @@ impl Class {
     }
 
     fn filter_all(&mut self, index: &NodeIndex) {
-        self.verdicts = index
-            .entries()
-            .map(|(_, entry)| self.check(entry))
-            .collect();
+        self.verdicts = index.entries().map(|(_, entry)| self.check(entry)).collect();
         self.fitting = (0..)
             .zip(&self.verdicts)
             .filter(|(_, v)| **v == Verdict::Fits)
@@ -262,10 +256,7 @@ impl Class {
             self.misses = index.entries().map(|(_, entry)| missed(entry)).collect();
         }
         if !self.reqs.spread.is_empty() {
-            self.leaves = index
-                .entries()
-                .map(|(_, entry)| self.leaf_of(entry))
-                .collect();
+            self.leaves = index.entries().map(|(_, entry)| self.leaf_of(entry)).collect();
         }
         self.known = true;
     }
@@ -288,8 +279,7 @@ impl Class {
         }
         self.verdicts[at] = verdict;
         if self.constraints.ranks() {
-            self.misses
-                .resize(self.verdicts.len().max(self.misses.len()), 0);
+            self.misses.resize(self.verdicts.len().max(self.misses.len()), 0);
             let node = entry.node.as_ref();
             self.misses[at] = node.map_or(0, |n| self.constraints.misses(n));
         }
@@ -446,13 +436,7 @@ impl Classes {
     /// Returns the classes with hard affinities to individual tasks.
     pub(crate) fn serial(&self) -> BTreeSet<ClassId> {
         let bound = self.bound.iter().copied();
-        bound
-            .filter(|id| {
-                self.classes
-                    .get(id)
-                    .is_some_and(|c| c.affinities.is_serial())
-            })
-            .collect()
+        bound.filter(|id| self.classes.get(id).is_some_and(|c| c.affinities.is_serial())).collect()
     }
 
     fn add(&mut self, reqs: Requirements) -> ClassId {

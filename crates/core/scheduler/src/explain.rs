@@ -176,15 +176,9 @@ impl Explanation {
 pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     let task = view.tasks().get(id)?;
     let mut explainer = Explainer::new(view, task, now);
-    let preassigned = task
-        .node_id
-        .filter(|_| task.status.state < TaskState::Assigned);
+    let preassigned = task.node_id.filter(|_| task.status.state < TaskState::Assigned);
     match preassigned {
-        Some(node) => view
-            .nodes()
-            .get(node)
-            .into_iter()
-            .for_each(|n| explainer.evaluate(n)),
+        Some(node) => view.nodes().get(node).into_iter().for_each(|n| explainer.evaluate(n)),
         None => view.nodes().iter().for_each(|n| explainer.evaluate(n)),
     }
     Some(explainer.finish())
@@ -240,9 +234,7 @@ impl<'a> Explainer<'a> {
         let image = image(view, task);
         let mut failures = Failures::default();
         if let Some(service) = task.service_id {
-            view.tasks()
-                .of_service(service)
-                .for_each(|t| failures.record(t));
+            view.tasks().of_service(service).for_each(|t| failures.record(t));
             failures.expire(now);
         }
         Self {
@@ -443,20 +435,11 @@ impl<'a> Explainer<'a> {
 
     /// Records a rejection. `share` is the available part of the missing resource, in thousandths.
     fn reject_with_share(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
-        let example = Example {
-            node: node.id,
-            hostname: node.hostname().to_owned(),
-            detail,
-        };
+        let example = Example { node: node.id, hostname: node.hostname().to_owned(), detail };
         let closeness = (filter, share);
         if self.nearest.as_ref().is_none_or(|(c, _)| *c < closeness) {
             let example = example.clone();
-            let nearest = Nearest {
-                filter,
-                example,
-                expression: None,
-                label: None,
-            };
+            let nearest = Nearest { filter, example, expression: None, label: None };
             self.nearest = Some((closeness, nearest));
         }
         let filtered = self.filtered.entry(filter).or_insert_with(|| Filtered {
@@ -589,11 +572,7 @@ impl<'a> Explainer<'a> {
             return String::new();
         };
         let found = unmet.key().read(node);
-        let source = if unmet.key().is_self_reported() {
-            " (reported by the node)"
-        } else {
-            ""
-        };
+        let source = if unmet.key().is_self_reported() { " (reported by the node)" } else { "" };
         if found.is_empty() {
             format!("{unmet} does not hold, it has no {}", unmet.key())
         } else {
@@ -640,11 +619,7 @@ impl<'a> Explainer<'a> {
             evaluated: self.evaluated,
             filtered,
             exhausted: self.exhausted.into_values().collect(),
-            ranked: self
-                .suitable
-                .into_iter()
-                .map(|(_, ranked)| ranked)
-                .collect(),
+            ranked: self.suitable.into_iter().map(|(_, ranked)| ranked).collect(),
             suitable,
             nearest,
             preemptions: self.coming,
@@ -687,11 +662,7 @@ fn branches(view: &State, task: &Task, reqs: &Requirements) -> BTreeMap<Vec<Stri
 /// Formats an amount as CPUs, MiB or units.
 pub fn amount(resource: &str, value: i64) -> String {
     match resource {
-        "cpu" => format!(
-            "{}.{:03} CPUs",
-            value / 1_000_000_000,
-            value.abs() / 1_000_000 % 1000
-        ),
+        "cpu" => format!("{}.{:03} CPUs", value / 1_000_000_000, value.abs() / 1_000_000 % 1000),
         "memory" => format!("{} MiB", value / (1 << 20)),
         _ => value.to_string(),
     }

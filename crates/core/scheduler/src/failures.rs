@@ -88,10 +88,7 @@ impl Failures {
         let spec = spec_key(task);
         self.recorded += 1;
         let is_rejection = task.status.reason() == Some(TaskReason::Rejected);
-        self.log.insert(
-            (failure_time(task), self.recorded),
-            (spec, node, is_rejection),
-        );
+        self.log.insert((failure_time(task), self.recorded), (spec, node, is_rejection));
         let nodes = self.counts.entry(spec).or_default();
         let tally = nodes.entry(node).or_default();
         tally.failures += 1;
@@ -109,11 +106,7 @@ impl Failures {
             "the counts are those of the log"
         );
         let is_old = |at: Timestamp| at.plus(FAILURE_AGE_MAX) <= now;
-        while self
-            .log
-            .first_key_value()
-            .is_some_and(|((at, _), _)| is_old(*at))
-        {
+        while self.log.first_key_value().is_some_and(|((at, _), _)| is_old(*at)) {
             self.forget_oldest();
         }
     }
@@ -176,9 +169,5 @@ pub(crate) fn spec_key(task: &Task) -> SpecKey {
 
 /// Returns the time of a failure, preferring the manager's clock to the agent's.
 fn failure_time(task: &Task) -> Timestamp {
-    if task.status.applied_at.is_set() {
-        task.status.applied_at
-    } else {
-        task.status.timestamp
-    }
+    if task.status.applied_at.is_set() { task.status.applied_at } else { task.status.timestamp }
 }

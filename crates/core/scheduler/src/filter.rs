@@ -121,22 +121,16 @@ impl Counts {
 
     /// Returns the filters that reject nodes, in descending order of rejections.
     pub(crate) fn by_weight(&self) -> Vec<(Filter, usize)> {
-        let mut all: Vec<_> = FILTERS
-            .into_iter()
-            .map(|f| (f, self.of(f)))
-            .filter(|(_, nodes)| *nodes > 0)
-            .collect();
+        let mut all: Vec<_> =
+            FILTERS.into_iter().map(|f| (f, self.of(f))).filter(|(_, nodes)| *nodes > 0).collect();
         all.sort_by_key(|(_, nodes)| std::cmp::Reverse(*nodes));
         all
     }
 
     /// Formats the pending reason for a task's status.
     pub(crate) fn text(&self) -> String {
-        let reasons: Vec<String> = self
-            .by_weight()
-            .into_iter()
-            .map(|(filter, nodes)| filter.reason(nodes))
-            .collect();
+        let reasons: Vec<String> =
+            self.by_weight().into_iter().map(|(filter, nodes)| filter.reason(nodes)).collect();
         if reasons.is_empty() {
             return "no suitable node (the cluster has no nodes)".to_owned();
         }
@@ -238,9 +232,7 @@ pub(crate) fn check_run_options(reqs: &Requirements, node: &Node) -> Option<(Fil
     let needs = reqs.run.as_ref()?;
     let silent = NodeDescription::default();
     let described = node.description.as_deref().unwrap_or(&silent);
-    let lacking = needs
-        .lacking(described)
-        .map(|why| (Filter::RunOptions, why));
+    let lacking = needs.lacking(described).map(|why| (Filter::RunOptions, why));
     lacking.or_else(|| needs.refused(described).map(|why| (Filter::Consent, why)))
 }
 
@@ -273,18 +265,11 @@ fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
     let lists_nothing = engine.version.is_empty()
-        && engine
-            .plugins
-            .iter()
-            .all(|p| p.kind == types::ingress::PLUGIN_KIND);
+        && engine.plugins.iter().all(|p| p.kind == types::ingress::PLUGIN_KIND);
     if lists_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }
-    let mut of_kind = engine
-        .plugins
-        .iter()
-        .filter(|p| p.kind == wanted.kind)
-        .peekable();
+    let mut of_kind = engine.plugins.iter().filter(|p| p.kind == wanted.kind).peekable();
     if wanted.kind == "Log" && of_kind.peek().is_none() {
         return true;
     }

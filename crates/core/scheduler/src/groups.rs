@@ -43,11 +43,7 @@ impl<'a> Member<'a> {
     fn new(task: &'a Task) -> Self {
         let reqs = Requirements::of(task);
         let constraints = filter::parse_constraints(&reqs);
-        Self {
-            task,
-            reqs,
-            constraints,
-        }
+        Self { task, reqs, constraints }
     }
 }
 
@@ -164,9 +160,7 @@ impl<'a> Planner<'a> {
             is_full |= filter::check_capacity(&Requirements::of(task), node, &usage).is_some();
             usage.add(&Load::of(task));
         }
-        let misses = members
-            .iter()
-            .map(|m| u32::from(m.constraints.misses(node)));
+        let misses = members.iter().map(|m| u32::from(m.constraints.misses(node)));
         (!node.accepts_tasks(), is_full, misses.sum(), tasks)
     }
 }

@@ -13,11 +13,8 @@ pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
     let same_preferences = had.options.affinities == has.options.affinities
         && had.options.strategy == has.options.strategy
         && preferences(had) == preferences(has);
-    let mounts = |spec: &ServiceSpec| {
-        volume_claims::named_volumes(spec)
-            .cloned()
-            .collect::<Vec<_>>()
-    };
+    let mounts =
+        |spec: &ServiceSpec| volume_claims::named_volumes(spec).cloned().collect::<Vec<_>>();
     same_preferences && !volume_claims::has_claims(has) && mounts(had) == mounts(has)
 }
 

@@ -336,6 +336,5 @@ fn position_at(at: usize) -> NodePos {
 
 /// Returns the node that a task occupies. Network attachments count for neither load nor affinity.
 pub(crate) fn occupied(task: &Task) -> Option<NodeId> {
-    task.node_id
-        .filter(|_| task.is_active() && !task.is_attachment())
+    task.node_id.filter(|_| task.is_active() && !task.is_attachment())
 }

@@ -81,9 +81,7 @@ impl PinnedTasks {
         if self.by_node.is_empty() {
             return;
         }
-        let watching = self
-            .by_node
-            .range((node, TaskId::MIN)..=(node, TaskId::MAX));
+        let watching = self.by_node.range((node, TaskId::MIN)..=(node, TaskId::MAX));
         self.stale.extend(watching.map(|(_, task)| *task));
     }
 

@@ -159,13 +159,8 @@ impl Preemption<'_> {
         };
         let (reqs, has) = (self.reqs, &described.resources);
         let fits = |reqs: i64, left: i64| reqs <= 0 || reqs <= left;
-        fits(
-            reqs.nano_cpus,
-            has.nano_cpus - usage.nano_cpus + freed.nano_cpus,
-        ) && fits(
-            reqs.memory_bytes,
-            has.memory_bytes - usage.memory_bytes + freed.memory_bytes,
-        )
+        fits(reqs.nano_cpus, has.nano_cpus - usage.nano_cpus + freed.nano_cpus)
+            && fits(reqs.memory_bytes, has.memory_bytes - usage.memory_bytes + freed.memory_bytes)
     }
 
     /// Checks the replica limit, the failure penalty and affinities, which preemption cannot fix.
@@ -280,18 +275,12 @@ impl Nomination {
                 err: reason(view, victim, preemptor).into(),
                 ..victim.status.clone()
             };
-            step.actions.push(Action::Report {
-                task: victim.id,
-                status: Box::new(status),
-            });
+            step.actions.push(Action::Report { task: victim.id, status: Box::new(status) });
             step.actions.push(Action::Evict {
                 task: victim.id,
                 cause: Eviction::PreemptedBy(preemptor.id),
             });
-            step.actions.push(Action::Desire {
-                task: victim.id,
-                state: TaskState::Shutdown,
-            });
+            step.actions.push(Action::Desire { task: victim.id, state: TaskState::Shutdown });
         }
         (!step.actions.is_empty()).then_some(step)
     }

@@ -34,12 +34,7 @@ impl GroupKey {
     }
 
     fn first(priority: Priority) -> Self {
-        Self {
-            priority,
-            service: None,
-            spec_version: None,
-            class: 0,
-        }
+        Self { priority, service: None, spec_version: None, class: 0 }
     }
 
     fn last(priority: Priority) -> Self {
@@ -181,24 +176,14 @@ impl Queue {
 
     /// Returns a ready group with the service and priority of `like`, and the given spec version.
     pub(crate) fn ready_at(&self, version: u64, like: GroupKey) -> Option<GroupKey> {
-        let first = GroupKey {
-            spec_version: Some(version),
-            class: 0,
-            ..like
-        };
-        let last = GroupKey {
-            class: ClassId::MAX,
-            ..first
-        };
+        let first = GroupKey { spec_version: Some(version), class: 0, ..like };
+        let last = GroupKey { class: ClassId::MAX, ..first };
         self.ready.range(first..=last).next().copied()
     }
 
     /// Returns the highest priority below `after` that has a ready group.
     pub(crate) fn next_priority(&self, after: Option<Priority>) -> Option<Priority> {
-        debug_assert!(
-            self.ready.len() <= self.groups.len(),
-            "only groups with tasks are tried"
-        );
+        debug_assert!(self.ready.len() <= self.groups.len(), "only groups with tasks are tried");
         let first = match after {
             None => self.ready.first(),
             Some(priority) => {
@@ -271,12 +256,7 @@ impl Queue {
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         let grouped = self.groups.values().flat_map(|g| &g.tasks);
         let preassigned = self.preassigned.values().flatten();
-        grouped
-            .chain(preassigned)
-            .chain(&self.cancelled)
-            .chain(self.pins.keys())
-            .copied()
-            .collect()
+        grouped.chain(preassigned).chain(&self.cancelled).chain(self.pins.keys()).copied().collect()
     }
 
     fn retry(&mut self, task: &Task, wait: Option<Wait>, classes: &mut Classes) {
@@ -338,9 +318,7 @@ impl Queue {
 
     fn remove_preassigned(&mut self, node: NodeId, task: TaskId) {
         debug_assert!(
-            self.preassigned
-                .get(&node)
-                .is_some_and(|all| all.contains(&task)),
+            self.preassigned.get(&node).is_some_and(|all| all.contains(&task)),
             "a task waits for the node that it was made for"
         );
         let Some(tasks) = self.preassigned.get_mut(&node) else {

@@ -73,10 +73,8 @@ impl Ranking {
                 ranking.read = index.read_changes();
             }
             None => {
-                let found = (0..)
-                    .zip(index.entries())
-                    .map(|(pos, _)| rank_entry(pos, index))
-                    .collect();
+                let found =
+                    (0..).zip(index.entries()).map(|(pos, _)| rank_entry(pos, index)).collect();
                 *ranking = Some(Self::new(strategy, found, index.read_changes()));
             }
         }
@@ -103,15 +101,8 @@ impl Ranking {
 
     /// Iterates over the nodes of a branch, best first. Yields nothing for the `random` strategy.
     pub(crate) fn sorted(&self, leaf: LeafId) -> impl Iterator<Item = &RankEntry> {
-        let first = RankEntry {
-            leaf,
-            misses: 0,
-            order: (0, 0),
-            pos: 0,
-        };
-        self.sorted
-            .range(first..)
-            .take_while(move |entry| entry.leaf == leaf)
+        let first = RankEntry { leaf, misses: 0, order: (0, 0), pos: 0 };
+        self.sorted.range(first..).take_while(move |entry| entry.leaf == leaf)
     }
 
     /// Returns the lists that `random` draws from in a branch, best first.

@@ -74,17 +74,9 @@ impl RankingCache {
         self.uses += 1;
         self.ranked += usize::from(ranking.is_some());
         self.by_use.insert(self.uses, key);
-        let group = CachedRanking {
-            ranking,
-            read: index.read_changes(),
-            used: self.uses,
-        };
+        let group = CachedRanking { ranking, read: index.read_changes(), used: self.uses };
         self.groups.insert(key, group);
-        debug_assert_eq!(
-            self.by_use.len(),
-            self.groups.len(),
-            "a group has one last use"
-        );
+        debug_assert_eq!(self.by_use.len(), self.groups.len(), "a group has one last use");
         // Evict the least recently used groups.
         let nodes = index.entries().len();
         while self.groups.len() > GROUPS_MAX || self.ranked * nodes > NODES_MAX {

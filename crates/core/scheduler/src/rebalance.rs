@@ -63,11 +63,7 @@ impl Move {
         let joined = joined.map_or_else(String::new, |ago| format!(", joined {ago} ago,"));
         let (from, to) = (view.node_name(self.from), view.node_name(self.to));
         match &self.cause {
-            MoveCause::Service {
-                from: n,
-                to: m,
-                all,
-            } => {
+            MoveCause::Service { from: n, to: m, all } => {
                 let m = none_or(*m);
                 format!("{from} runs {n} of {all} tasks of {service}, {to}{joined} runs {m}")
             }
@@ -78,10 +74,7 @@ impl Move {
                 let m = none_or(*m);
                 format!("{from} runs {n} tasks in all, {to}{joined} runs {m}")
             }
-            MoveCause::Branch {
-                from: (old, n),
-                to: (new, m),
-            } => {
+            MoveCause::Branch { from: (old, n), to: (new, m) } => {
                 let m = none_or(*m);
                 format!(
                     "{n} tasks of {service} are spread to {old:?} (as {from}), \
@@ -181,17 +174,10 @@ pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> RebalancePlan {
 pub fn plan_with_failures(view: &State, scope: &Scope, failures: &Failures) -> RebalancePlan {
     let mut result = RebalancePlan::default();
     let mut services = Vec::new();
-    let in_scope = |s: &Service| {
-        scope
-            .services
-            .as_ref()
-            .is_none_or(|all| all.contains(&s.id))
-    };
+    let in_scope = |s: &Service| scope.services.as_ref().is_none_or(|all| all.contains(&s.id));
     let with_affinity = with_affinity(view);
     for service in view.services().iter().filter(|s| in_scope(s)) {
-        let resolved = with_affinity
-            .contains(&service.id)
-            .then_some(SkipReason::Affinity);
+        let resolved = with_affinity.contains(&service.id).then_some(SkipReason::Affinity);
         match skip(view, service).or(resolved) {
             Some(skip) => result.skipped.push((service.id, skip)),
             None => services.push(service),
@@ -341,14 +327,7 @@ impl<'a> NodeLoads<'a> {
                 nodes[*at].1.add(&Load::of(task));
             }
         }
-        Self {
-            view,
-            failures,
-            nodes,
-            positions,
-            here: BTreeMap::new(),
-            moved: BTreeMap::new(),
-        }
+        Self { view, failures, nodes, positions, here: BTreeMap::new(), moved: BTreeMap::new() }
     }
 
     fn total(&self, at: NodePos) -> u64 {
@@ -405,10 +384,7 @@ impl<'a> NodeLoads<'a> {
         if let Some(at) = at.filter(|_| load.active) {
             let usage = &mut self.nodes[at].1;
             usage.remove(&load);
-            usage.add(&Load {
-                active: false,
-                ..load
-            });
+            usage.add(&Load { active: false, ..load });
         }
     }
 
@@ -421,10 +397,7 @@ impl<'a> NodeLoads<'a> {
         };
         let slots = self.slots(service.id).into_values();
         let tasks: Vec<_> = slots.filter_map(settled).collect();
-        let next = Task {
-            service_spec: service.spec.clone(),
-            ..Task::clone(tasks.first()?)
-        };
+        let next = Task { service_spec: service.spec.clone(), ..Task::clone(tasks.first()?) };
         let version = Some(service.spec_version);
         let failed = self.failures.of((Some(service.id), version));
         let reqs = Requirements::of(&next);
@@ -483,21 +456,14 @@ impl<'a> NodeLoads<'a> {
         found: CandidateMove,
     ) -> Option<Move> {
         debug_assert_ne!(found.from, found.to, "a move leads elsewhere");
-        debug_assert!(
-            service_tasks.has_capacity(found.to, self),
-            "a move leads to room"
-        );
+        debug_assert!(service_tasks.has_capacity(found.to, self), "a move leads to room");
         let cause = service_tasks.cause(found, self);
         let tasks = service_tasks.movable.get_mut(&found.from)?;
         let task = tasks.pop()?;
         if tasks.is_empty() {
             service_tasks.movable.remove(&found.from);
         }
-        service_tasks
-            .movable
-            .entry(found.to)
-            .or_default()
-            .push(task);
+        service_tasks.movable.entry(found.to).or_default().push(task);
         let known = self.moved.remove(&task.id);
         let load = known.map_or_else(|| Load::of(task), |(_, load)| load);
         self.nodes[found.from].1.remove(&load);
@@ -556,9 +522,7 @@ impl<'a> ServiceTasks<'a> {
             movable: BTreeMap::new(),
             waiting: Vec::new(),
         };
-        tasks
-            .into_iter()
-            .for_each(|t| service_tasks.add_task(t, node_loads));
+        tasks.into_iter().for_each(|t| service_tasks.add_task(t, node_loads));
         service_tasks
     }
 
@@ -607,10 +571,7 @@ impl<'a> ServiceTasks<'a> {
     /// Where the scheduler would put a task now.
     fn best_place(&self, node_loads: &NodeLoads<'_>) -> Option<NodePos> {
         let branches = self.branches(node_loads);
-        let available = self
-            .fitting
-            .iter()
-            .filter(|at| self.has_capacity(**at, node_loads));
+        let available = self.fitting.iter().filter(|at| self.has_capacity(**at, node_loads));
         let rank = |at: &&NodePos| (self.levels(&branches, **at), self.count(**at, node_loads));
         available.min_by_key(rank).copied()
     }
@@ -632,11 +593,7 @@ impl<'a> ServiceTasks<'a> {
             return None;
         }
         let mut targets: BTreeMap<&[String], NodePos> = BTreeMap::new();
-        for at in self
-            .fitting
-            .iter()
-            .filter(|at| self.has_capacity(**at, node_loads))
-        {
+        for at in self.fitting.iter().filter(|at| self.has_capacity(**at, node_loads)) {
             let best = targets.entry(&self.paths[*at]).or_insert(*at);
             *best = std::cmp::min_by_key(*best, *at, |at| self.count(*at, node_loads));
         }
@@ -695,12 +652,7 @@ impl<'a> ServiceTasks<'a> {
             if there != without {
                 let gain = Reverse(without.checked_sub(there)?);
                 let level = shared + at;
-                return Some(CandidateMove {
-                    level,
-                    gain,
-                    from,
-                    to,
-                });
+                return Some(CandidateMove { level, gain, from, to });
             }
             if back {
                 return None;
@@ -710,27 +662,15 @@ impl<'a> ServiceTasks<'a> {
     }
 
     fn cause(&self, found: CandidateMove, node_loads: &NodeLoads<'_>) -> MoveCause {
-        let CandidateMove {
-            level, from, to, ..
-        } = found;
+        let CandidateMove { level, from, to, .. } = found;
         let depth = self.reqs.spread.len();
         if level < depth {
             let branches = self.branches(node_loads);
-            let side = |at: NodePos| {
-                (
-                    self.paths[at][level].clone(),
-                    self.levels(&branches, at)[level],
-                )
-            };
-            MoveCause::Branch {
-                from: side(from),
-                to: side(to),
-            }
+            let side =
+                |at: NodePos| (self.paths[at][level].clone(), self.levels(&branches, at)[level]);
+            MoveCause::Branch { from: side(from), to: side(to) }
         } else if level == depth {
-            MoveCause::SoftExpressions {
-                from: self.misses[from],
-                to: self.misses[to],
-            }
+            MoveCause::SoftExpressions { from: self.misses[from], to: self.misses[to] }
         } else if level == depth + 1 {
             let counts = node_loads.here.get(&self.service);
             MoveCause::Service {
@@ -739,10 +679,7 @@ impl<'a> ServiceTasks<'a> {
                 all: counts.into_iter().flat_map(BTreeMap::values).sum(),
             }
         } else {
-            MoveCause::Nodes {
-                from: node_loads.total(from),
-                to: node_loads.total(to),
-            }
+            MoveCause::Nodes { from: node_loads.total(from), to: node_loads.total(to) }
         }
     }
 }

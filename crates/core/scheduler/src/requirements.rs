@@ -77,15 +77,12 @@ impl Requirements {
             ..Self::default()
         };
         let owner = shared_network::joined(&task.service_spec);
-        all.affinities
-            .extend(owner.map(|owner| format!("service=={owner}")));
+        all.affinities.extend(owner.map(|owner| format!("service=={owner}")));
         if let Some(reserved) = task.spec().reservations() {
             all.nano_cpus = reserved.nano_cpus;
             all.memory_bytes = reserved.memory_bytes;
             let generic = reserved.generic.iter().filter(|one| one.units() > 0);
-            all.generic = generic
-                .map(|one| (one.kind().to_owned(), one.units()))
-                .collect();
+            all.generic = generic.map(|one| (one.kind().to_owned(), one.units())).collect();
             all.generic.sort_by(|(a, _), (b, _)| a.cmp(b));
         }
         if let Some(placement) = &task.spec().placement {

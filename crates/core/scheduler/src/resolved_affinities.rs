@@ -33,9 +33,7 @@ impl ResolvedAffinities {
             affinity: affinity.clone(),
             services: BTreeSet::new(),
         };
-        Self {
-            all: dynamic.map(resolved).collect(),
-        }
+        Self { all: dynamic.map(resolved).collect() }
     }
 
     /// Looks up the matching services.
@@ -86,8 +84,7 @@ impl ResolvedAffinities {
     /// Whether `task` is the target of an `==` affinity.
     pub(crate) fn attracts(&self, task: &Task) -> bool {
         let service = |resolved: &ResolvedAffinity| {
-            task.service_id
-                .is_some_and(|s| resolved.services.contains(&s))
+            task.service_id.is_some_and(|s| resolved.services.contains(&s))
         };
         let mut wanted = self.all.iter().filter(|b| b.affinity.is_positive());
         wanted.any(|b| service(b) || (b.affinity.selects_tasks() && b.affinity.matches_task(task)))

@@ -550,10 +550,7 @@ impl Scheduler {
         if let Some(step) = nomination.step(cycle.view, task, cycle.now) {
             cycle.budget -= 1;
             debug_assert!(
-                nomination
-                    .victims
-                    .iter()
-                    .all(|id| !cycle.preempted.contains(id)),
+                nomination.victims.iter().all(|id| !cycle.preempted.contains(id)),
                 "a task makes room for one other"
             );
             cycle.preempted.extend(&nomination.victims);
@@ -634,10 +631,7 @@ impl Scheduler {
                 let nominated = nominations.contains_key(id);
                 alike &= !nominated;
                 let text = if nominated { AWAITING_VICTIMS } else { &text };
-                if cycle
-                    .pending(*id)
-                    .is_some_and(|task| !cycle.report_pending(task, text))
-                {
+                if cycle.pending(*id).is_some_and(|task| !cycle.report_pending(task, text)) {
                     return;
                 }
             }
@@ -664,9 +658,7 @@ impl Scheduler {
         // Other groups of the class may still show an older reason.
         waiting.stale = waiting.groups.len() > 1 && (waiting.stale || counts != before);
         if waiting.stale {
-            cycle
-                .plan
-                .wake(waiting.reported_at.plus(REASON_INTERVAL).max(cycle.now));
+            cycle.plan.wake(waiting.reported_at.plus(REASON_INTERVAL).max(cycle.now));
         } else {
             waiting.reported_at = cycle.now;
         }
@@ -698,26 +690,14 @@ impl<'a> Cycle<'a> {
     }
 
     fn assign(&mut self, task: &Task, node: &Node, generic: Vec<GenericResource>) {
-        debug_assert_eq!(
-            task.status.state,
-            TaskState::Pending,
-            "only what waits is placed"
-        );
-        debug_assert!(
-            task.desired_state < TaskState::Shutdown,
-            "what is unwanted gets no node"
-        );
+        debug_assert_eq!(task.status.state, TaskState::Pending, "only what waits is placed");
+        debug_assert!(task.desired_state < TaskState::Shutdown, "what is unwanted gets no node");
         debug_assert!(
             task.node_id.is_none_or(|id| id == node.id),
             "a task that was made for a node goes there"
         );
         let guards = [Guard::task(task), Guard::node(node)];
-        let assign = Action::Assign {
-            task: task.id,
-            node: node.id,
-            generic,
-            volumes: Vec::new(),
-        };
+        let assign = Action::Assign { task: task.id, node: node.id, generic, volumes: Vec::new() };
         if !volume_claims::needs_review(task) {
             let (guards, actions) = (guards.into(), [assign].into());
             self.plan.push(Step { guards, actions });
@@ -748,10 +728,7 @@ impl<'a> Cycle<'a> {
 
     fn report(&mut self, task: &Task, status: TaskStatus) {
         debug_assert!(status.state >= task.status.state, "states never fall");
-        let action = Action::Report {
-            task: task.id,
-            status: Box::new(status),
-        };
+        let action = Action::Report { task: task.id, status: Box::new(status) };
         self.plan.push(Step::guarded(Guard::task(task), action));
     }
 }

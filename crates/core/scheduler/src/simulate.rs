@@ -173,11 +173,7 @@ impl<'a> DryRun<'a> {
         let policy = service.spec.update.unwrap_or_default();
         let all = successors.len().max(1);
         let parallelism = usize::try_from(policy.parallelism).unwrap_or(all);
-        let parallelism = if parallelism == 0 {
-            all
-        } else {
-            parallelism.min(all)
-        };
+        let parallelism = if parallelism == 0 { all } else { parallelism.min(all) };
         let round = parallelism.max(all.div_ceil(ROUNDS_MAX));
         let first = policy.order == UpdateOrder::StartFirst;
         let mut outcomes = self.round(service, &fresh, first);
@@ -210,9 +206,8 @@ impl<'a> DryRun<'a> {
             let outcomes: Vec<SimulatedTask> = pairs.map(|(id, w)| self.outcome(*id, *w)).collect();
             let placed = outcomes.iter().filter(|o| o.node.is_some());
             let replaced = placed.filter_map(|o| o.replaces);
-            let gone: Vec<TaskId> = replaced
-                .filter(|id| self.state.tasks().get(*id).is_some())
-                .collect();
+            let gone: Vec<TaskId> =
+                replaced.filter(|id| self.state.tasks().get(*id).is_some()).collect();
             if gone.is_empty() || (self.is_canceled)() {
                 return outcomes;
             }
@@ -239,10 +234,7 @@ impl<'a> DryRun<'a> {
         home: Option<NodeId>,
     ) -> TaskId {
         if home.is_some() && wanted.node.is_none() {
-            let there = PlannedTask {
-                node: home,
-                ..wanted
-            };
+            let there = PlannedTask { node: home, ..wanted };
             let task = self.create(service, there);
             self.settle();
             if self.outcome(task, there).node.is_some() {
@@ -293,9 +285,7 @@ impl<'a> DryRun<'a> {
     /// Lets the scheduler plan until it has nothing more to do now.
     fn settle(&mut self) {
         while !(self.is_canceled)() {
-            let plan = self
-                .scheduler
-                .plan(&self.state, self.now, &mut self.entropy);
+            let plan = self.scheduler.plan(&self.state, self.now, &mut self.entropy);
             if plan.steps.is_empty() {
                 return;
             }
@@ -319,10 +309,7 @@ impl<'a> DryRun<'a> {
         }
         let (_, commit, state) = draft.finish();
         self.state = state;
-        commit
-            .changes
-            .iter()
-            .for_each(|c| self.scheduler.observe(c));
+        commit.changes.iter().for_each(|c| self.scheduler.observe(c));
     }
 
     /// Returns the tasks that the dry run preempted.
@@ -344,10 +331,7 @@ impl Difference {
         match service.spec.mode {
             _ if service.spec.options.stopped.is_some() => Self::by_number(state, service, 1, 0),
             ServiceMode::Replicated { replicas } => Self::by_number(state, service, 1, replicas),
-            ServiceMode::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            } => {
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
                 let some = max_concurrent.min(total_completions);
                 Self::by_number(state, service, 0, some)
             }
@@ -375,13 +359,11 @@ impl Difference {
         found.left_off = missing.saturating_sub(NEW_TASKS_MAX);
         let missing = missing - found.left_off;
         let free = (first..).filter(|slot| !slots.contains_key(slot));
-        found
-            .wanted
-            .extend(free.take(missing).map(|slot| PlannedTask {
-                slot,
-                node: None,
-                replaces: None,
-            }));
+        found.wanted.extend(free.take(missing).map(|slot| PlannedTask {
+            slot,
+            node: None,
+            replaces: None,
+        }));
         found
     }
 
@@ -400,11 +382,9 @@ impl Difference {
                     found.keep_or_replace(state, service, 0, Some(node.id), task);
                 }
                 Some(task) => found.surplus.push(task.id),
-                None if is_eligible(node, &service.spec.task) => found.wanted.push(PlannedTask {
-                    slot: 0,
-                    node: Some(node.id),
-                    replaces: None,
-                }),
+                None if is_eligible(node, &service.spec.task) => {
+                    found.wanted.push(PlannedTask { slot: 0, node: Some(node.id), replaces: None })
+                }
                 None => {}
             }
         }
@@ -422,11 +402,7 @@ impl Difference {
         if is_current(state, task, &service.spec) {
             self.kept += 1;
         } else {
-            self.wanted.push(PlannedTask {
-                slot,
-                node,
-                replaces: Some(task.id),
-            });
+            self.wanted.push(PlannedTask { slot, node, replaces: Some(task.id) });
         }
     }
 }

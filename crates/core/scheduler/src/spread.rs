@@ -123,10 +123,7 @@ enum Branch {
 impl Tree {
     /// Builds a tree with a single leaf, for a service without placement preferences.
     pub(crate) fn flat(candidates: Vec<Candidate>) -> Self {
-        Self {
-            branches: vec![leaf(candidates)],
-            root: 0,
-        }
+        Self { branches: vec![leaf(candidates)], root: 0 }
     }
 
     /// A tree of leaves, all of whose paths have `depth` values.
@@ -153,10 +150,7 @@ impl Tree {
         }
         debug_assert!(level.len() <= 1, "a tree has one root");
         match level.first_key_value() {
-            Some((_, (_, root))) => Self {
-                root: *root,
-                branches,
-            },
+            Some((_, (_, root))) => Self { root: *root, branches },
             None => Self::flat(Vec::new()),
         }
     }
@@ -232,12 +226,7 @@ mod tests {
         (small, edge(), edge(), any::<bool>(), edge()).prop_map(
             |((failures, misses), first, second, pulls, pos)| {
                 let order = (first, second);
-                let rank = Rank {
-                    failures,
-                    misses,
-                    order,
-                    pulls,
-                };
+                let rank = Rank { failures, misses, order, pulls };
                 (rank, pos)
             },
         )
@@ -257,12 +246,7 @@ mod tests {
     #[test]
     fn saturated_failure_count_ranks_last() {
         let with = |failures| {
-            let rank = Rank {
-                failures,
-                misses: 0,
-                order: (0, 0),
-                pulls: false,
-            };
+            let rank = Rank { failures, misses: 0, order: (0, 0), pulls: false };
             Packed::of((rank, 0))
         };
         assert!(with(100_000) > with(6) && with(100_000) >= with(40_000));

@@ -41,10 +41,7 @@ pub(crate) struct Share {
 impl NodeUsage {
     /// Adds the load of a task.
     pub(crate) fn add(&mut self, load: &Load) {
-        debug_assert!(
-            !(load.nominated && load.active),
-            "what is only set aside does not run"
-        );
+        debug_assert!(!(load.nominated && load.active), "what is only set aside does not run");
         self.held += 1;
         self.active += u32::from(load.active);
         if let Some(share) = self.share(load) {
@@ -72,10 +69,7 @@ impl NodeUsage {
 
     /// Removes a load that was added earlier.
     pub(crate) fn remove(&mut self, load: &Load) {
-        assert!(
-            self.held > 0,
-            "only a task that was counted in is counted out"
-        );
+        assert!(self.held > 0, "only a task that was counted in is counted out");
         self.held -= 1;
         self.active -= u32::from(load.active);
         if let Some(share) = self.share(load) {
@@ -123,12 +117,9 @@ impl NodeUsage {
             return Some(&mut self.stopping);
         }
         let priority = load.preemptible?;
-        let at = self
-            .preemptible
-            .binary_search_by_key(&priority, |(p, _)| *p);
+        let at = self.preemptible.binary_search_by_key(&priority, |(p, _)| *p);
         let at = at.unwrap_or_else(|before| {
-            self.preemptible
-                .insert(before, (priority, Share::default()));
+            self.preemptible.insert(before, (priority, Share::default()));
             before
         });
         Some(&mut self.preemptible[at].1)
@@ -181,11 +172,7 @@ impl NodeUsage {
         }
         let nothing = Resources::default();
         let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
-        let lack = |resource, wanted, free| Shortage {
-            resource,
-            wanted,
-            free,
-        };
+        let lack = |resource, wanted, free| Shortage { resource, wanted, free };
         let cpus_free = has.nano_cpus - self.nano_cpus;
         if reqs.nano_cpus > 0 && reqs.nano_cpus > cpus_free {
             return Some(lack("cpu", reqs.nano_cpus, cpus_free));
@@ -230,10 +217,7 @@ impl NodeUsage {
                 let units = self.free_units(kind, has).take(count).skip(shared);
                 claimed.extend(units.cloned());
             } else {
-                claimed.push(GenericResource::Discrete {
-                    kind: kind.clone(),
-                    value: *wanted,
-                });
+                claimed.push(GenericResource::Discrete { kind: kind.clone(), value: *wanted });
             }
         }
         claimed
@@ -258,8 +242,7 @@ impl NodeUsage {
         gpus: &'a Gpus,
         has: &'a [GenericResource],
     ) -> impl Iterator<Item = &'a GenericResource> {
-        self.free_units(GPU_KIND, has)
-            .filter(|gpu| gpus.includes(gpu))
+        self.free_units(GPU_KIND, has).filter(|gpu| gpus.includes(gpu))
     }
 
     fn free_units<'a>(
@@ -292,10 +275,7 @@ fn is_named(resource: &GenericResource, of_kind: &str) -> bool {
 }
 
 fn decrement<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K) {
-    debug_assert!(
-        counts.contains_key(key),
-        "only what was taken is given back"
-    );
+    debug_assert!(counts.contains_key(key), "only what was taken is given back");
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {

@@ -33,11 +33,7 @@ impl Dependencies {
     /// # Errors
     /// Describes the first one that is missing.
     pub(crate) fn restrict(&self, task: &Arc<Task>) -> Result<Run, MissingDependency> {
-        let mut run = Run {
-            task: task.clone(),
-            secrets: Vec::new(),
-            configs: Vec::new(),
-        };
+        let mut run = Run { task: task.clone(), secrets: Vec::new(), configs: Vec::new() };
         if let Some(container) = task.spec().container() {
             for reference in &container.secrets {
                 let secret = self.secrets.get(&reference.secret_id);

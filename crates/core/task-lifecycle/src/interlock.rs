@@ -60,11 +60,7 @@ pub(crate) struct Interlock {
 impl Interlock {
     /// Creates an empty index. Volume names can depend on the node's host name and platform.
     pub(crate) fn new(hostname: String, platform: Platform) -> Self {
-        Self {
-            hostname,
-            platform,
-            users: BTreeMap::new(),
-        }
+        Self { hostname, platform, users: BTreeMap::new() }
     }
 
     pub(crate) fn add(&mut self, task: &Task) {
@@ -115,13 +111,8 @@ impl Interlock {
             let is_exclusive = mount.volume_flag(EXCLUSIVE_LABEL) == Some(true);
             Some((Resource::Volume(name), is_exclusive))
         };
-        let slot = task
-            .service_id
-            .map(|service| (Resource::Slot(service, task.slot), false));
-        writable_mounts(task)
-            .filter_map(volume)
-            .chain(slot)
-            .collect()
+        let slot = task.service_id.map(|service| (Resource::Slot(service, task.slot), false));
+        writable_mounts(task).filter_map(volume).chain(slot).collect()
     }
 
     /// Expands the templates in a mount's volume name. Returns `None` for an empty name, and for an

@@ -124,19 +124,12 @@ impl TaskMachine {
         let known = task.status.clone();
         let status = status.filter(|s| s.state >= known.state).unwrap_or(known);
         // A terminal task is stopped again, in case someone restarted its container.
-        Self {
-            assigned,
-            incomplete,
-            ..Self::with(Some(task), status)
-        }
+        Self { assigned, incomplete, ..Self::with(Some(task), status) }
     }
 
     /// Creates the machine for a task that was found on the node but is unknown to the managers.
     pub(crate) fn leftover() -> Self {
-        Self {
-            assigned: false,
-            ..Self::with(None, TaskStatus::default())
-        }
+        Self { assigned: false, ..Self::with(None, TaskStatus::default()) }
     }
 
     fn with(assignment: Option<Arc<Task>>, status: TaskStatus) -> Self {
@@ -180,13 +173,7 @@ impl TaskMachine {
             old.desired_state != task.desired_state || !equal_ignoring_status(old, &task)
         });
         // The change may have removed the cause of the last failure.
-        if let (
-            true,
-            Activity::BackingOff {
-                goal: Goal::Run, ..
-            },
-        ) = (is_new, self.activity)
-        {
+        if let (true, Activity::BackingOff { goal: Goal::Run, .. }) = (is_new, self.activity) {
             self.activity = Activity::Idle;
         }
         self.assignment = Some(task);
@@ -207,10 +194,7 @@ impl TaskMachine {
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         match self.activity {
             Activity::BackingOff { until, .. } => Some(until),
-            Activity::Busy {
-                operation: Operation::Stop { until },
-                ..
-            } => Some(until),
+            Activity::Busy { operation: Operation::Stop { until }, .. } => Some(until),
             _ => None,
         }
     }
@@ -367,11 +351,7 @@ impl TaskMachine {
             }
             Err(MissingDependency::Gone(why)) => {
                 let was_started = self.status.state >= TaskState::Starting;
-                let end = if was_started {
-                    TaskReason::Failed
-                } else {
-                    TaskReason::Rejected
-                };
+                let end = if was_started { TaskReason::Failed } else { TaskReason::Rejected };
                 self.fail(end, why, now);
                 None
             }
@@ -383,13 +363,7 @@ impl TaskMachine {
     }
 
     fn is_stopping(&self) -> bool {
-        matches!(
-            self.activity,
-            Activity::Busy {
-                operation: Operation::Stop { .. },
-                ..
-            }
-        )
+        matches!(self.activity, Activity::Busy { operation: Operation::Stop { .. }, .. })
     }
 
     /// Returns a graceful stop, or a kill if the stop has timed out.
@@ -398,10 +372,7 @@ impl TaskMachine {
             return (Operation::Kill, Command::Kill);
         }
         let grace = self.stop_grace_period();
-        let drain = self
-            .assignment
-            .as_ref()
-            .and_then(|task| task.service_spec.options.drain());
+        let drain = self.assignment.as_ref().and_then(|task| task.service_spec.options.drain());
         let until = now
             .plus(drain.unwrap_or_default())
             .plus(grace.unwrap_or(defaults::STOP_GRACE_PERIOD))
@@ -418,20 +389,14 @@ impl TaskMachine {
         now: Timestamp,
     ) -> bool {
         let operation = match self.activity {
-            Activity::Busy {
-                attempt: a,
-                operation,
-            } if a == attempt => operation,
+            Activity::Busy { attempt: a, operation } if a == attempt => operation,
             _ => return false,
         };
         self.activity = Activity::Idle;
         if !matches!(outcome, CommandOutcome::Failed(_)) {
             self.backoff.reset();
         }
-        self.watched |= matches!(
-            outcome,
-            CommandOutcome::Prepared | CommandOutcome::Started(_)
-        );
+        self.watched |= matches!(outcome, CommandOutcome::Prepared | CommandOutcome::Started(_));
         match (operation, outcome) {
             (_, CommandOutcome::Failed(failure)) => return self.failed(operation, failure, now),
             (Operation::Prepare, CommandOutcome::Prepared) => {
@@ -538,10 +503,7 @@ impl TaskMachine {
 
     fn back_off(&mut self, now: Timestamp) {
         let pause = self.backoff.next_delay();
-        self.activity = Activity::BackingOff {
-            until: now.plus(pause),
-            goal: self.goal(),
-        };
+        self.activity = Activity::BackingOff { until: now.plus(pause), goal: self.goal() };
     }
 
     fn move_to(&mut self, state: TaskState, text: &'static str, now: Timestamp) {

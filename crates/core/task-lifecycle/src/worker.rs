@@ -69,11 +69,7 @@ impl Worker {
                 self.reports.disconnected();
             }
             Input::Assignments(message) => self.apply_assignments(message),
-            Input::Done {
-                task,
-                attempt,
-                outcome,
-            } => self.done(task, attempt, outcome, now),
+            Input::Done { task, attempt, outcome } => self.done(task, attempt, outcome, now),
             Input::Found(tasks) => self.found(tasks),
             Input::Adopted(tasks) => self.adopt(tasks),
             Input::Described { hostname, platform } => {
@@ -85,8 +81,7 @@ impl Worker {
             Input::Reported { report, accepted } => {
                 let machines = &self.machines;
                 let revision = |id| machines.get(&id).map(|m| m.revision);
-                self.reports
-                    .handle_response(report, accepted, now, revision);
+                self.reports.handle_response(report, accepted, now, revision);
             }
             Input::Tick => {}
         }
@@ -266,9 +261,7 @@ impl Worker {
             self.dirty.insert(id);
             self.adopted.remove(&id);
             self.leftovers.insert(id);
-            self.machines
-                .entry(id)
-                .or_insert_with(TaskMachine::leftover);
+            self.machines.entry(id).or_insert_with(TaskMachine::leftover);
         }
     }
 
@@ -331,11 +324,7 @@ impl Worker {
                     "only what a manager took away is removed"
                 );
                 self.attempts = attempt.0;
-                self.effects.push(Effect::Execute {
-                    task: id,
-                    attempt,
-                    command,
-                });
+                self.effects.push(Effect::Execute { task: id, attempt, command });
             }
         }
     }

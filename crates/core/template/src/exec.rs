@@ -216,9 +216,7 @@ impl<D: Dialect> Walk<'_, D> {
             "and" => false,
             "or" => true,
             _ => {
-                return self
-                    .dialect
-                    .call(name, &args.collect::<Result<Vec<_>, _>>()?);
+                return self.dialect.call(name, &args.collect::<Result<Vec<_>, _>>()?);
             }
         };
         let mut last = None;

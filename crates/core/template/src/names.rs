@@ -55,8 +55,7 @@ impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
     fn block(&mut self, block: &'a Block, is_root: bool) -> Result<(), E> {
         let outer = self.variables.len();
         self.pipeline(&block.over, is_root)?;
-        self.variables
-            .extend(block.names.iter().map(String::as_str));
+        self.variables.extend(block.names.iter().map(String::as_str));
         self.nodes(&block.body, is_root && block.kind == BlockKind::If)?;
         self.nodes(&block.otherwise, is_root)?;
         self.variables.truncate(outer);

@@ -91,16 +91,10 @@ fn action_end(action: &str) -> Option<usize> {
 fn trim_markers(action: &str) -> (&str, bool, bool) {
     let is_space = |c: Option<char>| c.is_some_and(char::is_whitespace);
     let (mut inner, mut left, mut right) = (action, false, false);
-    if let Some(stripped) = inner
-        .strip_prefix('-')
-        .filter(|s| is_space(s.chars().next()))
-    {
+    if let Some(stripped) = inner.strip_prefix('-').filter(|s| is_space(s.chars().next())) {
         (inner, left) = (stripped, true);
     }
-    if let Some(stripped) = inner
-        .strip_suffix('-')
-        .filter(|s| is_space(s.chars().last()))
-    {
+    if let Some(stripped) = inner.strip_suffix('-').filter(|s| is_space(s.chars().last())) {
         (inner, right) = (stripped, true);
     }
     (inner.trim(), left, right)
@@ -129,9 +123,7 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
             }
             Piece::Action(action) => action,
         };
-        let (word, rest) = action
-            .split_once(char::is_whitespace)
-            .unwrap_or((&action, ""));
+        let (word, rest) = action.split_once(char::is_whitespace).unwrap_or((&action, ""));
         match word {
             "" => return Err(ParseError::Empty),
             _ if action.starts_with("/*") => {}
@@ -166,10 +158,7 @@ fn split_declaration(action: &str, names_max: usize) -> Result<(Vec<String>, &st
     let Some((before, value)) = action.split_once(":=") else {
         return Ok((Vec::new(), action));
     };
-    let names: Option<Vec<String>> = before
-        .split(',')
-        .map(|name| variable(name.trim()))
-        .collect();
+    let names: Option<Vec<String>> = before.split(',').map(|name| variable(name.trim())).collect();
     match names {
         Some(names) if names.len() > names_max => {
             syntax_error(format!("too many variables in \"{action}\""))
@@ -199,13 +188,7 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
         End::Text => return syntax_error("{{end}} is missing"),
         End::Else(rest) => otherwise(&rest, pieces, depth + 1)?,
     };
-    Ok(Node::Block(Block {
-        kind,
-        names,
-        over,
-        body,
-        otherwise,
-    }))
+    Ok(Node::Block(Block { kind, names, over, body, otherwise }))
 }
 
 /// Parses an `else` branch. `words` is the text after the keyword.
@@ -306,11 +289,8 @@ fn term(word: &str) -> Result<Term> {
 }
 
 fn path(variable: Option<String>, fields: &str) -> Result<Term> {
-    let fields: Vec<_> = fields
-        .split('.')
-        .filter(|_| !fields.is_empty())
-        .map(str::to_owned)
-        .collect();
+    let fields: Vec<_> =
+        fields.split('.').filter(|_| !fields.is_empty()).map(str::to_owned).collect();
     // Everything after `.Service.Labels` is the name of a label, which may have dots anywhere.
     let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
     match !is_label && fields.iter().any(String::is_empty) {

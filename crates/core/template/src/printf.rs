@@ -47,8 +47,6 @@ pub fn printf<E: From<String>>(
 
 /// Formats the entries of a map as Go's `%v` does: `map[a:1 b:2]`.
 pub fn format_map(entries: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
-    let entries = entries
-        .into_iter()
-        .map(|(key, value)| format!("{key}:{value}"));
+    let entries = entries.into_iter().map(|(key, value)| format!("{key}:{value}"));
     format!("map[{}]", entries.collect::<Vec<_>>().join(" "))
 }

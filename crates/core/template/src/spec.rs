@@ -286,10 +286,7 @@ impl Dialect for Scope<'_> {
     }
 
     fn charge(&self, bytes: usize) -> Result<()> {
-        let left = self
-            .bytes_left
-            .get()
-            .checked_sub(bytes.saturating_add(STEP_BYTES));
+        let left = self.bytes_left.get().checked_sub(bytes.saturating_add(STEP_BYTES));
         let left = left.ok_or_else(|| "it takes too many steps or bytes".to_owned())?;
         self.bytes_left.set(left);
         Ok(())

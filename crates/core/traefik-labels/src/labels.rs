@@ -60,9 +60,7 @@ pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
 
 /// Adds an option. `users[1]` continues the list `users`.
 pub(crate) fn add(options: &mut Options, path: &str, value: &str) {
-    let item = path
-        .strip_suffix(']')
-        .and_then(|rest| rest.rsplit_once('['));
+    let item = path.strip_suffix(']').and_then(|rest| rest.rsplit_once('['));
     let known = options.entry(item.map_or(path, |(list, _)| list).to_owned());
     match (known.or_default(), item) {
         (known, Some(_)) if !known.is_empty() => *known = format!("{known},{value}"),
@@ -74,15 +72,9 @@ impl Labels {
     /// Reads labels. Of two with the same key, the later one counts.
     pub fn new<'a>(given: impl IntoIterator<Item = (&'a str, &'a str)> + Clone) -> Self {
         let mut labels = Self::default();
-        let has_prefix = |key: &str| {
-            key.get(..8)
-                .is_some_and(|p| p.eq_ignore_ascii_case("traefik."))
-        };
-        if !given
-            .clone()
-            .into_iter()
-            .any(|(key, _)| has_prefix(key.trim()))
-        {
+        let has_prefix =
+            |key: &str| key.get(..8).is_some_and(|p| p.eq_ignore_ascii_case("traefik."));
+        if !given.clone().into_iter().any(|(key, _)| has_prefix(key.trim())) {
             return labels;
         }
         for (key, value) in given {

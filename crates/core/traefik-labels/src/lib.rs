@@ -80,9 +80,5 @@ pub fn refusal_of(route: &Route) -> Option<Refusal> {
     // A router that leads to `noop@internal` denies its requests without a cause.
     let mut keys = route.middlewares.iter();
     let (_, cause) = keys.find(|(key, cause)| key == "deny" && !cause.is_empty())?;
-    Some(Refusal {
-        router: route.router.clone()?,
-        cause: cause.clone(),
-        is_pending: false,
-    })
+    Some(Refusal { router: route.router.clone()?, cause: cause.clone(), is_pending: false })
 }

@@ -13,24 +13,12 @@ const MIDDLEWARES_MAX: usize = 100;
 /// The options of `headers` that set one response header, with its name and any fixed value.
 const SECURITY_HEADERS: [(&str, &str, Option<&str>); 11] = [
     ("framedeny", "X-Frame-Options", Some("DENY")),
-    (
-        "contenttypenosniff",
-        "X-Content-Type-Options",
-        Some("nosniff"),
-    ),
-    (
-        "browserxssfilter",
-        "X-XSS-Protection",
-        Some("1; mode=block"),
-    ),
+    ("contenttypenosniff", "X-Content-Type-Options", Some("nosniff")),
+    ("browserxssfilter", "X-XSS-Protection", Some("1; mode=block")),
     ("customframeoptionsvalue", "X-Frame-Options", None),
     ("custombrowserxssvalue", "X-XSS-Protection", None),
     ("contentsecuritypolicy", "Content-Security-Policy", None),
-    (
-        "contentsecuritypolicyreportonly",
-        "Content-Security-Policy-Report-Only",
-        None,
-    ),
+    ("contentsecuritypolicyreportonly", "Content-Security-Policy-Report-Only", None),
     ("publickey", "Public-Key-Pins", None),
     ("referrerpolicy", "Referrer-Policy", None),
     ("permissionspolicy", "Permissions-Policy", None),
@@ -99,13 +87,7 @@ impl<'a> Chain<'a> {
         context: Context<'a>,
         names: &str,
     ) -> Result<Vec<MiddlewareKey>, Failure> {
-        let mut chain = Self {
-            service,
-            context,
-            open: Vec::new(),
-            count: 0,
-            keys: Vec::new(),
-        };
+        let mut chain = Self { service, context, open: Vec::new(), count: 0, keys: Vec::new() };
         list(names).try_for_each(|name| chain.add(name))?;
         Ok(chain.keys)
     }
@@ -153,10 +135,7 @@ impl<'a> Chain<'a> {
             return Err(format!("it has more than {MIDDLEWARES_MAX} middlewares").into());
         }
         let options = self.definition(name)?;
-        if let Some(names) = options
-            .get("chain.middlewares")
-            .filter(|_| options.len() == 1)
-        {
+        if let Some(names) = options.get("chain.middlewares").filter(|_| options.len() == 1) {
             self.open.push(name.to_owned());
             list(names).try_for_each(|name| self.add(name))?;
             self.open.pop();
@@ -170,10 +149,7 @@ impl<'a> Chain<'a> {
     fn append(&mut self, mut keys: Vec<MiddlewareKey>) -> Result<(), String> {
         let is_repeated = self.keys.windows(keys.len().max(1)).any(|own| own == keys);
         let first = keys.first().map(|(key, _)| key.as_str());
-        let earlier = self
-            .keys
-            .iter_mut()
-            .find(|(key, _)| Some(key.as_str()) == first);
+        let earlier = self.keys.iter_mut().find(|(key, _)| Some(key.as_str()) == first);
         match (first, earlier) {
             (Some("basic-auth"), Some(_)) if is_repeated => {}
             (Some("basic-auth"), Some(_)) => return Err("is a second basic authentication".into()),
@@ -190,9 +166,7 @@ fn intersect(first: &str, second: &str) -> Result<String, String> {
         all.ok_or("or an earlier allow list has an invalid network")
     };
     let (first, second) = (parse(first)?, parse(second)?);
-    let pairs = first
-        .iter()
-        .flat_map(|a| second.iter().map(move |b| (*a, *b)));
+    let pairs = first.iter().flat_map(|a| second.iter().map(move |b| (*a, *b)));
     let common = pairs.filter_map(|(a, b)| {
         let (wide, narrow) = if a.1 <= b.1 { (a, b) } else { (b, a) };
         network::contains(wide, narrow.0).then(|| format!("{}/{}", narrow.0, narrow.1))
@@ -217,10 +191,7 @@ fn words(text: &str) -> String {
 
 impl Definition {
     fn translate(options: &Options) -> Result<Vec<MiddlewareKey>, String> {
-        let kind = options
-            .keys()
-            .next()
-            .and_then(|path| path.split('.').next());
+        let kind = options.keys().next().and_then(|path| path.split('.').next());
         let mut this = Self {
             kind: kind.unwrap_or_default().to_owned(),
             rest: options.clone(),
@@ -230,9 +201,7 @@ impl Definition {
         this.convert()?;
         let is_ignored = |path: &&String| IGNORED.iter().any(|start| path.starts_with(start));
         match this.rest.keys().find(|path| !is_ignored(path)) {
-            Some(path) => Err(format!(
-                "has the option {path}, which the ingress does not have"
-            )),
+            Some(path) => Err(format!("has the option {path}, which the ingress does not have")),
             None => Ok(this.keys),
         }
     }
@@ -276,10 +245,7 @@ impl Definition {
         let pattern = self.required("regex")?;
         // A group that does not exist stands for the empty text.
         let replacement = self.take("replacement").unwrap_or("${99}".to_owned());
-        self.push(
-            key,
-            format!("{pattern} {}", replacement.replace(' ', "%20")),
-        );
+        self.push(key, format!("{pattern} {}", replacement.replace(' ', "%20")));
         Ok(())
     }
 
@@ -330,9 +296,7 @@ impl Definition {
             }
             "retry" | "contenttype" => {}
             kind => {
-                return Err(format!(
-                    "is of the type {kind}, which the ingress does not have"
-                ));
+                return Err(format!("is of the type {kind}, which the ingress does not have"));
             }
         }
         Ok(())
@@ -358,10 +322,7 @@ impl Definition {
         self.push("forward-auth", address);
         self.copy(&[
             ("authresponseheaders", "forward-auth.response-headers"),
-            (
-                "authresponseheadersregex",
-                "forward-auth.response-headers-regex",
-            ),
+            ("authresponseheadersregex", "forward-auth.response-headers-regex"),
             ("authrequestheaders", "forward-auth.request-headers"),
             ("addauthcookiestoresponse", "forward-auth.cookies"),
         ]);
@@ -412,28 +373,21 @@ impl Definition {
 
     fn hsts(&mut self) -> Result<(), String> {
         let seconds = self.take("stsseconds").filter(|seconds| seconds != "0");
-        let (is_forced, has_subdomains) = (
-            self.is_set("forcestsheader")?,
-            self.is_set("stsincludesubdomains")?,
-        );
+        let (is_forced, has_subdomains) =
+            (self.is_set("forcestsheader")?, self.is_set("stsincludesubdomains")?);
         let is_preloaded = self.is_set("stspreload")?;
         match seconds {
             Some(seconds) if is_forced => {
-                let subdomains = if has_subdomains {
-                    "; includeSubDomains"
-                } else {
-                    ""
-                };
+                let subdomains = if has_subdomains { "; includeSubDomains" } else { "" };
                 let preload = if is_preloaded { "; preload" } else { "" };
                 let header = format!("Strict-Transport-Security: max-age={seconds}");
                 self.push("response-header", format!("{header}{subdomains}{preload}"));
             }
             Some(seconds) => {
                 self.push("hsts", seconds);
-                for (is_set, key) in [
-                    (has_subdomains, "hsts.subdomains"),
-                    (is_preloaded, "hsts.preload"),
-                ] {
+                for (is_set, key) in
+                    [(has_subdomains, "hsts.subdomains"), (is_preloaded, "hsts.preload")]
+                {
                     if is_set {
                         self.push(key, "");
                     }
@@ -445,22 +399,12 @@ impl Definition {
     }
 
     fn cors(&mut self) -> Result<(), String> {
-        if !self
-            .rest
-            .keys()
-            .any(|path| path.starts_with("headers.accesscontrol"))
-        {
+        if !self.rest.keys().any(|path| path.starts_with("headers.accesscontrol")) {
             return Ok(());
         }
-        let origins = words(
-            &self
-                .take("accesscontrolalloworiginlist")
-                .unwrap_or_default(),
-        );
+        let origins = words(&self.take("accesscontrolalloworiginlist").unwrap_or_default());
         // Traefik compares origins as text, so one without a scheme never matches.
-        let origins = origins
-            .split(' ')
-            .filter(|o| o.contains("://") || ["*", "null"].contains(o));
+        let origins = origins.split(' ').filter(|o| o.contains("://") || ["*", "null"].contains(o));
         self.push("cors", origins.collect::<Vec<_>>().join(" "));
         if let Some(patterns) = self.take("accesscontrolalloworiginlistregex") {
             self.push("cors.origin-regex", alternatives(&patterns));

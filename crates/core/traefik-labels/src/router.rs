@@ -15,15 +15,8 @@ use crate::{Context, Refusal, Service, Translation};
 const PORT_DEFAULT: u16 = 80;
 
 /// The options of a router, by the start of their path.
-const ROUTER_OPTIONS: [&str; 7] = [
-    "entrypoints",
-    "middlewares",
-    "observability.",
-    "priority",
-    "rule",
-    "service",
-    "tls",
-];
+const ROUTER_OPTIONS: [&str; 7] =
+    ["entrypoints", "middlewares", "observability.", "priority", "rule", "service", "tls"];
 
 /// The options of a load balancer that do not change where a request goes.
 const IGNORED_SERVICE_OPTIONS: [&str; 7] = [
@@ -45,12 +38,8 @@ struct Translator<'a> {
 }
 
 pub(crate) fn translate(service: &Service, context: Context<'_>) -> Translation {
-    let mut translator = Translator {
-        service,
-        context,
-        proxies: Vec::new(),
-        result: Translation::default(),
-    };
+    let mut translator =
+        Translator { service, context, proxies: Vec::new(), result: Translation::default() };
     let labels = &service.labels;
     if labels.is_empty() || labels.is_enabled() == Some(false) {
         return translator.result;
@@ -117,12 +106,7 @@ fn by_host(rule: &Rule, priority: i64) -> Result<Vec<Route>, String> {
             Remainder::If(rest) => Some(rest.to_string()),
         };
         let named: Route = format!("host={},port=1", types::route::quote(host)).parse()?;
-        routes.push(Route {
-            host: named.host,
-            rule,
-            priority: Some(priority),
-            ..Route::default()
-        });
+        routes.push(Route { host: named.host, rule, priority: Some(priority), ..Route::default() });
     }
     Ok(routes)
 }
@@ -162,11 +146,7 @@ impl<'a> Translator<'a> {
     }
 
     fn refuse(&mut self, router: &str, Failure { cause, is_pending }: Failure) -> Refusal {
-        let refusal = Refusal {
-            router: router.to_owned(),
-            cause,
-            is_pending,
-        };
+        let refusal = Refusal { router: router.to_owned(), cause, is_pending };
         self.result.refusals.push(refusal.clone());
         refusal
     }
@@ -174,26 +154,18 @@ impl<'a> Translator<'a> {
     /// Adds the routes of a router. Returns `false` if it is unknown which requests it is for.
     fn router(&mut self, name: &str, options: &Options, obstacle: Option<&Failure>) -> bool {
         let Some(text) = options.get("rule") else {
-            self.warn(format!(
-                "Traefik router {name:?} has no rule, and is not served"
-            ));
+            self.warn(format!("Traefik router {name:?} has no rule, and is not served"));
             return true;
         };
         let target = options.get("service").map_or("", String::as_str);
         if target.ends_with("@internal") && !target.starts_with("noop") {
-            self.warn(format!(
-                "Traefik router {name:?} is left out, because it leads to {target}"
-            ));
+            self.warn(format!("Traefik router {name:?} is left out, because it leads to {target}"));
             return true;
         }
-        let priority = options
-            .get("priority")
-            .map_or(Ok(0), |text| text.parse::<i64>());
+        let priority = options.get("priority").map_or(Ok(0), |text| text.parse::<i64>());
         let priority = priority.map_err(|_| "its priority is not a whole number".to_owned());
         let priority = priority.map(|given| if given == 0 { text.len() as i64 } else { given });
-        let rule = text
-            .parse::<Rule>()
-            .map_err(|why| format!("its rule is invalid: {why}"));
+        let rule = text.parse::<Rule>().map_err(|why| format!("its rule is invalid: {why}"));
         let routes = match rule.and_then(|rule| by_host(&rule, priority?)) {
             Ok(routes) => routes,
             Err(cause) => {
@@ -215,10 +187,7 @@ impl<'a> Translator<'a> {
                 .collect(),
             Err(failure) => {
                 let refusal = self.refuse(name, failure);
-                routes
-                    .into_iter()
-                    .map(|route| denial(route, &refusal))
-                    .collect()
+                routes.into_iter().map(|route| denial(route, &refusal)).collect()
             }
         };
         self.result.routes.extend(routes);
@@ -230,9 +199,7 @@ impl<'a> Translator<'a> {
         let get = |option: &str| options.get(option).map_or("", String::as_str);
         let is_known = |path: &&String| ROUTER_OPTIONS.iter().any(|own| path.starts_with(own));
         if let Some(path) = options.keys().find(|path| !is_known(path)) {
-            return Err(
-                format!("it has the option {path}, which the ingress does not have").into(),
-            );
+            return Err(format!("it has the option {path}, which the ingress does not have").into());
         }
         settings::check_tls_options(get("tls.options"))?;
         let has_tls = options.keys().any(|path| path.starts_with("tls"))
@@ -260,9 +227,7 @@ impl<'a> Translator<'a> {
                 route.middlewares = vec![("deny".to_owned(), String::new())];
                 return Ok(Some(route));
             }
-            self.warn(format!(
-                "Traefik router {name:?} is left out, because it leads to Traefik"
-            ));
+            self.warn(format!("Traefik router {name:?} is left out, because it leads to Traefik"));
             return Ok(None);
         }
         let only_redirects = is_upgrade && scheme == Scheme::Http;
@@ -271,10 +236,7 @@ impl<'a> Translator<'a> {
         }
         middleware::check(&route)?;
         // What a label can hold, but the text of a route cannot, must not reach the log.
-        let stored = Route {
-            host: ANY_HOST.to_owned(),
-            ..route.clone()
-        };
+        let stored = Route { host: ANY_HOST.to_owned(), ..route.clone() };
         stored.to_string().parse::<Route>()?;
         Ok(Some(route))
     }
@@ -298,9 +260,7 @@ impl<'a> Translator<'a> {
             None if own.is_empty() && !neighbors.any(|n| n.labels.services.contains_key(name)) => {
                 Ok(None)
             }
-            None => Err(format!(
-                "its service {reference:?} is not defined beside it"
-            )),
+            None => Err(format!("its service {reference:?} is not defined beside it")),
         }
     }
 
@@ -319,9 +279,7 @@ impl<'a> Translator<'a> {
                     (route.tls, route.h2c) = (scheme == "https", scheme == "h2c");
                 }
                 ("passhostheader", value) if boolean(value) == Some(true) => {}
-                _ if IGNORED_SERVICE_OPTIONS
-                    .iter()
-                    .any(|own| option.starts_with(own)) => {}
+                _ if IGNORED_SERVICE_OPTIONS.iter().any(|own| option.starts_with(own)) => {}
                 _ => {
                     return Err(format!(
                         "the ingress cannot keep the option {path} of its service"
@@ -359,21 +317,13 @@ impl<'a> Translator<'a> {
         let mut all = std::mem::take(&mut self.result.routes);
         // A rule that could not be read may have protected any request of the other routers.
         if let Some(refusal) = self.result.refusals.first().filter(|_| !is_understood) {
-            all = all
-                .into_iter()
-                .map(|route| denial(route, refusal))
-                .collect();
+            all = all.into_iter().map(|route| denial(route, refusal)).collect();
         }
         // Of two routers for the same requests, the one with the higher priority is kept, and else
         // the stricter one.
         let is_denial = |route: &Route| crate::refusal_of(route).is_some();
         all.sort_by_key(|r| {
-            Reverse((
-                is_denial(r),
-                r.priority,
-                r.is_protected(),
-                r.scheme != Scheme::Both,
-            ))
+            Reverse((is_denial(r), r.priority, r.is_protected(), r.scheme != Scheme::Both))
         });
         let kept = &mut self.result.routes;
         for mut route in all {
@@ -381,11 +331,7 @@ impl<'a> Translator<'a> {
                 (&other.host, &other.rule) == (&route.host, &route.rule)
                     && other.scheme.overlaps(route.scheme)
             });
-            match (
-                route.scheme,
-                same.next().map(|other| other.scheme),
-                same.next(),
-            ) {
+            match (route.scheme, same.next().map(|other| other.scheme), same.next()) {
                 (_, None, _) => {}
                 (Scheme::Both, Some(Scheme::Https), None) => route.scheme = Scheme::Http,
                 (Scheme::Both, Some(Scheme::Http), None) => route.scheme = Scheme::Https,

@@ -63,12 +63,7 @@ fn flags(arguments: &[String]) -> Options {
             continue;
         };
         let (key, value) = flag.split_once('=').unwrap_or_else(|| {
-            (
-                flag,
-                words
-                    .next_if(|next| !next.starts_with('-'))
-                    .unwrap_or("true"),
-            )
+            (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true"))
         });
         add(&mut options, &key.to_ascii_lowercase(), value);
     }
@@ -175,10 +170,7 @@ impl Settings {
             let flag = |is_set, value| if is_set { value } else { "" };
             push(key("address"), &format!(":{}", one.port));
             push(key("asdefault"), flag(one.is_default, "true"));
-            push(
-                key("http.redirections.entrypoint.to"),
-                flag(one.redirects, ":443"),
-            );
+            push(key("http.redirections.entrypoint.to"), flag(one.redirects, ":443"));
             push(key("http.middlewares"), &one.middlewares);
             push(key("http.tls.options"), &one.tls_options);
         }
@@ -188,12 +180,7 @@ impl Settings {
     /// Returns whether this Traefik reads the labels of a service.
     pub(crate) fn exposes(&self, labels: &Labels) -> Result<bool, String> {
         let is_enabled = labels.is_enabled().unwrap_or(!self.needs_enable);
-        match self
-            .constraint
-            .split(['`', '"'])
-            .map(str::trim)
-            .collect::<Vec<_>>()[..]
-        {
+        match self.constraint.split(['`', '"']).map(str::trim).collect::<Vec<_>>()[..] {
             _ if !is_enabled => Ok(false),
             [""] => Ok(true),
             ["Label(", key, ",", value, ")"] => {
@@ -218,9 +205,8 @@ impl EntryPoint {
             "http.tls.options" => value.clone_into(&mut self.tls_options),
             _ if option.starts_with("http.redirections") => self.redirects = true,
             _ if option.contains("middlewares") || value.contains("middlewares") => {
-                self.middlewares = list(&format!("{},{value}", self.middlewares))
-                    .collect::<Vec<_>>()
-                    .join(",");
+                self.middlewares =
+                    list(&format!("{},{value}", self.middlewares)).collect::<Vec<_>>().join(",");
             }
             _ => {}
         }
@@ -271,9 +257,7 @@ pub(crate) fn scheme(
         check_tls_options(&one.tls_options)?;
         (http, https) = (http || one.port == 80, https || one.port == 443);
     }
-    let unknown = named
-        .iter()
-        .filter(|name| !known.iter().any(|(own, _)| own == *name));
+    let unknown = named.iter().filter(|name| !known.iter().any(|(own, _)| own == *name));
     let guessed = unknown.filter_map(|name| usual_port(name)).max();
     // A Traefik without settings has one entry point, on port 80.
     let default = if proxies.is_empty() { 443 } else { 80 };
@@ -284,12 +268,10 @@ pub(crate) fn scheme(
             named.join(", ")
         ));
     }
-    Ok(
-        match (http || guessed == Some(80), https || guessed == Some(443)) {
-            (false, false) => None,
-            (true, false) if !has_tls => Some(Scheme::Http),
-            (true, true) if !has_tls => Some(Scheme::Both),
-            _ => Some(Scheme::Https),
-        },
-    )
+    Ok(match (http || guessed == Some(80), https || guessed == Some(443)) {
+        (false, false) => None,
+        (true, false) if !has_tls => Some(Scheme::Http),
+        (true, true) if !has_tls => Some(Scheme::Both),
+        _ => Some(Scheme::Https),
+    })
 }

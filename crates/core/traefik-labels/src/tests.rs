@@ -26,18 +26,10 @@ fn service(text: &str) -> Service {
 
 fn traefik(flags: &str, ports: &[(u16, u16)]) -> Service {
     let flags: Vec<_> = flags.split_whitespace().map(str::to_owned).collect();
-    let ports = ports
-        .iter()
-        .map(|&(port, target)| Published { target, port });
+    let ports = ports.iter().map(|&(port, target)| Published { target, port });
     let settings = Settings::new(&flags, &[], &[], &ports.collect::<Vec<_>>());
-    assert_eq!(
-        Settings::new(&settings.to_arguments(), &[], &[], &[]),
-        settings
-    );
-    Service {
-        settings: Some(settings),
-        ..Service::default()
-    }
+    assert_eq!(Settings::new(&settings.to_arguments(), &[], &[], &[]), settings);
+    Service { settings: Some(settings), ..Service::default() }
 }
 
 fn beside(own: &Service, others: &[&Service]) -> Translation {
@@ -46,16 +38,8 @@ fn beside(own: &Service, others: &[&Service]) -> Translation {
 }
 
 fn texts(translation: &Translation) -> Vec<String> {
-    let short = |route: &Route| Route {
-        priority: None,
-        router: None,
-        ..route.clone()
-    };
-    translation
-        .routes
-        .iter()
-        .map(|r| short(r).to_string())
-        .collect()
+    let short = |route: &Route| Route { priority: None, router: None, ..route.clone() };
+    translation.routes.iter().map(|r| short(r).to_string()).collect()
 }
 
 #[test]
@@ -95,47 +79,23 @@ fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
     let doubling = (0..20).map(|n| format!("m.x{n}.chain.middlewares=x{0},x{0}\n", n + 1));
     let doubling = doubling.collect::<String>() + "m.x20.compress=true\nm.x.chain.middlewares=x0";
     for (labels, cause) in [
-        (
-            "r.admin.middlewares=sso@file",
-            "\"sso@file\" is not in labels",
-        ),
+        ("r.admin.middlewares=sso@file", "\"sso@file\" is not in labels"),
         ("m.x.plugin.geoblock.countries=x", "of the type plugin"),
         ("m.x.digestauth.users=a:b:hunter2", "of the type digestauth"),
         ("m.x.basicauth.usersfile=/users", "from a file"),
         ("m.x.basicauth.users=ann:hunter2", "not a bcrypt hash"),
-        (
-            "m.x.ipallowlist.sourcerange=::1\nm.x.ipallowlist.ipstrategy.depth=2",
-            "ipstrategy",
-        ),
+        ("m.x.ipallowlist.sourcerange=::1\nm.x.ipallowlist.ipstrategy.depth=2", "ipstrategy"),
         ("m.x.headers.allowedhosts=a.test", "headers.allowedhosts"),
-        (
-            "m.x.compress=true\nm.x.ipallowlist.sourcerange=::1",
-            "ipallowlist.sourcerange",
-        ),
-        (
-            "m.x.chain.middlewares=y\nm.y.chain.middlewares=x",
-            "contains itself",
-        ),
+        ("m.x.compress=true\nm.x.ipallowlist.sourcerange=::1", "ipallowlist.sourcerange"),
+        ("m.x.chain.middlewares=y\nm.y.chain.middlewares=x", "contains itself"),
         (&doubling, "more than 100"),
         ("m.x.redirectregex.regex=((a{99}){99}){99}", "size limit"),
         ("m.x.headers.customresponseheaders.a=b\u{0}c", "line break"),
-        (
-            "m.x.compress=true\nr.admin.tls.options=mtls@file",
-            "client certificates",
-        ),
-        (
-            "m.x.compress=true\nr.admin.entrypoints=vpn",
-            "(vpn) are not known",
-        ),
-        (
-            "m.x.compress=true\nr.admin.middleware=y",
-            "option middleware,",
-        ),
+        ("m.x.compress=true\nr.admin.tls.options=mtls@file", "client certificates"),
+        ("m.x.compress=true\nr.admin.entrypoints=vpn", "(vpn) are not known"),
+        ("m.x.compress=true\nr.admin.middleware=y", "option middleware,"),
         ("m.x.compress=true\nr.admin.service=x@file", "not in labels"),
-        (
-            "r.admin.rule=Host(`a.test`) && Path('/admin')",
-            "rule is invalid",
-        ),
+        ("r.admin.rule=Host(`a.test`) && Path('/admin')", "rule is invalid"),
     ] {
         let result = beside(
             &service(&format!(
@@ -145,17 +105,12 @@ fn a_refused_router_is_named_and_its_requests_reach_no_other_router() {
             )),
             &[],
         );
-        let [refusal] = &result.refusals[..] else {
-            panic!("{labels}: {result:?}")
-        };
+        let [refusal] = &result.refusals[..] else { panic!("{labels}: {result:?}") };
         let text = refusal.to_string();
         assert!(text.contains("\"admin\"") && text.contains(cause), "{text}");
         assert!(!text.contains("hunter2") && !refusal.is_pending, "{text}");
         let first = result.routes.iter().max_by_key(|route| route.priority);
-        assert!(
-            first.is_some_and(|r| refusal_of(r).is_some() && !r.has_tasks()),
-            "{labels}"
-        );
+        assert!(first.is_some_and(|r| refusal_of(r).is_some() && !r.has_tasks()), "{labels}");
     }
 }
 
@@ -167,39 +122,14 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
     for (flags, ports, router, expected) in [
         (both, &[][..], "", Ok("scheme=both")),
         (both, &[], "r.a.tls=true", Ok("port=8000")),
-        (
-            both,
-            &[(8080, 80)],
-            "r.a.entrypoints=web",
-            Ok("scheme=http"),
-        ),
+        (both, &[(8080, 80)], "r.a.entrypoints=web", Ok("scheme=http")),
         (&redirected, &[], "", Ok("port=8000")),
         (&guarded, &[], "r.a.entrypoints=web", Ok("scheme=http")),
-        (
-            &guarded,
-            &[],
-            "r.a.entrypoints=tls",
-            Err("middleware sso@docker"),
-        ),
+        (&guarded, &[], "r.a.entrypoints=tls", Err("middleware sso@docker")),
         (&guarded, &[], "", Err("on its entry point \"tls\"")),
-        (
-            both,
-            &[(0, 80)],
-            "r.a.entrypoints=web",
-            Err("not known to be public"),
-        ),
-        (
-            "--entrypoints.web.address=10.0.0.1:80",
-            &[],
-            "",
-            Err("not known to be public"),
-        ),
-        (
-            "--entrypoints.a.address=:8000",
-            &[(80, 8000)],
-            "",
-            Ok("scheme=http"),
-        ),
+        (both, &[(0, 80)], "r.a.entrypoints=web", Err("not known to be public")),
+        ("--entrypoints.web.address=10.0.0.1:80", &[], "", Err("not known to be public")),
+        ("--entrypoints.a.address=:8000", &[(80, 8000)], "", Ok("scheme=http")),
     ] {
         let app = service(&format!("r.a.rule=Host(`a.test`)\n{router}"));
         let result = beside(&app, &[&traefik(flags, ports)]);
@@ -213,22 +143,13 @@ fn entry_points_decide_the_scheme_or_refuse_the_router() {
 #[test]
 fn a_service_that_traefik_would_not_expose_gets_no_route() {
     let rule = [("traefik.http.routers.a.rule", "Host(`a.test`)")];
-    let unmarked = Service {
-        labels: Labels::new(rule),
-        ..Service::default()
-    };
+    let unmarked = Service { labels: Labels::new(rule), ..Service::default() };
     let count = |own: &Service, flags: &str| beside(own, &[&traefik(flags, &[])]).routes.len();
     assert_eq!(beside(&unmarked, &[]).routes, []);
     assert_eq!(count(&unmarked, "--providers.docker"), 1);
-    assert_eq!(
-        count(&unmarked, "--providers.swarm.exposedByDefault=false"),
-        0
-    );
+    assert_eq!(count(&unmarked, "--providers.swarm.exposedByDefault=false"), 0);
     let rule = "r.a.rule=Host(`a.test`)";
-    assert_eq!(
-        count(&service(&format!("{rule}\ntraefik.enable=false")), ""),
-        0
-    );
+    assert_eq!(count(&service(&format!("{rule}\ntraefik.enable=false")), ""), 0);
     let public = "--providers.docker.constraints=Label(`zone`,`public`)";
     assert_eq!(count(&service(rule), public), 0);
     assert_eq!(count(&service(&format!("{rule}\nzone=public")), public), 1);
@@ -243,10 +164,7 @@ fn a_request_must_pass_both_of_two_allow_lists() {
          m.narrow.ipallowlist.sourcerange[0]=10.1.0.0/16
          m.narrow.ipallowlist.sourcerange[1]=172.16.0.0/12",
     );
-    assert_eq!(
-        texts(&beside(&app, &[])),
-        ["host=a.test,port=8000,allow=10.1.0.0/16"]
-    );
+    assert_eq!(texts(&beside(&app, &[])), ["host=a.test,port=8000,allow=10.1.0.0/16"]);
 }
 
 #[test]
@@ -280,13 +198,7 @@ fn a_path_that_leads_to_noop_does_not_fall_to_another_router() {
     let result = beside(&app, &[]);
     let mut found = texts(&result);
     found.sort();
-    assert_eq!(
-        found,
-        [
-            "host=a.test,match=Path(`/metrics`),deny",
-            "host=a.test,port=8000"
-        ]
-    );
+    assert_eq!(found, ["host=a.test,match=Path(`/metrics`),deny", "host=a.test,port=8000"]);
     assert_eq!(result.routes.iter().find_map(refusal_of), None);
 }
 

@@ -63,10 +63,7 @@ impl Attachment {
             endpoint: option(ENDPOINT_OPTION)?,
             name: task.annotations.as_ref()?.name.clone(),
             aliases: wanted.aliases.clone(),
-            address: wanted
-                .addresses
-                .first()
-                .and_then(|a| ipv4_without_prefix(a)),
+            address: wanted.addresses.first().and_then(|a| ipv4_without_prefix(a)),
             hostname: option(HOSTNAME_OPTION).unwrap_or_default(),
             has_nameservers: option(NAMESERVERS_OPTION).is_some_and(|word| word == "true"),
         })
@@ -80,9 +77,7 @@ impl Attachment {
             (NAMESERVERS_OPTION, self.has_nameservers.to_string()),
         ];
         let mut spec = ServiceSpec::default();
-        spec.task.runtime = Runtime::Attachment {
-            container_id: self.container.clone(),
-        };
+        spec.task.runtime = Runtime::Attachment { container_id: self.container.clone() };
         spec.task.networks = vec![NetworkAttachmentConfig {
             target: self.network.to_string(),
             aliases: self.aliases.clone(),

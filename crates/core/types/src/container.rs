@@ -269,12 +269,7 @@ pub struct FileTarget {
 impl FileTarget {
     /// Creates a target with Docker's defaults: owned by root and world-readable.
     pub fn named(name: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            uid: "0".into(),
-            gid: "0".into(),
-            mode: 0o444,
-        }
+        Self { name: name.into(), uid: "0".into(), gid: "0".into(), mode: 0o444 }
     }
 }
 

@@ -70,10 +70,7 @@ pub enum AccessType {
 
 impl Default for AccessType {
     fn default() -> Self {
-        Self::Mount {
-            fs_type: String::new(),
-            flags: Vec::new(),
-        }
+        Self::Mount { fs_type: String::new(), flags: Vec::new() }
     }
 }
 

@@ -110,10 +110,7 @@ pub fn plugin() -> PluginDescription {
 
 /// The entry by which a node lists a network plugin.
 pub fn network_plugin(name: &str) -> PluginDescription {
-    PluginDescription {
-        name: name.to_owned(),
-        ..PluginDescription::overlay_networks()
-    }
+    PluginDescription { name: name.to_owned(), ..PluginDescription::overlay_networks() }
 }
 
 /// The UDP port of WireGuard in a cluster with this data path port.

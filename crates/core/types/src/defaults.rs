@@ -36,9 +36,7 @@ pub fn log_rotation() -> Driver {
     let options = [("max-size", "20m"), ("max-file", "5")];
     Driver {
         name: "json-file".to_owned(),
-        options: options
-            .map(|(key, value)| (key.into(), value.into()))
-            .into(),
+        options: options.map(|(key, value)| (key.into(), value.into())).into(),
     }
 }
 

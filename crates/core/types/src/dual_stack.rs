@@ -60,9 +60,7 @@ impl DualStack {
 }
 
 fn translate(address: IpAddr, from: Subnet, to: Subnet) -> Option<IpAddr> {
-    let offset = from
-        .contains(address)
-        .then(|| number(address) - number(from.base()))?;
+    let offset = from.contains(address).then(|| number(address) - number(from.base()))?;
     let translated = number(to.base()).checked_add(offset)?;
     (translated <= to.last()).then(|| to.address(translated))
 }

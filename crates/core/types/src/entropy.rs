@@ -14,11 +14,7 @@ pub trait Entropy {
     ///
     /// The modulo bias is below `bound / 2^64`, which is negligible for all callers.
     fn below(&mut self, bound: u64) -> u64 {
-        if bound == 0 {
-            0
-        } else {
-            self.next_u64() % bound
-        }
+        if bound == 0 { 0 } else { self.next_u64() % bound }
     }
 }
 

@@ -30,12 +30,8 @@ pub const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 pub const LAYER_BYTES_MAX: u64 = 1 << 40;
 
 /// The Docker Hub prefixes that short names omit.
-const IMPLIED: [&str; 4] = [
-    "docker.io/library/",
-    "docker.io/",
-    "index.docker.io/library/",
-    "index.docker.io/",
-];
+const IMPLIED: [&str; 4] =
+    ["docker.io/library/", "docker.io/", "index.docker.io/library/", "index.docker.io/"];
 
 /// A SHA-256 digest, written `sha256:HEX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,10 +153,7 @@ impl StoredImage {
 
 /// Returns the plugin that a node lists if it can fetch stored images.
 pub fn plugin() -> PluginDescription {
-    PluginDescription {
-        kind: PLUGIN_KIND.to_owned(),
-        name: PLUGIN_NAME.to_owned(),
-    }
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }
 
 /// Returns whether a reference points to an image that only the managers have.
@@ -170,9 +163,7 @@ pub fn is_stored(reference: &str) -> bool {
 
 /// A reference without its tag and digest. A colon before the last slash belongs to a port.
 pub fn repository(reference: &str) -> &str {
-    let name = reference
-        .split_once('@')
-        .map_or(reference, |(name, _)| name);
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
     match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => name,
@@ -181,9 +172,7 @@ pub fn repository(reference: &str) -> &str {
 
 /// A name as `docker image ls` shows it: without Docker Hub's prefix or a digest, and with a tag.
 pub fn short_name(reference: &str) -> String {
-    let name = reference
-        .split_once('@')
-        .map_or(reference, |(name, _)| name);
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
     let name = name.strip_prefix(PREFIX).unwrap_or(name);
     let implied = IMPLIED.iter().find_map(|prefix| name.strip_prefix(prefix));
     let name = implied.unwrap_or(name);

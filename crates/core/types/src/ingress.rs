@@ -20,10 +20,7 @@ pub const PLUGIN_NAME: &str = "routes";
 
 /// Returns the plugin that a node lists if it can run tasks with routes.
 pub fn plugin() -> PluginDescription {
-    PluginDescription {
-        kind: PLUGIN_KIND.to_owned(),
-        name: PLUGIN_NAME.to_owned(),
-    }
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }
 
 /// The name of the plugin that a node lists if its proxy knows the keys of
@@ -32,10 +29,7 @@ pub const MIDDLEWARE_PLUGIN_NAME: &str = "middleware";
 
 /// Returns the plugin with the name [`MIDDLEWARE_PLUGIN_NAME`].
 pub fn middleware_plugin() -> PluginDescription {
-    PluginDescription {
-        name: MIDDLEWARE_PLUGIN_NAME.to_owned(),
-        ..plugin()
-    }
+    PluginDescription { name: MIDDLEWARE_PLUGIN_NAME.to_owned(), ..plugin() }
 }
 
 /// The ingress. A cluster has one from the first time that it is enabled.

@@ -33,10 +33,7 @@ pub struct Annotations {
 impl Annotations {
     /// Annotations with a name and nothing else.
     pub fn named(name: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            ..Self::default()
-        }
+        Self { name: name.into(), ..Self::default() }
     }
 }
 

@@ -35,11 +35,7 @@ pub fn task_name(task: &Task) -> String {
 /// Returns the labels of a task's container. System labels override the task's labels, which
 /// override the spec's.
 pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
-    let mut labels = task
-        .spec()
-        .container()
-        .map(|spec| spec.labels.clone())
-        .unwrap_or_default();
+    let mut labels = task.spec().container().map(|spec| spec.labels.clone()).unwrap_or_default();
     crate::settings::escaped::restore(&mut labels);
     if let Some(own) = task.labels() {
         labels.extend(own.clone());
@@ -50,10 +46,7 @@ pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
         (LABEL_TASK_ID, task.id.to_string()),
         (LABEL_TASK_NAME, task_name(task)),
         (LABEL_NODE_ID, id_or_empty(node.map(|id| id.to_string()))),
-        (
-            LABEL_SERVICE_ID,
-            id_or_empty(task.service_id.map(|id| id.to_string())),
-        ),
+        (LABEL_SERVICE_ID, id_or_empty(task.service_id.map(|id| id.to_string()))),
         (LABEL_SERVICE_NAME, task.service_annotations().name.clone()),
     ];
     labels.extend(system.map(|(key, value)| (key.to_owned(), value)));

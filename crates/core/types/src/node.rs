@@ -205,10 +205,7 @@ impl PluginDescription {
     /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
     /// routing mesh. A node lists the plugin if it supports these features.
     pub fn overlay_networks() -> Self {
-        Self {
-            kind: "Network".to_owned(),
-            name: NETWORK_PLUGIN.to_owned(),
-        }
+        Self { kind: "Network".to_owned(), name: NETWORK_PLUGIN.to_owned() }
     }
 }
 

@@ -55,8 +55,5 @@ impl OneOff {
 
 /// Returns the plugin that a task of the kind [`OneOff::Attached`] needs.
 pub fn plugin() -> PluginDescription {
-    PluginDescription {
-        kind: standalone::PLUGIN_KIND.to_owned(),
-        name: PLUGIN_NAME.to_owned(),
-    }
+    PluginDescription { kind: standalone::PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }

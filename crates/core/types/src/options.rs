@@ -185,19 +185,13 @@ impl ServiceOptions {
     /// How long a stopping task may finish the requests of its routes; `None` without routes.
     pub fn drain(&self) -> Option<Duration> {
         let routes = self.routes.values().filter(|route| route.has_tasks());
-        routes
-            .map(|route| route.drain.unwrap_or(route::DRAIN_DEFAULT))
-            .max()
+        routes.map(|route| route.drain.unwrap_or(route::DRAIN_DEFAULT)).max()
     }
 }
 
 impl fmt::Display for Rebalancing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            service,
-            moves_left,
-            asked_at,
-        } = self;
+        let Self { service, moves_left, asked_at } = self;
         write!(f, "moves={moves_left},asked-at={}", asked_at.0)?;
         match service {
             Some(id) => write!(f, ",service={id}"),
@@ -210,11 +204,7 @@ impl FromStr for Rebalancing {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut request = Self {
-            service: None,
-            moves_left: 0,
-            asked_at: Timestamp::ZERO,
-        };
+        let mut request = Self { service: None, moves_left: 0, asked_at: Timestamp::ZERO };
         let refuse =
             || format!("{text:?} is not a request to rebalance, `cluster rebalance` makes one");
         for part in text.split(',') {
@@ -260,14 +250,9 @@ impl FromStr for Dependency {
             None => (text, DependencyCondition::default()),
         };
         if service.is_empty() {
-            return Err(format!(
-                "{text:?} names no service, write SERVICE[:healthy|completed]"
-            ));
+            return Err(format!("{text:?} names no service, write SERVICE[:healthy|completed]"));
         }
-        Ok(Self {
-            service: service.to_owned(),
-            condition,
-        })
+        Ok(Self { service: service.to_owned(), condition })
     }
 }
 

@@ -137,11 +137,8 @@ impl UpdateStatus {
             text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
             _ => UpdateOrigin::Asked,
         };
-        matches!(
-            self.state,
-            UpdateState::Updating | UpdateState::RollbackStarted
-        )
-        .then(|| self.stated_origin.unwrap_or_else(from_message))
+        matches!(self.state, UpdateState::Updating | UpdateState::RollbackStarted)
+            .then(|| self.stated_origin.unwrap_or_else(from_message))
     }
 }
 
@@ -150,12 +147,7 @@ mod tests {
     use super::*;
 
     fn status(state: TaskState, err: &str, stated_reason: Option<TaskReason>) -> TaskStatus {
-        TaskStatus {
-            state,
-            err: err.into(),
-            stated_reason,
-            ..TaskStatus::default()
-        }
+        TaskStatus { state, err: err.into(), stated_reason, ..TaskStatus::default() }
     }
 
     #[test]

@@ -54,10 +54,7 @@ impl Release {
 
     /// Returns whether the leader is still carrying it out.
     pub fn is_active(&self) -> bool {
-        matches!(
-            self.state,
-            ReleaseState::Deploying | ReleaseState::RollingBack
-        )
+        matches!(self.state, ReleaseState::Deploying | ReleaseState::RollingBack)
     }
 
     /// Returns the service with this name.

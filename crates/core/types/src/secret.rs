@@ -70,10 +70,8 @@ mod tests {
 
     #[test]
     fn debug_output_of_a_secret_never_holds_its_bytes() {
-        let spec = SecretSpec {
-            data: SecretBytes::new(b"canary-7f3a".to_vec()),
-            ..SecretSpec::default()
-        };
+        let spec =
+            SecretSpec { data: SecretBytes::new(b"canary-7f3a".to_vec()), ..SecretSpec::default() };
         assert!(!format!("{spec:?}").contains("canary"));
     }
 }

@@ -42,9 +42,7 @@ impl ServiceSpec {
 
     /// How its name resolves.
     pub fn resolution(&self) -> ResolutionMode {
-        self.endpoint
-            .as_ref()
-            .map_or_else(Default::default, |e| e.mode)
+        self.endpoint.as_ref().map_or_else(Default::default, |e| e.mode)
     }
 }
 
@@ -332,10 +330,7 @@ pub enum UpdateState {
 impl UpdateState {
     /// Whether no update or rollback is under way or paused.
     pub fn is_over(self) -> bool {
-        matches!(
-            self,
-            Self::Unknown | Self::Completed | Self::RollbackCompleted
-        )
+        matches!(self, Self::Unknown | Self::Completed | Self::RollbackCompleted)
     }
 }
 

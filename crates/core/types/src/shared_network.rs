@@ -80,14 +80,7 @@ mod tests {
     fn an_owner_is_named_exactly_and_never_by_a_pattern() {
         assert_eq!(Role::parse("shareable"), Some(Role::Owner));
         assert_eq!(Role::parse("service:a_b-1"), Some(Role::Member("a_b-1")));
-        for mode in [
-            "",
-            "host",
-            "service:",
-            "service:*",
-            "service:~a",
-            "service:/a/",
-        ] {
+        for mode in ["", "host", "service:", "service:*", "service:~a", "service:/a/"] {
             assert_eq!(Role::parse(mode), None, "{mode}");
         }
     }

@@ -37,10 +37,7 @@ pub fn image(runtime: &Runtime) -> Option<&str> {
 
 /// Returns the plugin that a node lists if it accepts standalone containers and engine requests.
 pub fn plugin() -> PluginDescription {
-    PluginDescription {
-        kind: PLUGIN_KIND.to_owned(),
-        name: KIND.to_owned(),
-    }
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: KIND.to_owned() }
 }
 
 impl Task {

@@ -23,18 +23,12 @@ impl Subnet {
         let bits = width(addr);
         let host_bits = u32::from(bits.checked_sub(prefix_len)?);
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
-        Some(Self {
-            base: in_family_of(addr, number(addr) & mask),
-            prefix_len,
-        })
+        Some(Self { base: in_family_of(addr, number(addr) & mask), prefix_len })
     }
 
     /// Returns the subnet that contains only this address.
     pub fn single(addr: IpAddr) -> Self {
-        Self {
-            base: addr,
-            prefix_len: width(addr),
-        }
+        Self { base: addr, prefix_len: width(addr) }
     }
 
     /// Its first address.
@@ -165,11 +159,8 @@ mod tests {
 
     #[test]
     fn subnets_overlap_where_one_is_in_the_other() {
-        let (large, small, other) = (
-            subnet("10.1.0.0/16"),
-            subnet("10.1.2.0/24"),
-            subnet("10.2.0.0/24"),
-        );
+        let (large, small, other) =
+            (subnet("10.1.0.0/16"), subnet("10.1.2.0/24"), subnet("10.2.0.0/24"));
         assert!(large.overlaps(small) && small.overlaps(large) && !small.overlaps(other));
         assert!(large.includes(small) && !small.includes(large));
         assert!(!subnet("::/0").overlaps(large), "of another family");
@@ -188,14 +179,8 @@ mod tests {
 
     #[test]
     fn splits_a_pool_into_subnets() {
-        let parts: Vec<_> = subnet("10.0.0.0/22")
-            .parts(24)
-            .map(|p| p.to_string())
-            .collect();
-        assert_eq!(
-            parts,
-            ["10.0.0.0/24", "10.0.1.0/24", "10.0.2.0/24", "10.0.3.0/24"]
-        );
+        let parts: Vec<_> = subnet("10.0.0.0/22").parts(24).map(|p| p.to_string()).collect();
+        assert_eq!(parts, ["10.0.0.0/24", "10.0.1.0/24", "10.0.2.0/24", "10.0.3.0/24"]);
         assert_eq!(subnet("10.0.0.0/24").parts(16).count(), 0);
         assert_eq!(subnet("10.0.0.0/24").parts(24).count(), 1);
         assert_eq!(subnet("fd00::/48").parts(64).take(3).count(), 3);

@@ -148,23 +148,15 @@ impl fmt::Display for TaskState {
 mod tests {
     use super::*;
 
-    const ACTORS: [Actor; 5] = [
-        Actor::Allocator,
-        Actor::Scheduler,
-        Actor::Agent,
-        Actor::Dispatcher,
-        Actor::Orchestrator,
-    ];
+    const ACTORS: [Actor; 5] =
+        [Actor::Allocator, Actor::Scheduler, Actor::Agent, Actor::Dispatcher, Actor::Orchestrator];
 
     #[test]
     fn observed_states_only_advance() {
         for from in ALL_STATES {
             for to in ALL_STATES {
                 for actor in ACTORS {
-                    assert!(
-                        !from.may_become(to, actor) || to > from,
-                        "{from} {to} {actor:?}"
-                    );
+                    assert!(!from.may_become(to, actor) || to > from, "{from} {to} {actor:?}");
                 }
             }
         }
@@ -174,10 +166,7 @@ mod tests {
     fn no_actor_moves_a_task_out_of_a_terminal_state() {
         for from in ALL_STATES.into_iter().filter(|s| s.is_terminal()) {
             for to in ALL_STATES {
-                assert!(
-                    ACTORS.iter().all(|a| !from.may_become(to, *a)),
-                    "{from} to {to}"
-                );
+                assert!(ACTORS.iter().all(|a| !from.may_become(to, *a)), "{from} to {to}");
             }
         }
     }
@@ -185,11 +174,7 @@ mod tests {
     #[test]
     fn remove_is_never_observed() {
         for from in ALL_STATES {
-            assert!(
-                ACTORS
-                    .iter()
-                    .all(|a| !from.may_become(TaskState::Remove, *a))
-            );
+            assert!(ACTORS.iter().all(|a| !from.may_become(TaskState::Remove, *a)));
         }
     }
 

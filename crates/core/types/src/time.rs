@@ -103,10 +103,7 @@ mod tests {
 
     #[test]
     fn timestamps_print_as_rfc3339() {
-        assert_eq!(
-            Timestamp::from_secs(0).to_string(),
-            "1970-01-01T00:00:00.000000000Z"
-        );
+        assert_eq!(Timestamp::from_secs(0).to_string(), "1970-01-01T00:00:00.000000000Z");
         let leap_day = Timestamp(1_709_208_000_000_000_005);
         assert_eq!(leap_day.to_string(), "2024-02-29T12:00:00.000000005Z");
         let year_end = Timestamp::from_secs(1_798_761_599);

@@ -67,16 +67,10 @@ pub fn service_policies(
     }
     let mut check = Check::default();
     let specs = (old.map(|old| old.spec.as_ref()), spec);
-    check_supported(&mut check, view, specs, || {
-        may_run_on_stock_engine(view, spec)
-    });
+    check_supported(&mut check, view, specs, || may_run_on_stock_engine(view, spec));
     check.finish()?;
     let problems = unsatisfiable_policies(view, old.map(|s| s.id), spec);
-    if problems.is_empty() {
-        Ok(())
-    } else {
-        Err(Invalid { problems })
-    }
+    if problems.is_empty() { Ok(()) } else { Err(Invalid { problems }) }
 }
 
 /// Returns warnings for a valid spec that would leave tasks pending on the current nodes.
@@ -92,10 +86,9 @@ pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec
     let capacities = capacities(view, id, spec);
     let wanted = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => max_concurrent.min(total_completions),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            max_concurrent.min(total_completions)
+        }
         ServiceMode::Global | ServiceMode::GlobalJob => 0,
     };
     let capacity = total(&capacities);
@@ -168,9 +161,7 @@ fn nodes(count: usize) -> String {
 }
 
 fn total(capacities: &[NodeCapacity]) -> u64 {
-    capacities
-        .iter()
-        .fold(0, |sum: u64, r| sum.saturating_add(r.tasks))
+    capacities.iter().fold(0, |sum: u64, r| sum.saturating_add(r.tasks))
 }
 
 /// Describes the limit of the node with the least capacity.
@@ -182,9 +173,7 @@ fn tightest_limit(capacities: &[NodeCapacity]) -> &str {
 fn capacities(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
     let ports = fixed_ports(spec);
     let nodes = eligible_nodes(view, spec);
-    nodes
-        .map(|node| capacity(view, id, spec, &ports, node))
-        .collect()
+    nodes.map(|node| capacity(view, id, spec, &ports, node)).collect()
 }
 
 /// Returns whether any eligible node is a stock engine. Also returns `true` if the state has no
@@ -222,10 +211,7 @@ fn capacity(
     if let Some((port, _)) = ports.first() {
         limits.push((1, format!("port {port} is there once per node")));
         if let Some((port, other)) = taken_port(view, id, ports, node) {
-            limits.push((
-                0,
-                format!("port {port} of a node belongs to service {other}"),
-            ));
+            limits.push((0, format!("port {port} of a node belongs to service {other}")));
         }
     }
     let placement = spec.task.placement.as_ref();
@@ -238,11 +224,7 @@ fn capacity(
     }
     let least = limits.into_iter().min_by_key(|(tasks, _)| *tasks);
     let (tasks, limit) = least.unwrap_or((u64::MAX, String::new()));
-    NodeCapacity {
-        hostname: node.hostname().to_owned(),
-        tasks,
-        limit,
-    }
+    NodeCapacity { hostname: node.hostname().to_owned(), tasks, limit }
 }
 
 fn by_resources(has: &Resources, wanted: &Resources) -> Vec<(u64, String)> {

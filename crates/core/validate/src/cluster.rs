@@ -71,15 +71,12 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     );
     check_labels(&mut check, &spec.annotations);
     check.require(
-        spec.heartbeat_period
-            .is_none_or(|p| p >= HEARTBEAT_PERIOD_MIN),
+        spec.heartbeat_period.is_none_or(|p| p >= HEARTBEAT_PERIOD_MIN),
         "heartbeat_period",
         "nodes are called down after three missed heartbeats, half a second apart at least",
     );
     check.require(
-        spec.ca
-            .node_cert_expiry
-            .is_none_or(|e| e >= NODE_CERT_EXPIRY_MIN),
+        spec.ca.node_cert_expiry.is_none_or(|e| e >= NODE_CERT_EXPIRY_MIN),
         "ca.node_cert_expiry",
         "certificates live one hour at least",
     );

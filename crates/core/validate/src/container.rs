@@ -132,11 +132,9 @@ fn check_source(check: &mut Check, path: &str, mount: &Mount) {
                 format_args!("{source:?} is not an absolute path of the node"),
             );
         }
-        MountKind::Tmpfs => check.require(
-            source.is_empty(),
-            path,
-            "a tmpfs has no source, leave it empty",
-        ),
+        MountKind::Tmpfs => {
+            check.require(source.is_empty(), path, "a tmpfs has no source, leave it empty")
+        }
         MountKind::Npipe | MountKind::Cluster => {
             check.require(!source.is_empty(), path, "a source is required");
         }
@@ -164,11 +162,7 @@ fn check_health(check: &mut Check, health: &Healthcheck) {
     }
     let kind = health.test.first().map(String::as_str);
     let known = matches!(kind, None | Some("" | "NONE" | "CMD" | "CMD-SHELL"));
-    check.require(
-        known,
-        format_args!("{path}.test"),
-        "a test begins with NONE, CMD or CMD-SHELL",
-    );
+    check.require(known, format_args!("{path}.test"), "a test begins with NONE, CMD or CMD-SHELL");
 }
 
 fn check_files(check: &mut Check, spec: &ContainerSpec) {
@@ -203,10 +197,8 @@ fn check_file<'a>(
     names: &mut BTreeSet<&'a str>,
 ) {
     let Some(file) = file.filter(|f| !f.name.is_empty()) else {
-        return check.fail(
-            format_args!("{path}.file"),
-            "a file name is required, the task finds it there",
-        );
+        return check
+            .fail(format_args!("{path}.file"), "a file name is required, the task finds it there");
     };
     check.require(
         names.insert(&file.name),
@@ -252,9 +244,7 @@ fn check_limits(check: &mut Check, spec: &ContainerSpec) {
     }
     let signal = &spec.stop_signal;
     check.require(
-        signal
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-'),
+        signal.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-'),
         format_args!("{PATH}.stop_signal"),
         format_args!("{signal:?} is not a signal, such as SIGTERM or 15"),
     );

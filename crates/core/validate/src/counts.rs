@@ -166,20 +166,14 @@ mod tests {
     use super::*;
 
     fn with_env(entries: usize) -> ContainerSpec {
-        ContainerSpec {
-            env: vec![String::new(); entries],
-            ..ContainerSpec::default()
-        }
+        ContainerSpec { env: vec![String::new(); entries], ..ContainerSpec::default() }
     }
 
     #[test]
     fn oversized_stored_spec_may_shrink_but_not_grow() {
         assert_eq!(counts(&with_env(ENTRIES_MAX), None), Ok(()));
         let refused = counts(&with_env(ENTRIES_MAX + 1), None).unwrap_err();
-        assert_eq!(
-            refused.to_string(),
-            "task.container.env: 4097 entries: the most is 4096"
-        );
+        assert_eq!(refused.to_string(), "task.container.env: 4097 entries: the most is 4096");
         let stored = with_env(30_000);
         for (entries, passes) in [(29_000, true), (30_000, true), (30_001, false)] {
             assert_eq!(counts(&with_env(entries), Some(&stored)).is_ok(), passes);
@@ -189,12 +183,7 @@ mod tests {
     #[test]
     fn limits_the_total_entries_of_all_lists() {
         let mut spec = with_env(ENTRIES_MAX);
-        for list in [
-            &mut spec.args,
-            &mut spec.command,
-            &mut spec.groups,
-            &mut spec.hosts,
-        ] {
+        for list in [&mut spec.args, &mut spec.command, &mut spec.groups, &mut spec.hosts] {
             list.clone_from(&spec.env);
         }
         let refused = counts(&spec, None).unwrap_err().to_string();

@@ -121,8 +121,7 @@ fn is_domain(text: &str) -> bool {
 
 fn is_domain_part(part: &str) -> bool {
     let ends = [part.chars().next(), part.chars().next_back()];
-    ends.iter()
-        .all(|c| c.is_some_and(|c| c.is_ascii_alphanumeric()))
+    ends.iter().all(|c| c.is_some_and(|c| c.is_ascii_alphanumeric()))
         && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
@@ -158,6 +157,5 @@ fn is_digest(digest: &str) -> bool {
 }
 
 fn is_hex(text: &str) -> bool {
-    text.chars()
-        .all(|c| c.is_ascii_hexdigit() && !c.is_ascii_uppercase())
+    text.chars().all(|c| c.is_ascii_hexdigit() && !c.is_ascii_uppercase())
 }

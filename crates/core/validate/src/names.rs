@@ -56,10 +56,7 @@ fn check_shape(
     check.require(
         name.len() <= len_max,
         path,
-        format_args!(
-            "a name has at most {len_max} characters, this has {}",
-            name.len()
-        ),
+        format_args!("a name has at most {len_max} characters, this has {}", name.len()),
     );
     let ends = [name.chars().next(), name.chars().next_back()];
     let ends_well = ends.iter().flatten().all(char::is_ascii_alphanumeric);

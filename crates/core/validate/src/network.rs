@@ -94,11 +94,7 @@ fn check_driver(check: &mut Check, driver: Option<&Driver>) {
 pub fn volume(spec: &VolumeSpec) -> Result<(), Invalid> {
     let mut check = Check::default();
     check_name(&mut check, &spec.annotations);
-    check.require(
-        !spec.driver.name.is_empty(),
-        "driver.name",
-        "a driver is required",
-    );
+    check.require(!spec.driver.name.is_empty(), "driver.name", "a driver is required");
     let (least, most) = (spec.required_bytes, spec.limit_bytes);
     check.require(
         least >= 0 && most >= 0 && (most == 0 || least <= most),
@@ -191,10 +187,7 @@ fn check_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
         check.require(
             range.is_ok_and(|range| subnet.includes(range)),
             format_args!("{path}.range"),
-            format_args!(
-                "{:?} is not a part of subnet {}",
-                config.range, config.subnet
-            ),
+            format_args!("{:?} is not a part of subnet {}", config.range, config.subnet),
         );
     }
     let reserved = config.reserved.iter();
@@ -205,10 +198,7 @@ fn check_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
         check.require(
             addr.parse().is_ok_and(|addr| subnet.has_host(addr)),
             format_args!("{path}.{field}"),
-            format_args!(
-                "{addr:?} is not the address of a host in subnet {}",
-                config.subnet
-            ),
+            format_args!("{addr:?} is not the address of a host in subnet {}", config.subnet),
         );
     }
 }

@@ -17,18 +17,12 @@ pub(crate) fn check_placement_options(check: &mut Check, spec: &ServiceSpec) {
     check.require(
         options.priority <= PRIORITY_MAX,
         "options.priority",
-        format_args!(
-            "{} is not a priority, use 0 to {PRIORITY_MAX}",
-            options.priority
-        ),
+        format_args!("{} is not a priority, use 0 to {PRIORITY_MAX}", options.priority),
     );
     check.require(
         options.affinities.len() <= AFFINITIES_MAX,
         "options.affinities",
-        format_args!(
-            "{} affinities: the most is {AFFINITIES_MAX}",
-            options.affinities.len()
-        ),
+        format_args!("{} affinities: the most is {AFFINITIES_MAX}", options.affinities.len()),
     );
     let name = &spec.annotations.name;
     let mut seen = BTreeSet::new();
@@ -45,10 +39,6 @@ pub(crate) fn check_placement_options(check: &mut Check, spec: &ServiceSpec) {
                 ),
             ),
         }
-        check.require(
-            seen.insert(text),
-            &path,
-            format_args!("{text:?} is there twice"),
-        );
+        check.require(seen.insert(text), &path, format_args!("{text:?} is there twice"));
     }
 }

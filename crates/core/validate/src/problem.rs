@@ -63,10 +63,7 @@ pub(crate) struct Check {
 impl Check {
     /// Records a problem.
     pub(crate) fn fail(&mut self, path: impl fmt::Display, text: impl fmt::Display) {
-        self.problems.push(Problem {
-            path: path.to_string(),
-            text: text.to_string(),
-        });
+        self.problems.push(Problem { path: path.to_string(), text: text.to_string() });
     }
 
     /// Records a problem unless the condition holds.
@@ -91,12 +88,6 @@ impl Check {
     /// # Errors
     /// If there is a problem.
     pub(crate) fn finish(self) -> Result<(), Invalid> {
-        if self.problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Invalid {
-                problems: self.problems,
-            })
-        }
+        if self.problems.is_empty() { Ok(()) } else { Err(Invalid { problems: self.problems }) }
     }
 }

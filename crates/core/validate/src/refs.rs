@@ -121,9 +121,7 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
     let key = |port: &PortConfig| (port.published_port, port.protocol);
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports).enumerate();
     let fixed = ports.filter(|(_, port)| port.published_port != 0);
-    let mut wanted: BTreeMap<_, _> = fixed
-        .map(|(at, p)| (key(p), (at, p.publish_mode)))
-        .collect();
+    let mut wanted: BTreeMap<_, _> = fixed.map(|(at, p)| (key(p), (at, p.publish_mode))).collect();
     if wanted.is_empty() {
         return;
     }

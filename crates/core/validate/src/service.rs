@@ -120,17 +120,10 @@ fn check_mode(check: &mut Check, spec: &ServiceSpec) {
     };
     match spec.mode {
         ServiceMode::Replicated { replicas } => limit(check, "mode.replicated.replicas", replicas),
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             let path = "mode.replicated_job";
             limit(check, &format!("{path}.max_concurrent"), max_concurrent);
-            limit(
-                check,
-                &format!("{path}.total_completions"),
-                total_completions,
-            );
+            limit(check, &format!("{path}.total_completions"), total_completions);
             check.require(
                 max_concurrent > 0 || total_completions == 0,
                 format_args!("{path}.max_concurrent"),

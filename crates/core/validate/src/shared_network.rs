@@ -48,18 +48,9 @@ fn network_settings(spec: &ServiceSpec) -> impl Iterator<Item = &'static str> {
         ("networks", !spec.attachments().is_empty()),
         ("ports", spec.endpoint.iter().any(|e| !e.ports.is_empty())),
         ("routes", !spec.options.routes.is_empty()),
-        (
-            "a host name",
-            container.is_some_and(|c| !c.hostname.is_empty()),
-        ),
-        (
-            "extra hosts",
-            container.is_some_and(|c| !c.hosts.is_empty()),
-        ),
-        (
-            "DNS servers",
-            dns.is_some_and(|d| !d.nameservers.is_empty()),
-        ),
+        ("a host name", container.is_some_and(|c| !c.hostname.is_empty())),
+        ("extra hosts", container.is_some_and(|c| !c.hosts.is_empty())),
+        ("DNS servers", dns.is_some_and(|d| !d.nameservers.is_empty())),
     ];
     let used = settings.into_iter().filter(|(_, is_used)| *is_used);
     used.map(|(name, _)| name)

@@ -45,10 +45,7 @@ fn check_run_options(check: &mut Check, spec: &TaskSpec) {
         }
         Err(invalid) => {
             let key = invalid.key;
-            check.fail(
-                format_args!("task.container.labels[{key}]"),
-                invalid.problem,
-            );
+            check.fail(format_args!("task.container.labels[{key}]"), invalid.problem);
         }
     }
 }
@@ -58,19 +55,12 @@ pub(crate) fn check_task(check: &mut Check, spec: &TaskSpec) {
     check_run_options(check, spec);
     match &spec.runtime {
         Runtime::Container(container) => check_container(check, container),
-        Runtime::Attachment { .. } => check.fail(
-            "task.runtime",
-            "a service cannot be made of network attachments",
-        ),
-        Runtime::Generic {
-            kind,
-            payload_type_url,
-            payload,
-        } => check_generic(
-            check,
-            kind,
-            !payload_type_url.is_empty() && !payload.is_empty(),
-        ),
+        Runtime::Attachment { .. } => {
+            check.fail("task.runtime", "a service cannot be made of network attachments")
+        }
+        Runtime::Generic { kind, payload_type_url, payload } => {
+            check_generic(check, kind, !payload_type_url.is_empty() && !payload.is_empty())
+        }
     }
     check_requirements(check, &spec.resources);
     if let Some(policy) = &spec.restart {
@@ -88,18 +78,11 @@ fn check_generic(check: &mut Check, kind: &str, has_payload: bool) {
         "task.runtime.kind",
         format_args!("{kind:?} is not a kind of runtime: it has 3 or more characters of its own"),
     );
-    check.require(
-        has_payload,
-        "task.runtime.payload",
-        "a payload with type and value is required",
-    );
+    check.require(has_payload, "task.runtime.payload", "a payload with type and value is required");
 }
 
 fn check_requirements(check: &mut Check, requirements: &ResourceRequirements) {
-    let parts = [
-        ("limits", &requirements.limits),
-        ("reservations", &requirements.reservations),
-    ];
+    let parts = [("limits", &requirements.limits), ("reservations", &requirements.reservations)];
     for (name, resources) in parts {
         if let Some(resources) = resources {
             check_resources(check, &format!("task.resources.{name}"), resources);
@@ -119,11 +102,7 @@ fn check_requirements(check: &mut Check, requirements: &ResourceRequirements) {
 }
 
 fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
-    let Resources {
-        nano_cpus,
-        memory_bytes,
-        generic,
-    } = resources;
+    let Resources { nano_cpus, memory_bytes, generic } = resources;
     check.require(
         *nano_cpus == 0 || *nano_cpus >= NANO_CPUS_MIN,
         format_args!("{path}.nano_cpus"),
@@ -181,10 +160,7 @@ fn check_placement(check: &mut Check, placement: &Placement) {
     check.require(
         placement.constraints.len() <= CONSTRAINTS_MAX,
         "task.placement.constraints",
-        format_args!(
-            "{} constraints: the most is {CONSTRAINTS_MAX}",
-            placement.constraints.len()
-        ),
+        format_args!("{} constraints: the most is {CONSTRAINTS_MAX}", placement.constraints.len()),
     );
     for (at, text) in placement.constraints.iter().enumerate() {
         if let Err(error) = constraint::parse(text) {

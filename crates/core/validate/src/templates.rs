@@ -26,12 +26,10 @@ const ESCAPE_HINT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 /// engines support are left to [`check_supported`].
 pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &ServiceSpec) {
     let (sample_context, mut grown) = (sample_context(service), 0);
-    each_template(spec, |path, text| {
-        match expand_text(text, &sample_context) {
-            Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
-            Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
-            Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
-        }
+    each_template(spec, |path, text| match expand_text(text, &sample_context) {
+        Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
+        Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
+        Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
     });
     check.require(
         grown <= GROWTH_BYTES_MAX,
@@ -65,10 +63,7 @@ pub(crate) fn check_supported(
             && let Err(error) = expand_text(text, &sample_context)
             && is_rejected(&error)
         {
-            check.fail(
-                path,
-                format_args!("no node can expand it: {error}; {ESCAPE_HINT}"),
-            );
+            check.fail(path, format_args!("no node can expand it: {error}; {ESCAPE_HINT}"));
         }
     });
     each_file(view, container, |(kind, name), text| {
@@ -136,12 +131,7 @@ fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, Str
 /// Whether a template has an `if`, `with` or `range`, each of which ends with `{{end}}`.
 fn has_block(text: &str) -> bool {
     let mut actions = text.split("{{").skip(1);
-    actions.any(|action| {
-        action
-            .trim_start_matches('-')
-            .trim_start()
-            .starts_with("end")
-    })
+    actions.any(|action| action.trim_start_matches('-').trim_start().starts_with("end"))
 }
 
 /// Resolves the container's secrets and configs by target, and any environment variable.
@@ -181,11 +171,7 @@ fn sample_context(spec: &ServiceSpec) -> TemplateContext {
         node_architecture: some(),
         task_id: some(),
         task_name: some(),
-        task_slot: if spec.mode.is_global() {
-            some()
-        } else {
-            "1".to_owned()
-        },
+        task_slot: if spec.mode.is_global() { some() } else { "1".to_owned() },
     }
 }
 
@@ -206,38 +192,20 @@ fn each_file<'a>(
 ) {
     let mut seen = BTreeSet::new();
     let mut file = |which: (&'static str, &'a str), driver: &Option<Driver>, data: &'a [u8]| {
-        if driver
-            .as_ref()
-            .is_some_and(|driver| !driver.name.is_empty())
+        if driver.as_ref().is_some_and(|driver| !driver.name.is_empty())
             && seen.insert(which)
             && let Ok(text) = str::from_utf8(data)
         {
             visit(which, text);
         }
     };
-    for secret in spec
-        .secrets
-        .iter()
-        .filter_map(|s| view.secrets().get(s.secret_id))
-    {
+    for secret in spec.secrets.iter().filter_map(|s| view.secrets().get(s.secret_id)) {
         let spec = &secret.spec;
-        file(
-            ("secret", &spec.annotations.name),
-            &spec.templating,
-            spec.data.expose(),
-        );
+        file(("secret", &spec.annotations.name), &spec.templating, spec.data.expose());
     }
-    for config in spec
-        .configs
-        .iter()
-        .filter_map(|c| view.configs().get(c.config_id))
-    {
+    for config in spec.configs.iter().filter_map(|c| view.configs().get(c.config_id)) {
         let spec = &config.spec;
-        file(
-            ("config", &spec.annotations.name),
-            &spec.templating,
-            &spec.data,
-        );
+        file(("config", &spec.annotations.name), &spec.templating, &spec.data);
     }
 }
 

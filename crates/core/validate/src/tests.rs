@@ -26,10 +26,8 @@ use types::{
 use crate::*;
 
 fn good() -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("web-1"),
-        ..ServiceSpec::default()
-    };
+    let mut spec =
+        ServiceSpec { annotations: Annotations::named("web-1"), ..ServiceSpec::default() };
     spec.task.runtime = Runtime::Container(Box::new(ContainerSpec {
         image: "nginx:1.27".to_owned(),
         ..ContainerSpec::default()
@@ -55,12 +53,7 @@ fn paths(result: Result<(), Invalid>) -> Vec<String> {
 }
 
 fn file(name: &str) -> FileTarget {
-    FileTarget {
-        name: name.to_owned(),
-        uid: String::new(),
-        gid: String::new(),
-        mode: 0o444,
-    }
+    FileTarget { name: name.to_owned(), uid: String::new(), gid: String::new(), mode: 0o444 }
 }
 
 fn secret_ref(name: &str, target: &str) -> SecretReference {
@@ -72,12 +65,7 @@ fn secret_ref(name: &str, target: &str) -> SecretReference {
 }
 
 fn mount(kind: MountKind, source: &str, target: &str) -> Mount {
-    Mount {
-        kind,
-        source: source.to_owned(),
-        target: target.to_owned(),
-        ..Mount::default()
-    }
+    Mount { kind, source: source.to_owned(), target: target.to_owned(), ..Mount::default() }
 }
 
 fn port(target: u32, published: u32, publish_mode: PublishMode) -> PortConfig {
@@ -91,28 +79,18 @@ fn port(target: u32, published: u32, publish_mode: PublishMode) -> PortConfig {
 
 fn ports(ports: Vec<PortConfig>) -> ServiceSpec {
     with(|s| {
-        s.endpoint = Some(EndpointSpec {
-            ports,
-            ..EndpointSpec::default()
-        });
+        s.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
     })
 }
 
 fn resources(nano_cpus: i64, memory_bytes: i64, generic: Vec<GenericResource>) -> ServiceSpec {
     with(|s| {
-        s.task.resources.reservations = Some(Resources {
-            nano_cpus,
-            memory_bytes,
-            generic,
-        });
+        s.task.resources.reservations = Some(Resources { nano_cpus, memory_bytes, generic });
     })
 }
 
 fn discrete(kind: &str, value: i64) -> GenericResource {
-    GenericResource::Discrete {
-        kind: kind.to_owned(),
-        value,
-    }
+    GenericResource::Discrete { kind: kind.to_owned(), value }
 }
 
 fn placement(edit: impl FnOnce(&mut Placement)) -> ServiceSpec {
@@ -136,11 +114,7 @@ fn a_good_service_passes() {
     ]);
     assert_eq!(service(&both), Ok(()));
     let full = container(|c| {
-        c.env = vec![
-            "A=1".to_owned(),
-            "NODE={{.Node.Hostname}}".to_owned(),
-            "B".to_owned(),
-        ];
+        c.env = vec!["A=1".to_owned(), "NODE={{.Node.Hostname}}".to_owned(), "B".to_owned()];
         c.mounts = vec![
             mount(MountKind::Bind, "/data", "/data"),
             mount(MountKind::Volume, "vol-{{.Task.Slot}}", "/vol"),
@@ -155,16 +129,10 @@ fn a_good_service_passes() {
 fn names_follow_swarmkits_grammar() {
     let long = "a".repeat(64);
     for bad in ["", "-a", "a-", "a b", "a.b", "ä", "_a", long.as_str()] {
-        refused(
-            &with(|s| s.annotations.name = bad.to_owned()),
-            "annotations.name",
-        );
+        refused(&with(|s| s.annotations.name = bad.to_owned()), "annotations.name");
     }
     for name in ["a", "A-_b", "0", &"a".repeat(63)] {
-        assert_eq!(
-            service(&with(|s| s.annotations.name = name.to_owned())),
-            Ok(())
-        );
+        assert_eq!(service(&with(|s| s.annotations.name = name.to_owned())), Ok(()));
     }
 }
 
@@ -223,56 +191,23 @@ fn container_errors_have_the_path_of_their_field() {
         |edit: fn(&mut Healthcheck)| container(|c| edit(c.healthcheck.get_or_insert_default()));
     let cases = [
         (container(|c| c.env = vec!["=x".to_owned()]), "env[0]"),
-        (
-            container(|c| c.env = vec!["A={{.Node".to_owned()]),
-            "env[0]",
-        ),
-        (
-            container(|c| c.env = vec!["ID={{.Task.Solt}}".to_owned()]),
-            "env[0]",
-        ),
+        (container(|c| c.env = vec!["A={{.Node".to_owned()]), "env[0]"),
+        (container(|c| c.env = vec!["ID={{.Task.Solt}}".to_owned()]), "env[0]"),
         (container(|c| c.hostname = "{{}}".to_owned()), "hostname"),
-        (
-            container(|c| c.mounts = vec![mount(MountKind::Bind, "/a", "b")]),
-            "mounts[0].target",
-        ),
-        (
-            container(|c| c.mounts = vec![mount(MountKind::Bind, "a", "/b")]),
-            "mounts[0].source",
-        ),
-        (
-            container(|c| c.mounts = vec![mount(MountKind::Tmpfs, "a", "/b")]),
-            "mounts[0].source",
-        ),
+        (container(|c| c.mounts = vec![mount(MountKind::Bind, "/a", "b")]), "mounts[0].target"),
+        (container(|c| c.mounts = vec![mount(MountKind::Bind, "a", "/b")]), "mounts[0].source"),
+        (container(|c| c.mounts = vec![mount(MountKind::Tmpfs, "a", "/b")]), "mounts[0].source"),
         (
             container(|c| c.mounts = vec![mount(MountKind::Volume, "a", "/b"); 2]),
             "mounts[1].target",
         ),
-        (
-            health(|h| h.interval = Some(Duration::from_micros(1))),
-            "healthcheck.interval",
-        ),
-        (
-            health(|h| h.test = vec!["curl".to_owned()]),
-            "healthcheck.test",
-        ),
-        (
-            container(|c| c.secrets = vec![secret_ref("", "x")]),
-            "secrets[0].name",
-        ),
-        (
-            container(|c| c.secrets = vec![secret_ref("a", "")]),
-            "secrets[0].file",
-        ),
-        (
-            container(|c| c.secrets = vec![secret_ref("a", "x"); 2]),
-            "secrets[1].file",
-        ),
+        (health(|h| h.interval = Some(Duration::from_micros(1))), "healthcheck.interval"),
+        (health(|h| h.test = vec!["curl".to_owned()]), "healthcheck.test"),
+        (container(|c| c.secrets = vec![secret_ref("", "x")]), "secrets[0].name"),
+        (container(|c| c.secrets = vec![secret_ref("a", "")]), "secrets[0].file"),
+        (container(|c| c.secrets = vec![secret_ref("a", "x"); 2]), "secrets[1].file"),
         (container(|c| c.hosts = vec!["db".to_owned()]), "hosts[0]"),
-        (
-            container(|c| c.stop_signal = "kill it".to_owned()),
-            "stop_signal",
-        ),
+        (container(|c| c.stop_signal = "kill it".to_owned()), "stop_signal"),
         (container(|c| c.oom_score_adj = 2000), "oom_score_adj"),
         (container(|c| c.pids_limit = -2), "pids_limit"),
     ];
@@ -284,29 +219,14 @@ fn container_errors_have_the_path_of_their_field() {
 #[test]
 fn a_template_that_nodes_cannot_expand_is_refused_in_volume_options_too() {
     let volume = |labels: Labels, options: Labels| {
-        let driver = Driver {
-            options,
-            ..Driver::default()
-        };
-        let asked = VolumeOptions {
-            labels,
-            driver: Some(driver),
-            ..VolumeOptions::default()
-        };
-        let data = Mount {
-            volume: Some(asked),
-            ..mount(MountKind::Volume, "data", "/data")
-        };
+        let driver = Driver { options, ..Driver::default() };
+        let asked = VolumeOptions { labels, driver: Some(driver), ..VolumeOptions::default() };
+        let data = Mount { volume: Some(asked), ..mount(MountKind::Volume, "data", "/data") };
         container(|c| c.mounts = vec![data])
     };
     let with_key = |value: &str| Labels::from([("key".to_owned(), value.to_owned())]);
     let condition = "{{if .Service.Name}}a{{end}}";
-    for good in [
-        "{{.Service.Name}}",
-        "{{/* a note */}}",
-        r#"{{"{{"}}"#,
-        condition,
-    ] {
+    for good in ["{{.Service.Name}}", "{{/* a note */}}", r#"{{"{{"}}"#, condition] {
         let spec = volume(with_key(good), with_key(good));
         assert_eq!(service(&spec), Ok(()), "{good}");
     }
@@ -351,10 +271,7 @@ fn a_credential_spec_needs_its_config_among_the_configs() {
 #[test]
 fn enforces_swarmkits_minimum_resources() {
     let path = |field: &str| format!("task.resources.reservations.{field}");
-    assert_eq!(
-        service(&resources(1_000_000, 4 << 20, vec![discrete("gpu", 1)])),
-        Ok(())
-    );
+    assert_eq!(service(&resources(1_000_000, 4 << 20, vec![discrete("gpu", 1)])), Ok(()));
     refused(&resources(999_999, 0, vec![]), &path("nano_cpus"));
     refused(&resources(-1, 0, vec![]), &path("nano_cpus"));
     refused(&resources(0, (4 << 20) - 1, vec![]), &path("memory_bytes"));
@@ -363,20 +280,11 @@ fn enforces_swarmkits_minimum_resources() {
 #[test]
 fn rejects_invalid_generic_resources_unlike_swarmkit() {
     let path = |field: &str| format!("task.resources.reservations.{field}");
-    refused(
-        &resources(0, 0, vec![discrete("gpu", 0)]),
-        &path("generic[0].value"),
-    );
-    refused(
-        &resources(0, 0, vec![discrete("", 1)]),
-        &path("generic[0].kind"),
-    );
+    refused(&resources(0, 0, vec![discrete("gpu", 0)]), &path("generic[0].value"));
+    refused(&resources(0, 0, vec![discrete("", 1)]), &path("generic[0].kind"));
     let twice = vec![discrete("gpu", 1), discrete("gpu", 1)];
     assert!(service(&resources(0, 0, twice)).is_ok());
-    let named = GenericResource::Named {
-        kind: "gpu".to_owned(),
-        value: "UUID1".to_owned(),
-    };
+    let named = GenericResource::Named { kind: "gpu".to_owned(), value: "UUID1".to_owned() };
     refused(&resources(0, 0, vec![named]), &path("generic[0].value"));
 }
 
@@ -388,9 +296,7 @@ fn suggests_constraint_keys_and_warns_about_likely_mistakes() {
     assert!(error.problems[0].text.contains("node.labels"), "{error}");
     let spread = |descriptor: &str| {
         placement(|p| {
-            p.preferences = vec![PlacementPreference::Spread {
-                descriptor: descriptor.to_owned(),
-            }];
+            p.preferences = vec![PlacementPreference::Spread { descriptor: descriptor.to_owned() }];
         })
     };
     assert_eq!(service(&spread("node.labels.rack")), Ok(()));
@@ -413,23 +319,12 @@ fn affinity_and_priority_errors_have_a_path_and_suggestion() {
             s.options.affinities = affinities.iter().map(|a| (*a).to_owned()).collect();
         })
     };
-    assert_eq!(
-        service(&options(100, &["service==~web-1", "image!=/redis:[67]/"])),
-        Ok(())
-    );
+    assert_eq!(service(&options(100, &["service==~web-1", "image!=/redis:[67]/"])), Ok(()));
     refused(&options(101, &[]), "options.priority");
-    refused(
-        &options(0, &["image==x", "service=web"]),
-        "options.affinities[1]",
-    );
+    refused(&options(0, &["image==x", "service=web"]), "options.affinities[1]");
     refused(&options(0, &["service==web-1"]), "options.affinities[0]");
-    refused(
-        &options(0, &["task==x", "task==x"]),
-        "options.affinities[1]",
-    );
-    let error = service(&options(0, &["img==redis"]))
-        .unwrap_err()
-        .to_string();
+    refused(&options(0, &["task==x", "task==x"]), "options.affinities[1]");
+    let error = service(&options(0, &["img==redis"])).unwrap_err().to_string();
     assert!(error.contains("did you mean \"image\""), "{error}");
     let many: Vec<String> = (0..33).map(|n| format!("task==t{n}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -440,10 +335,7 @@ fn affinity_and_priority_errors_have_a_path_and_suggestion() {
 fn a_costly_regular_expression_and_too_many_constraints_are_refused() {
     let constraints = |all: Vec<String>| {
         with(|s| {
-            s.task.placement = Some(Placement {
-                constraints: all,
-                ..Placement::default()
-            });
+            s.task.placement = Some(Placement { constraints: all, ..Placement::default() });
         })
     };
     let costly = "node.hostname==/((x{99}){99}){99}/".to_owned();
@@ -469,17 +361,12 @@ fn restricts_generic_resource_names() {
 #[test]
 fn checks_rollback_policies_unlike_swarmkit() {
     for ratio in [-0.1, 1.1, f32::NAN] {
-        let config = Some(UpdateConfig {
-            max_failure_ratio: ratio,
-            ..UpdateConfig::default()
-        });
+        let config = Some(UpdateConfig { max_failure_ratio: ratio, ..UpdateConfig::default() });
         refused(&with(|s| s.update = config), "update.max_failure_ratio");
         refused(&with(|s| s.rollback = config), "rollback.max_failure_ratio");
     }
-    let rollback = Some(UpdateConfig {
-        failure_action: FailureAction::Rollback,
-        ..UpdateConfig::default()
-    });
+    let rollback =
+        Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() });
     assert_eq!(service(&with(|s| s.update = rollback)), Ok(()));
     refused(&with(|s| s.rollback = rollback), "rollback.failure_action");
 }
@@ -493,27 +380,16 @@ fn limits_task_counts_and_rejects_update_policies_for_jobs() {
     refused(&replicas(u64::MAX), "mode.replicated.replicas");
     let job = |max_concurrent, total_completions| {
         with(|s| {
-            s.mode = ServiceMode::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            };
+            s.mode = ServiceMode::ReplicatedJob { max_concurrent, total_completions };
         })
     };
     assert_eq!(service(&job(1, 5)), Ok(()));
     refused(&job(0, 5), "mode.replicated_job.max_concurrent");
-    let updated = ServiceSpec {
-        update: Some(UpdateConfig::default()),
-        ..job(1, 1)
-    };
+    let updated = ServiceSpec { update: Some(UpdateConfig::default()), ..job(1, 1) };
     refused(&updated, "update");
-    let attempts = RestartPolicy {
-        max_attempts: RESTART_ATTEMPTS_MAX + 1,
-        ..RestartPolicy::default()
-    };
-    refused(
-        &with(|s| s.task.restart = Some(attempts)),
-        "task.restart.max_attempts",
-    );
+    let attempts =
+        RestartPolicy { max_attempts: RESTART_ATTEMPTS_MAX + 1, ..RestartPolicy::default() };
+    refused(&with(|s| s.task.restart = Some(attempts)), "task.restart.max_attempts");
 }
 
 #[test]
@@ -522,10 +398,7 @@ fn ports_must_be_valid_and_unique_and_mesh_ports_need_a_vip() {
     let at = |field: &str| format!("endpoint.ports[0].{field}");
     refused(&ports(vec![port(0, 80, Ingress)]), &at("target_port"));
     refused(&ports(vec![port(65_536, 80, Ingress)]), &at("target_port"));
-    refused(
-        &ports(vec![port(80, 65_536, Ingress)]),
-        &at("published_port"),
-    );
+    refused(&ports(vec![port(80, 65_536, Ingress)]), &at("published_port"));
     let twice = vec![port(80, 8080, Ingress), port(81, 8080, Host)];
     refused(&ports(twice), "endpoint.ports[1].published_port");
     let mut spec = ports(vec![port(80, 8080, Ingress)]);
@@ -537,10 +410,7 @@ fn ports_must_be_valid_and_unique_and_mesh_ports_need_a_vip() {
 fn start_first_with_a_fixed_host_port_is_warned_about() {
     let mut spec = ports(vec![port(80, 8080, PublishMode::Host)]);
     assert!(service_warnings(&spec).is_empty());
-    spec.update = Some(UpdateConfig {
-        order: UpdateOrder::StartFirst,
-        ..UpdateConfig::default()
-    });
+    spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
     assert_eq!(service_warnings(&spec)[0].path, "update.order");
 }
 
@@ -552,14 +422,7 @@ fn every_problem_is_reported_not_only_the_first() {
     });
     spec.annotations.name.clear();
     let found = paths(service(&spec));
-    assert_eq!(
-        found,
-        [
-            "annotations.name",
-            "task.container.image",
-            "task.container.env[0]"
-        ]
-    );
+    assert_eq!(found, ["annotations.name", "task.container.image", "task.container.env[0]"]);
     let text = service(&spec).unwrap_err().to_string();
     assert!(text.starts_with("annotations.name: a name is required; task.container.image: "));
 }
@@ -589,19 +452,13 @@ fn checks_size_and_name_of_secrets_and_configs() {
 
 #[test]
 fn checks_cluster_name_heartbeat_and_certificate_expiry() {
-    let mut spec = ClusterSpec {
-        annotations: Annotations::named("default"),
-        ..ClusterSpec::default()
-    };
+    let mut spec =
+        ClusterSpec { annotations: Annotations::named("default"), ..ClusterSpec::default() };
     assert_eq!(cluster(&spec), Ok(()));
     spec.ca.node_cert_expiry = Some(Duration::from_secs(3599));
     spec.annotations.name = "other".to_owned();
     spec.heartbeat_period = Some(Duration::from_millis(2));
-    let expected = [
-        "annotations.name",
-        "heartbeat_period",
-        "ca.node_cert_expiry",
-    ];
+    let expected = ["annotations.name", "heartbeat_period", "ca.node_cert_expiry"];
     assert_eq!(paths(cluster(&spec)), expected);
 }
 
@@ -620,10 +477,7 @@ fn subnets_hold_their_range_and_gateway() {
         }),
         ..NetworkSpec::default()
     };
-    assert_eq!(
-        network(&spec("10.1.0.0/16", "10.1.2.0/24", "10.1.0.1")),
-        Ok(())
-    );
+    assert_eq!(network(&spec("10.1.0.0/16", "10.1.2.0/24", "10.1.0.1")), Ok(()));
     for (subnet, range, gateway, field) in [
         ("10.1.0.0", "", "", "subnet"),
         ("10.1.0.0/33", "", "", "subnet"),
@@ -658,34 +512,23 @@ fn mesh_ports_need_task_addresses_and_avoid_the_manager_port() {
     };
     assert_eq!(published(8080, "bridge"), [""; 0]);
     assert_eq!(published(8080, "host"), ["endpoint.ports[0].publish_mode"]);
-    assert_eq!(
-        published(2377, "bridge"),
-        ["endpoint.ports[0].published_port"]
-    );
+    assert_eq!(published(2377, "bridge"), ["endpoint.ports[0].published_port"]);
 }
 
 #[test]
 fn rejects_unsupported_network_settings() {
     let refused = |edit: fn(&mut NetworkSpec)| {
-        let mut spec = NetworkSpec {
-            annotations: Annotations::named("front"),
-            ..NetworkSpec::default()
-        };
+        let mut spec =
+            NetworkSpec { annotations: Annotations::named("front"), ..NetworkSpec::default() };
         edit(&mut spec);
         paths(network(&spec))
     };
     assert_eq!(refused(|_| {}), [""; 0]);
-    assert_eq!(
-        refused(|s| s.annotations.name = "host".into()),
-        ["annotations.name"]
-    );
+    assert_eq!(refused(|s| s.annotations.name = "host".into()), ["annotations.name"]);
     assert_eq!(refused(|s| s.attachable = true), [""; 0]);
     assert_eq!(refused(|s| s.ipv6_enabled = true), [""; 0]);
     assert_eq!(refused(|s| s.ingress = true), ["ingress"]);
-    assert_eq!(
-        refused(|s| s.driver = Some(driver("macvlan", &[]))),
-        ["driver.name"]
-    );
+    assert_eq!(refused(|s| s.driver = Some(driver("macvlan", &[]))), ["driver.name"]);
     assert_eq!(
         refused(|s| s.driver = Some(driver("", &[("encrypted", ""), ("fast", "")]))),
         ["driver.options[fast]"]
@@ -703,23 +546,13 @@ fn rejects_unsupported_network_settings() {
 }
 
 fn driver(name: &str, options: &[(&str, &str)]) -> Driver {
-    let options = options
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-    Driver {
-        name: name.to_owned(),
-        options: options.collect(),
-    }
+    let options = options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+    Driver { name: name.to_owned(), options: options.collect() }
 }
 
 fn table(actions: Vec<Action>) -> State {
     let mut state = State::default();
-    let tx = Transaction {
-        digest: None,
-        version: 1,
-        at: Timestamp::from_secs(1),
-        actions,
-    };
+    let tx = Transaction { digest: None, version: 1, at: Timestamp::from_secs(1), actions };
     state.apply(&tx).unwrap();
     state
 }
@@ -742,11 +575,7 @@ fn ports_conflict_across_services_except_in_host_mode() {
         let (id, create) = stored(ports(vec![port(80, 8080, theirs)]));
         let view = table(vec![create]);
         let spec = ports(vec![port(90, 8080, ours)]);
-        assert_eq!(
-            service_refs(&view, None, &spec).is_ok(),
-            free,
-            "{theirs:?} {ours:?}"
-        );
+        assert_eq!(service_refs(&view, None, &spec).is_ok(), free, "{theirs:?} {ours:?}");
         assert_eq!(service_refs(&view, Some(id), &spec), Ok(()), "its own port");
     }
 }
@@ -757,23 +586,14 @@ fn secrets_must_exist_under_the_name_of_the_reference() {
     let secret = Secret {
         id,
         meta: Meta::default(),
-        spec: SecretSpec {
-            annotations: Annotations::named("db"),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { annotations: Annotations::named("db"), ..SecretSpec::default() },
         internal: false,
     };
     let view = table(vec![Action::Create(Object::from(secret))]);
     let spec = |name: &str| container(|c| c.secrets = vec![secret_ref(name, "x")]);
     assert_eq!(service_refs(&view, None, &spec("db")), Ok(()));
     let found = service_refs(&view, None, &spec("other"));
-    assert!(
-        found
-            .clone()
-            .unwrap_err()
-            .to_string()
-            .contains("secret not found: other")
-    );
+    assert!(found.clone().unwrap_err().to_string().contains("secret not found: other"));
     assert_eq!(paths(found), ["task.container.secrets[0]"]);
 }
 
@@ -792,23 +612,14 @@ fn rejects_unknown_networks_unlike_swarmkit() {
         assert_eq!(service_refs(&view, None, &spec(name)), Ok(()));
     }
     let found = service_refs(&view, None, &spec("backend"));
-    assert!(
-        found
-            .clone()
-            .unwrap_err()
-            .to_string()
-            .contains("there is no network")
-    );
+    assert!(found.clone().unwrap_err().to_string().contains("there is no network"));
     assert_eq!(paths(found), ["task.networks[0].target"]);
 }
 
 #[test]
 fn an_update_changes_neither_name_nor_mode() {
     let renamed = with(|s| s.annotations.name = "other".to_owned());
-    assert_eq!(
-        paths(service_update(&good(), &renamed)),
-        ["annotations.name"]
-    );
+    assert_eq!(paths(service_update(&good(), &renamed)), ["annotations.name"]);
     let global = with(|s| s.mode = ServiceMode::Global);
     assert_eq!(paths(service_update(&good(), &global)), ["mode"]);
     let scaled = with(|s| s.mode = ServiceMode::Replicated { replicas: 9 });
@@ -841,10 +652,7 @@ proptest! {
 
 #[test]
 fn rejects_oversized_template_expansion() {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("web"),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { annotations: Annotations::named("web"), ..ServiceSpec::default() };
     let container = spec.task.container_mut().unwrap();
     container.image = "a".into();
     let wide = |n| format!(r#"A{n}={{{{printf "%30000s" ""}}}}"#);

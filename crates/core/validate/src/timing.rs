@@ -59,10 +59,7 @@ fn check_schedule(check: &mut Check, schedule: &Schedule) {
             ),
         ),
     }
-    let zone = Schedule {
-        time_zone: schedule.time_zone.clone(),
-        ..Schedule::of("* * * * *")
-    };
+    let zone = Schedule { time_zone: schedule.time_zone.clone(), ..Schedule::of("* * * * *") };
     if let Err(error) = Calendar::of(&zone) {
         check.fail("options.schedule.time_zone", error);
     }

@@ -23,8 +23,7 @@ pub fn claim_step(
     // Guard the cluster, whose volume policy decides whether claims move, and the service, whose
     // replica count decides which claims the task needs.
     let version = view.cluster().map(|cluster| cluster.meta.version);
-    step.guards
-        .extend(version.map(|version| Guard::Cluster { version }));
+    step.guards.extend(version.map(|version| Guard::Cluster { version }));
     let service = task.service_id.and_then(|id| view.services().get(id));
     step.guards.extend(service.map(|s| Guard::service(s)));
     for one in all {

@@ -70,13 +70,12 @@ impl VolumeConflict {
                 let doing = crate::replicated::hold(view, volume).unwrap_or("is not ready");
                 format!("volume {volume:?} {doing}")
             }
-            Self::Held(volume) => match view
-                .operation_holding(volume)
-                .and_then(|hold| hold.as_move())
-            {
-                Some(_) => format!("volume {volume:?} is being moved"),
-                None => format!("volume {volume:?} is being restored"),
-            },
+            Self::Held(volume) => {
+                match view.operation_holding(volume).and_then(|hold| hold.as_move()) {
+                    Some(_) => format!("volume {volume:?} is being moved"),
+                    None => format!("volume {volume:?} is being restored"),
+                }
+            }
         }
     }
 }

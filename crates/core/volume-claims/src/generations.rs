@@ -141,12 +141,8 @@ pub fn record_updates<'a>(
             Some(old) if old.generation == generation => old.holder != claim.node,
             Some(old) => old.generation < generation,
         };
-        let record = || CopyRecord {
-            generation,
-            holder: claim.node,
-            is_current,
-            origin: claim.origin(),
-        };
+        let record =
+            || CopyRecord { generation, holder: claim.node, is_current, origin: claim.origin() };
         is_due.then(|| (key, record()))
     };
     claims.filter_map(update).collect()
@@ -222,9 +218,7 @@ fn awaited_node(view: &State, claim: &Claim) -> Option<NodeId> {
     let awaits_all = claim.generation.number > 0 && is_protected(view, claim) && !was_in_use;
     let stale = view.inventories().iter().filter(|i| is_stale(view, i));
     let nodes = stale.filter_map(|inventory| view.nodes().get(inventory.id));
-    let nodes = nodes
-        .filter(|node| !is_replaced(view, node))
-        .map(|node| node.id);
+    let nodes = nodes.filter(|node| !is_replaced(view, node)).map(|node| node.id);
     let awaited = nodes.filter(|id| awaits_all || !view.is_node_lost(*id));
     awaited.min_by_key(|id| view.is_node_lost(*id))
 }

@@ -153,11 +153,7 @@ fn slots(mode: ServiceMode) -> std::ops::RangeInclusive<u64> {
 }
 
 fn placeholder(service: ServiceId, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
-    Task {
-        service_id: Some(service),
-        slot,
-        ..Task::new(TaskId::MIN, spec.clone())
-    }
+    Task { service_id: Some(service), slot, ..Task::new(TaskId::MIN, spec.clone()) }
 }
 
 impl Group {
@@ -229,10 +225,7 @@ impl Group {
         view: &State,
         is_allowed: &dyn Fn(NodeId) -> bool,
     ) -> Result<Option<RequiredNodes>, VolumeConflict> {
-        let mut binding = Binding {
-            required: self.claimed_node(view)?,
-            ..Binding::default()
-        };
+        let mut binding = Binding { required: self.claimed_node(view)?, ..Binding::default() };
         for (volume, slot) in &self.claims {
             if *slot == 1 && view.claim(volume, 1).is_none() {
                 let nodes = existing_copies(view, volume, is_allowed);

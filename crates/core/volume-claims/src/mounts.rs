@@ -180,10 +180,7 @@ fn name_of(task: &Task, source: &str) -> Option<(String, bool)> {
         task_name: other(),
         ..here.clone()
     };
-    let next_slot = TemplateContext {
-        task_slot: task.slot.wrapping_add(1).to_string(),
-        ..here
-    };
+    let next_slot = TemplateContext { task_slot: task.slot.wrapping_add(1).to_string(), ..here };
     let is_same = |facts| expand_text(source, facts).is_ok_and(|text| text == name);
     let is_per_slot = !is_same(&next_slot);
     (is_same(&elsewhere) && is_volume_name(&name)).then_some((name, is_per_slot))

@@ -22,12 +22,10 @@ pub(crate) fn hold(view: &State, volume: &str) -> Option<&'static str> {
         return Some("is waiting for two nodes that can replicate it");
     };
     let is_claimed = (view.claim(volume, 1)).is_some_and(|c| c.node == mirror.spec.primary);
-    let is_bound = view
-        .mirror_copy(mirror.id, mirror.spec.primary)
-        .is_some_and(|copy| {
-            let stage = copy.spec.volumes.get(volume).map(|member| member.stage);
-            stage == Some(MemberStage::Active) && copy.finished.contains(volume)
-        });
+    let is_bound = view.mirror_copy(mirror.id, mirror.spec.primary).is_some_and(|copy| {
+        let stage = copy.spec.volumes.get(volume).map(|member| member.stage);
+        stage == Some(MemberStage::Active) && copy.finished.contains(volume)
+    });
     Some(match mirror.spec.volumes.get(volume)?.stage {
         _ if mirror.epoch != view.epoch() => {
             "has not been confirmed since the cluster was recovered"

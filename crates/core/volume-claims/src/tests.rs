@@ -41,10 +41,7 @@ fn mount(text: &str) -> Mount {
         };
         let options = mount.volume.get_or_insert_default();
         let (map, key) = match key {
-            "type" => (
-                &mut options.driver.get_or_insert_default().options,
-                key.into(),
-            ),
+            "type" => (&mut options.driver.get_or_insert_default().options, key.into()),
             _ => (&mut options.labels, format!("swarm.volume.{key}")),
         };
         map.insert(key, value.to_owned());
@@ -84,11 +81,8 @@ impl World {
     }
 
     fn with_policy(policy: VolumePolicy) -> Self {
-        let mut world = Self {
-            state: State::default(),
-            entropy: SeededEntropy::new(53),
-            seconds: 0,
-        };
+        let mut world =
+            Self { state: State::default(), entropy: SeededEntropy::new(53), seconds: 0 };
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
         (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, policy);
         world.create(cluster);

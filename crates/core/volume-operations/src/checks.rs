@@ -69,11 +69,7 @@ pub(crate) fn next_check(
     let calendar = calendar(target.check_schedule()?, &target.time_zone).ok()?;
     if let Some(failed) = latest.failed_check.map(|failed| failed.meta.updated_at) {
         let retry = failed.plus(RETRY_PAUSE);
-        return Some(
-            calendar
-                .next_after(failed)
-                .map_or(retry, |at| at.min(retry)),
-        );
+        return Some(calendar.next_after(failed).map_or(retry, |at| at.min(retry)));
     }
     let claimed = view.claim(volume, *slot).map(|claim| claim.meta.created_at);
     // The time at which a check ended, so that a long one leaves a gap for backups.

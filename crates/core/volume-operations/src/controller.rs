@@ -45,12 +45,7 @@ pub struct BackupController {
 impl BackupController {
     /// Creates the stage, which reconciles everything in its first plan.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
-        Self {
-            is_stale: true,
-            wake_at: None,
-            is_busy: false,
-            awaits_tasks: false,
-        }
+        Self { is_stale: true, wake_at: None, is_busy: false, awaits_tasks: false }
     }
 
     /// Marks the stage as stale if a change affects it.
@@ -238,10 +233,7 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         true => return,
     };
     // Updating the operations guards the step, so no task stops for one that has just failed.
-    let updated = batch.iter().map(|one| Operation {
-        phase,
-        ..Operation::clone(one)
-    });
+    let updated = batch.iter().map(|one| Operation { phase, ..Operation::clone(one) });
     let mut step = Step::together(updated.map(|next| Action::Update(next.into())));
     let old = abandoned.and_then(|node| view.nodes().get(node));
     step.guards.extend(old.map(|node| Guard::node(node)));

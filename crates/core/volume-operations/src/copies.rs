@@ -83,13 +83,7 @@ impl<'a> Copies<'a> {
                 }
             }
         }
-        Self {
-            view,
-            backups,
-            services,
-            paths,
-            in_memory,
-        }
+        Self { view, backups, services, paths, in_memory }
     }
 
     /// Adds a backup of which the cluster state has no record. One that is older than the claim is
@@ -159,10 +153,7 @@ fn last_backup(operation: &Operation, slot: u64) -> LastBackup {
         time: operation.meta.created_at,
         is_dump: matches!(
             operation.work,
-            OperationKind::Backup {
-                method: Method::Command { .. },
-                ..
-            }
+            OperationKind::Backup { method: Method::Command { .. }, .. }
         ),
         snapshot: snapshot.map(|one| one.id.clone()).unwrap_or_default(),
     }

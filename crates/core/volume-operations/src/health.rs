@@ -55,10 +55,7 @@ pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
         let schedule = job.schedule.as_ref().map(Some).map_err(String::as_str);
         all.push(evaluate((view, &history), key, schedule, now));
     }
-    let on_demand = history
-        .latest
-        .keys()
-        .filter(|key| !scheduled.contains(*key));
+    let on_demand = history.latest.keys().filter(|key| !scheduled.contains(*key));
     let on_demand = on_demand.map(|key| evaluate((view, &history), key.clone(), Ok(None), now));
     // A volume that was only verified has nothing to show.
     all.extend(on_demand.filter(|one| one.last_success.is_some() || one.problem.is_some()));

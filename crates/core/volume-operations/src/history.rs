@@ -142,7 +142,6 @@ pub fn has_predecessor(view: &State, backup: &Operation) -> bool {
 fn is_current(view: &State, backup: &Operation) -> bool {
     let is_older = |meta: types::Meta| meta.created_at <= backup.meta.created_at;
     let claim = view.claim(&backup.volume, backup.slot);
-    view.target(&backup.target)
-        .is_some_and(|t| is_older(t.meta))
+    view.target(&backup.target).is_some_and(|t| is_older(t.meta))
         && (backup.volume.is_empty() || claim.is_some_and(|claim| is_older(claim.meta)))
 }

@@ -60,10 +60,11 @@ pub fn captured_together(view: &State, backup: &Operation) -> Vec<OperationId> {
 /// Whether a schedule has started a snapshot of a volume; `None` for any other operation.
 fn is_scheduled_snapshot(operation: &Operation) -> Option<bool> {
     match operation.work {
-        OperationKind::Backup {
-            method: Method::Snapshot(_),
-            retention,
-        } if !operation.volume.is_empty() => Some(retention.is_some()),
+        OperationKind::Backup { method: Method::Snapshot(_), retention }
+            if !operation.volume.is_empty() =>
+        {
+            Some(retention.is_some())
+        }
         _ => None,
     }
 }

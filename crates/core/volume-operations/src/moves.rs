@@ -43,10 +43,7 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
     let subject = (volume.clone(), slot_of(view, volume, request.slot)?);
     let claim = view.claim(volume, subject.1).ok_or_else(|| {
         let hint = "check its name and slot; pin a volume that no service uses to its node first";
-        Refusal::new(
-            format!("volume {volume:?} is not claimed on any node"),
-            hint,
-        )
+        Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
     })?;
     let from = check_node(view, claim.node, "bring the node back, or restore a backup")?;
     let claims = group(view, &subject, from);
@@ -78,9 +75,7 @@ fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
     let stateful = services.filter(|service| volume_claims::may_have_claims(&service.spec));
     let with_claims = |task: Task| {
         let all = volume_claims::uses(view, &task).into_iter();
-        let claims = all
-            .filter_map(|one| Some((one.volume, one.slot?)))
-            .collect();
+        let claims = all.filter_map(|one| Some((one.volume, one.slot?))).collect();
         (task, claims)
     };
     let tasks = stateful.flat_map(|service| tasks_of(service));
@@ -94,9 +89,7 @@ pub(crate) fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iter
     let users = all.filter_map(|(task, needed)| (!needed.is_disjoint(claims)).then_some(task));
     let users: Vec<_> = users.collect();
     let specs = users.iter().map(|task| &task.service_spec);
-    let shared: BTreeSet<_> = specs
-        .filter_map(|spec| single_namespace(view, spec))
-        .collect();
+    let shared: BTreeSet<_> = specs.filter_map(|spec| single_namespace(view, spec)).collect();
     let peers = view.services().iter().filter(|service| {
         single_namespace(view, &service.spec).is_some_and(|name| shared.contains(name))
             && users.iter().all(|task| task.service_id != Some(service.id))

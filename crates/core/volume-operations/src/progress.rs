@@ -42,11 +42,7 @@ pub fn report(
     if !is_valid_transition {
         return Vec::new();
     }
-    let next = Operation {
-        phase,
-        outcome,
-        ..operation.clone()
-    };
+    let next = Operation { phase, outcome, ..operation.clone() };
     let commit = (replaces && phase == Phase::Done).then(|| claim(view, &next, entropy));
     let advance = Action::Update(next.into());
     commit.into_iter().chain([advance]).collect()
@@ -84,10 +80,9 @@ fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Acti
 /// If it has ended, or its node may be exchanging the data at this moment.
 pub fn cancel(view: &State, operation: &Operation) -> Result<Action, Refusal> {
     match operation.phase {
-        Phase::Done | Phase::Failed => Err(Refusal::new(
-            "the operation has already ended",
-            "there is nothing to cancel",
-        )),
+        Phase::Done | Phase::Failed => {
+            Err(Refusal::new("the operation has already ended", "there is nothing to cancel"))
+        }
         // The source of a move keeps its data, so a move can fail until its commit.
         Phase::Swapping if operation.as_move().is_none() && !view.is_node_lost(operation.node) => {
             Err(Refusal::new(

@@ -133,11 +133,7 @@ impl Recovery {
                     .and_then(|()| destinations.choose(&claims, &volumes, self.to));
                 placed.unwrap_or_else(GroupState::Blocked)
             });
-            groups.push(RecoveryGroup {
-                volumes,
-                state,
-                claims,
-            });
+            groups.push(RecoveryGroup { volumes, state, claims });
         }
         groups
     }

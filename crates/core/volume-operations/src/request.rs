@@ -138,16 +138,9 @@ pub(crate) fn check_capacity(view: &State) -> Result<()> {
 
 /// Fails a conflicting operation on a lost node, so that it does not block recovery.
 fn supersede(view: &State, other: &Operation) -> Result<Action> {
-    let mut nodes = other
-        .as_move()
-        .map(|m| m.from)
-        .into_iter()
-        .chain([other.node]);
+    let mut nodes = other.as_move().map(|m| m.from).into_iter().chain([other.node]);
     match nodes.find(|node| view.is_node_lost(*node)) {
-        Some(node) => Ok(fail(
-            other,
-            format!("node {} is down", view.node_name(node)),
-        )),
+        Some(node) => Ok(fail(other, format!("node {} is down", view.node_name(node)))),
         None => Err(busy(other)),
     }
 }
@@ -195,10 +188,9 @@ fn target_of<'a>(
             "the cluster has no backup target",
             "add one with `swarmctl backup target add NAME LOCATION`",
         )),
-        _ => Err(Refusal::new(
-            "the cluster has several backup targets",
-            "select one with --target",
-        )),
+        _ => {
+            Err(Refusal::new("the cluster has several backup targets", "select one with --target"))
+        }
     }
 }
 
@@ -218,10 +210,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
     }
     let claim = view.claim(volume, *slot).ok_or_else(|| {
         let hint = "check its name and slot; pin a volume that no service uses to its node first";
-        Refusal::new(
-            format!("volume {volume:?} is not claimed on any node"),
-            hint,
-        )
+        Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
     })?;
     crate::host_paths::check_node(view, volume, claim.node)?;
     crate::generations::check_current(view, claim)?;
@@ -246,10 +235,9 @@ fn node_to_verify_on(
     match (volume.as_str(), wanted.or(claimed)) {
         ("", None) => any_manager(view),
         // Its repository has the password from which all others are derived.
-        ("", Some(_)) => Err(Refusal::new(
-            "the cluster state is verified on a manager",
-            "leave out --node",
-        )),
+        ("", Some(_)) => {
+            Err(Refusal::new("the cluster state is verified on a manager", "leave out --node"))
+        }
         (_, Some(node)) => check_node(view, node, elsewhere),
         (_, None) => {
             let cause = format!("volume {volume:?} is not claimed on any node");

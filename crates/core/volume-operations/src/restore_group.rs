@@ -22,8 +22,7 @@ pub(crate) fn batch<'a>(view: &'a State, operation: &'a Operation) -> Vec<&'a Op
     }
     let key = |one: &Operation| (one.node, one.meta.created_at);
     let all = view.operations().iter().map(|one| &**one);
-    all.filter(|one| is_restore(one) && key(one) == key(operation))
-        .collect()
+    all.filter(|one| is_restore(one) && key(one) == key(operation)).collect()
 }
 
 /// The node that the operator has declared to be off.
@@ -56,10 +55,7 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
     }
     let mut others = batch(view, operation).into_iter();
     let failed = others.find(|other| other.phase == Phase::Failed)?;
-    Some(format!(
-        "volume {:?} must be on the same node, and its restore has failed",
-        failed.volume
-    ))
+    Some(format!("volume {:?} must be on the same node, and its restore has failed", failed.volume))
 }
 
 /// The other claims that must be on the same node as these, and whose nodes are up.
@@ -83,8 +79,7 @@ pub fn separated_by<'a>(view: &'a State, request: &OperationRequest) -> Option<&
     };
     let to = restore.node.filter(|_| restore.new_name.is_none())?;
     let slot = slot_of(view, &request.volume, request.slot).ok()?;
-    view.claim(&request.volume, slot)
-        .filter(|claim| claim.node != to)?;
+    view.claim(&request.volume, slot).filter(|claim| claim.node != to)?;
     let others = companions(view, &[(request.volume.clone(), slot)].into());
     // A restore that brings a volume to others of its group repairs a split.
     let joins_others = others.iter().any(|claim| claim.node == to);

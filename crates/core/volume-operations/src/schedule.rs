@@ -101,8 +101,7 @@ pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings,
     }
     found.sort_by_key(|(rank, ..)| std::cmp::Reverse(*rank));
     let all = found.into_iter();
-    all.map(|(_, subject, settings)| (subject, settings))
-        .collect()
+    all.map(|(_, subject, settings)| (subject, settings)).collect()
 }
 
 /// Builds a placeholder task for each slot of a service. A service that is scaled to 0 still gets
@@ -167,21 +166,15 @@ fn of_volume(
     // delete the backups of the original data.
     let has_failed_over = claim.is_some_and(|claim| !claim.left_on.is_empty());
     let schedule = settings.and_then(|settings| match target {
-        _ if has_failed_over => Err(
-            "its task has failed over to another copy\nhint: restore the \
+        _ if has_failed_over => Err("its task has failed over to another copy\nhint: restore the \
                                      volume, or pin it to the node whose data you want to keep"
-                .to_owned(),
-        ),
+            .to_owned()),
         _ if claim.is_none() => Err("only pinned local volumes can be backed up".to_owned()),
         Some(target) if target.is_read_only => Err(format!("target {name} is read-only")),
         Some(target) if target.is_confirmed => resolve_schedule(target, settings, claim),
         _ => Err(format!("target {name} does not exist")),
     });
-    Some(Job {
-        subject,
-        target: name,
-        schedule,
-    })
+    Some(Job { subject, target: name, schedule })
 }
 
 fn resolve_schedule<'a>(

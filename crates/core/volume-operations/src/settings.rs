@@ -56,8 +56,7 @@ impl BackupSettings {
 fn keys(mount: &Mount) -> impl Iterator<Item = &str> {
     let prefix = TARGET.trim_end_matches(".to");
     let all = mount.volume.iter().flat_map(|volume| volume.labels.keys());
-    all.map(String::as_str)
-        .filter(move |key| key.starts_with(prefix))
+    all.map(String::as_str).filter(move |key| key.starts_with(prefix))
 }
 
 fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
@@ -81,12 +80,12 @@ fn method(service: &str, mount: &Mount) -> Result<Method, String> {
         }
         (Some("live"), None) => Ok(Method::Live),
         (Some("command"), None) => Err(format!("label {COMMAND} is missing")),
-        (Some(how @ ("snapshot" | "live")), Some(_)) => Err(format!(
-            "label {COMMAND} cannot be combined with {HOW}={how}"
-        )),
-        (Some(how), _) => Err(format!(
-            "label {HOW} must be snapshot, command or live, not {how:?}"
-        )),
+        (Some(how @ ("snapshot" | "live")), Some(_)) => {
+            Err(format!("label {COMMAND} cannot be combined with {HOW}={how}"))
+        }
+        (Some(how), _) => {
+            Err(format!("label {HOW} must be snapshot, command or live, not {how:?}"))
+        }
     }
 }
 
@@ -97,8 +96,6 @@ fn seconds(mount: &Mount, key: &str, most: Duration) -> Result<Option<Duration>,
     let most = most.as_secs();
     match text.strip_suffix('s').unwrap_or(text).parse() {
         Ok(secs) if (1..=most).contains(&secs) => Ok(Some(Duration::from_secs(secs))),
-        _ => Err(format!(
-            "label {key} must be 1s to {most}s in whole seconds, not {text:?}"
-        )),
+        _ => Err(format!("label {key} must be 1s to {most}s in whole seconds, not {text:?}")),
     }
 }

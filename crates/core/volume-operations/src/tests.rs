@@ -89,10 +89,7 @@ impl World {
             mode: ServiceMode::Replicated { replicas: 1 },
             ..ServiceSpec::default()
         };
-        let container = ContainerSpec {
-            mounts: vec![mount(labels)],
-            ..<_>::default()
-        };
+        let container = ContainerSpec { mounts: vec![mount(labels)], ..<_>::default() };
         spec.task.runtime = Runtime::Container(container.into());
         let service = Service::new(ServiceId::MIN, spec);
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
@@ -102,11 +99,7 @@ impl World {
         (claim.pinned, claim.created) = (true, true);
         let mut objects = vec![cluster.into(), service.into(), task.into(), claim.into()];
         objects.push(target(has_cluster_state).into());
-        for (id, role) in [
-            (1, NodeRole::Manager),
-            (2, NodeRole::Worker),
-            (3, NodeRole::Worker),
-        ] {
+        for (id, role) in [(1, NodeRole::Manager), (2, NodeRole::Worker), (3, NodeRole::Worker)] {
             let mut new = Node::new(node(id), <_>::default());
             (new.role, new.status.state) = (role, NodeState::Ready);
             let inventory = Inventory {
@@ -180,24 +173,16 @@ impl World {
         for phase in phases {
             let (operation, progress) =
                 (self.get(id).clone(), (*phase, OperationOutcome::default()));
-            let actions = report(
-                &self.state,
-                (&operation, operation.node),
-                progress,
-                &mut self.entropy,
-            );
+            let actions =
+                report(&self.state, (&operation, operation.node), progress, &mut self.entropy);
             self.write(actions);
         }
     }
 
     fn ask(&mut self, wanted: RequestKind) -> Result<OperationId, Refusal> {
         let id = OperationId::random(&mut self.entropy);
-        let request = OperationRequest {
-            volume: "data".to_owned(),
-            slot: None,
-            target: None,
-            kind: wanted,
-        };
+        let request =
+            OperationRequest { volume: "data".to_owned(), slot: None, target: None, kind: wanted };
         let actions = start(&self.state, id, request)?;
         self.write(actions);
         Ok(id)
@@ -246,20 +231,14 @@ impl World {
     /// Replaces the mounts of the service and of its task, and claims their volumes on node 2.
     fn set_mounts(&mut self, mounts: Vec<Mount>) {
         let mut actions = Vec::new();
-        for mount in mounts
-            .iter()
-            .filter(|m| self.state.claim(&m.source, 1).is_none())
-        {
+        for mount in mounts.iter().filter(|m| self.state.claim(&m.source, 1).is_none()) {
             let id = ClaimId::random(&mut self.entropy);
             let mut claim = Claim::new(id, &mount.source, 1, node(2));
             (claim.pinned, claim.created) = (true, true);
             actions.push(Action::Create(claim.into()));
         }
         let mut service = Service::clone(self.state.services().get(ServiceId::MIN).unwrap());
-        let container = ContainerSpec {
-            mounts,
-            ..<_>::default()
-        };
+        let container = ContainerSpec { mounts, ..<_>::default() };
         let spec = std::sync::Arc::make_mut(&mut service.spec);
         spec.task.runtime = Runtime::Container(container.into());
         let mut task = self.task().clone();
@@ -327,10 +306,7 @@ fn hanging_backup_is_overdue_and_unaccepted_backup_fails() {
     assert!(world.problems().is_empty());
     world.wait(HOUR);
     assert_eq!(world.problems(), ["overdue"]);
-    assert!(
-        world.ask(RequestKind::Backup(None)).is_err(),
-        "one at a time"
-    );
+    assert!(world.ask(RequestKind::Backup(None)).is_err(), "one at a time");
 
     let mut world = World::new(&[], false);
     let id = world.ask(RequestKind::Backup(None)).unwrap();
@@ -350,10 +326,7 @@ fn a_restore_swaps_only_after_the_task_has_ended_and_then_moves_the_claim() {
     assert!(!world.task().is_runnable());
     assert!(volume_claims::binding(&world.state, world.task(), &|_| true).is_err());
     world.end_task();
-    assert_eq!(
-        (world.get(id).phase, world.home()),
-        (Phase::Swapping, node(2))
-    );
+    assert_eq!((world.get(id).phase, world.home()), (Phase::Swapping, node(2)));
     assert!(cancel(&world.state, world.get(id)).is_err());
     world.reports(id, &[Phase::Done]);
     let binding = volume_claims::binding(&world.state, world.task(), &|_| true).unwrap();
@@ -366,13 +339,7 @@ fn restore_needs_abandon_for_unreachable_node() {
     let backup = world.ask(RequestKind::Backup(None)).unwrap();
     world.reports(backup, &[Phase::Running]);
     world.set(2, NodeState::Down);
-    assert!(
-        world
-            .restore(3, None)
-            .unwrap_err()
-            .hint
-            .contains("--abandon")
-    );
+    assert!(world.restore(3, None).unwrap_err().hint.contains("--abandon"));
     assert!(world.restore(3, Some(1)).is_err());
     let id = world.restore(3, Some(2)).unwrap();
     assert_eq!(world.get(backup).phase, Phase::Failed);
@@ -387,10 +354,7 @@ fn restore_needs_abandon_for_unreachable_node() {
     let id = world.restore(3, None).unwrap();
     world.set(2, NodeState::Down);
     world.reports(id, &[Phase::Running, Phase::Stopping, Phase::Done]);
-    assert_eq!(
-        (world.get(id).phase, world.home()),
-        (Phase::Failed, node(2))
-    );
+    assert_eq!((world.get(id).phase, world.home()), (Phase::Failed, node(2)));
     assert!(world.task().is_runnable());
 }
 
@@ -398,18 +362,9 @@ fn restore_needs_abandon_for_unreachable_node() {
 fn a_restore_under_another_name_leaves_the_volume_and_its_task_alone() {
     let mut world = World::new(&[], false);
     let named = |name: &str| {
-        RequestKind::Restore(RestoreRequest {
-            new_name: Some(name.to_owned()),
-            ..<_>::default()
-        })
+        RequestKind::Restore(RestoreRequest { new_name: Some(name.to_owned()), ..<_>::default() })
     };
-    assert!(
-        world
-            .ask(named("data"))
-            .unwrap_err()
-            .cause
-            .contains("exists")
-    );
+    assert!(world.ask(named("data")).unwrap_err().cause.contains("exists"));
     let id = world.ask(named("drill")).unwrap();
     world.reports(id, &[Phase::Running, Phase::Stopping, Phase::Done]);
     assert!(world.state.claim("drill", 1).unwrap().created);
@@ -458,12 +413,7 @@ fn under_random_events_a_claim_moves_only_by_a_swap_and_never_beside_a_writer() 
                 (4, _) => world.wait(MINUTE),
                 (5, _) if !world.task().is_runnable() => world.end_task(),
                 (_, Some(operation)) => {
-                    let phases = [
-                        Phase::Running,
-                        Phase::Stopping,
-                        Phase::Swapping,
-                        Phase::Done,
-                    ];
+                    let phases = [Phase::Running, Phase::Stopping, Phase::Swapping, Phase::Done];
                     world.reports(operation.id, &[phases[dice.below(4) as usize]]);
                 }
                 _ => {}

@@ -210,12 +210,7 @@ impl Agent {
     /// left its cluster. Returns the number of tasks that remain after `limit`.
     pub async fn remove_all_tasks(&self, limit: Duration) -> usize {
         let (left, mut seen) = watch::channel(usize::MAX);
-        if self
-            .event_loop
-            .send(Message::RemoveAllTasks(left))
-            .await
-            .is_err()
-        {
+        if self.event_loop.send(Message::RemoveAllTasks(left)).await.is_err() {
             return 0; // the agent has ended
         }
         let empty = seen.wait_for(|left| *left == 0);

@@ -15,10 +15,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        Self {
-            at_start: wall_clock(),
-            start: Instant::now(),
-        }
+        Self { at_start: wall_clock(), start: Instant::now() }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -59,10 +56,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn converts_timestamps_to_the_adjusted_wall_clock() {
-        let clock = Clock {
-            at_start: Timestamp::from_secs(100),
-            start: Instant::now(),
-        };
+        let clock = Clock { at_start: Timestamp::from_secs(100), start: Instant::now() };
         advance(Duration::from_secs(5)).await;
         let time = clock.now();
         advance(Duration::from_secs(2)).await;

@@ -100,21 +100,11 @@ impl CommandRunner {
             },
             Command::Wait => self.executor.wait(task).await.map(ended),
             Command::Stop => Box::pin(self.stop(task, settings)).await,
-            Command::Kill => self
-                .executor
-                .kill(task)
-                .await
-                .map(|()| CommandOutcome::Stopped),
-            Command::Remove if self.keeps_data => self
-                .executor
-                .remove_keeping_data(task)
-                .await
-                .map(|()| CommandOutcome::Removed),
-            Command::Remove => self
-                .executor
-                .remove(task)
-                .await
-                .map(|()| CommandOutcome::Removed),
+            Command::Kill => self.executor.kill(task).await.map(|()| CommandOutcome::Stopped),
+            Command::Remove if self.keeps_data => {
+                self.executor.remove_keeping_data(task).await.map(|()| CommandOutcome::Removed)
+            }
+            Command::Remove => self.executor.remove(task).await.map(|()| CommandOutcome::Removed),
         };
         result.unwrap_or_else(failed)
     }
@@ -136,10 +126,7 @@ impl CommandRunner {
         if let Some(traffic) = &self.traffic {
             ingress::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
         }
-        Ok(CommandOutcome::Started(Started {
-            container: started.container,
-            ports: started.ports,
-        }))
+        Ok(CommandOutcome::Started(Started { container: started.container, ports: started.ports }))
     }
 
     async fn stop(
@@ -147,10 +134,7 @@ impl CommandRunner {
         task: TaskId,
         settings: CommandSettings,
     ) -> Result<CommandOutcome, ExecError> {
-        tokio::join!(
-            self.drain_routes(task, settings),
-            self.drain_networks(task, settings)
-        );
+        tokio::join!(self.drain_routes(task, settings), self.drain_networks(task, settings));
         self.executor.stop_within(task, settings.grace).await?;
         Ok(CommandOutcome::Stopped)
     }
@@ -165,10 +149,7 @@ impl CommandRunner {
     async fn drain_routes(&self, task: TaskId, settings: CommandSettings) {
         if let Some(traffic) = &self.traffic {
             let limit = settings.drain.unwrap_or(LATE_ROUTE_DRAIN);
-            if tokio::time::timeout(limit, traffic.drain(task))
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(limit, traffic.drain(task)).await.is_err() {
                 tracing::warn!(%task, "stopping a task that still has open requests");
             }
         }
@@ -201,11 +182,7 @@ fn ended(exit: Exit) -> CommandOutcome {
     let reason = exit.to_string();
     let mut container = exit.container.clone();
     container.exit_code = exit.code;
-    let ended = Ended {
-        success: exit.is_success(),
-        reason,
-        container,
-    };
+    let ended = Ended { success: exit.is_success(), reason, container };
     match exit.cause {
         ExitCause::Ended => CommandOutcome::Ended(ended),
         ExitCause::OutOfMemory => CommandOutcome::Killed(TaskReason::OutOfMemory, ended),
@@ -246,10 +223,7 @@ mod tests {
     fn reports_exits_early_only_for_restartable_tasks_that_get_requests() {
         let task = |condition| {
             let mut task = executor::testing::task_of("web", |spec| {
-                spec.task.restart = Some(RestartPolicy {
-                    condition,
-                    ..RestartPolicy::default()
-                });
+                spec.task.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
             });
             task.endpoint = Some(Arc::new(Endpoint {
                 ports: vec![PortConfig::default()],

@@ -76,10 +76,8 @@ impl SpecCache {
         &mut self,
         message: api::AssignmentsMessage,
     ) -> Result<Assignments, MessageError> {
-        let kind = Type::try_from(message.r#type).map_err(|_| MessageError::Unknown {
-            what: "kind",
-            number: message.r#type,
-        })?;
+        let kind = Type::try_from(message.r#type)
+            .map_err(|_| MessageError::Unknown { what: "kind", number: message.r#type })?;
         let mut changes = Vec::with_capacity(message.changes.len());
         for change in message.changes {
             changes.extend(self.change(change)?);
@@ -94,10 +92,8 @@ impl SpecCache {
 
     fn change(&mut self, change: api::AssignmentChange) -> Result<Option<Change>, MessageError> {
         let action = AssignmentAction::try_from(change.action);
-        let action = action.map_err(|_| MessageError::Unknown {
-            what: "action",
-            number: change.action,
-        })?;
+        let action =
+            action.map_err(|_| MessageError::Unknown { what: "action", number: change.action })?;
         let item = change.assignment.and_then(|a| a.item);
         let item = item.ok_or(MessageError::Empty("an assignment"))?;
         let removed = action == AssignmentAction::Remove;

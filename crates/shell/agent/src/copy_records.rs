@@ -36,12 +36,7 @@ impl Homes {
     /// Reads the records of each volume that has any.
     pub(crate) async fn read(&self) -> Vec<CopyRecords> {
         let homes = self.0.clone();
-        let all = move || {
-            homes
-                .iter()
-                .filter_map(|(name, home)| read(name, home))
-                .collect()
-        };
+        let all = move || homes.iter().filter_map(|(name, home)| read(name, home)).collect();
         tokio::task::spawn_blocking(all).await.unwrap_or_default()
     }
 
@@ -58,9 +53,7 @@ impl Homes {
                 Some(store(home, &updates.cluster_id, new))
             };
             let results: Vec<_> = updates.records.iter().filter_map(one).collect();
-            results
-                .into_iter()
-                .try_fold(false, |any, one| Ok(any | one?))
+            results.into_iter().try_fold(false, |any, one| Ok(any | one?))
         };
         tokio::task::spawn_blocking(all).await?
     }
@@ -79,20 +72,13 @@ fn store(home: &Path, cluster_id: &str, new: &CopyRecord) -> io::Result<bool> {
     let mut records = stored.unwrap_or_default().records;
     // The answers to a report and to a start can arrive in either order.
     let is_known = |old: &CopyRecord| old == new || old.generation > new.generation;
-    if records
-        .iter()
-        .any(|old| old.slot == new.slot && is_known(old))
-    {
+    if records.iter().any(|old| old.slot == new.slot && is_known(old)) {
         return Ok(false);
     }
     records.retain(|old| old.slot != new.slot);
     records.push(new.clone());
     let cluster_id = cluster_id.to_owned();
-    let bytes = CopyRecords {
-        cluster_id,
-        records,
-    }
-    .encode_to_vec();
+    let bytes = CopyRecords { cluster_id, records }.encode_to_vec();
     match replace(home, &bytes) {
         // A volume is often moved because its disk is full. Its file has a block already.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => overwrite(home, &bytes)?,
@@ -136,10 +122,7 @@ mod tests {
             generation,
             ..CopyRecord::default()
         };
-        CopyRecords {
-            cluster_id: cluster_id.to_owned(),
-            records: all.iter().map(record).collect(),
-        }
+        CopyRecords { cluster_id: cluster_id.to_owned(), records: all.iter().map(record).collect() }
     }
 
     #[tokio::test]

@@ -114,11 +114,7 @@ fn locked(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
 impl Database {
     pub(crate) fn open(db: LocalDb) -> Result<Self, DatabaseError> {
         let (tasks, statuses) = (db.tree(TASKS)?, db.tree(STATUSES)?);
-        Ok(Self {
-            db,
-            tasks,
-            statuses,
-        })
+        Ok(Self { db, tasks, statuses })
     }
 
     /// Loads the stored tasks. An unreadable record is skipped: the executor finds its task, or a
@@ -163,17 +159,12 @@ impl Database {
         }
         drop((self.tasks, self.statuses));
         let switched = self.db.switch_to_copy().map_err(DatabaseError);
-        switched
-            .and_then(Self::open)
-            .inspect_err(|error| log_database_lost(&error.0))
-            .ok()
+        switched.and_then(Self::open).inspect_err(|error| log_database_lost(&error.0)).ok()
     }
 
     /// Applies the writes. Returns `None` if the database had to be discarded.
     fn write_or_discard(self, writes: Pending) -> Option<Self> {
-        self.write(writes)
-            .inspect_err(|error| self.discard(error))
-            .ok()?;
+        self.write(writes).inspect_err(|error| self.discard(error)).ok()?;
         Some(self)
     }
 
@@ -183,12 +174,7 @@ impl Database {
         let (wake, woken) = mpsc::channel(1);
         let finishing = CancellationToken::new();
         let task = tokio::spawn(self.serve(pending.clone(), woken, finishing.clone()));
-        Writer {
-            pending,
-            wake,
-            finishing,
-            task,
-        }
+        Writer { pending, wake, finishing, task }
     }
 
     async fn serve(
@@ -345,18 +331,9 @@ mod tests {
             spec.pull_options = Some(PullOptions { registry_auth });
         }));
         let gone = Arc::new(executor::testing::task("gone", |_| {}));
-        let write = |task: &Arc<Task>, assigned| Write::Task {
-            task: task.clone(),
-            assigned,
-        };
-        let status = TaskStatus {
-            state: types::TaskState::Running,
-            ..TaskStatus::default()
-        };
-        let observed = Write::Status {
-            task: plain.id,
-            status: status.clone(),
-        };
+        let write = |task: &Arc<Task>, assigned| Write::Task { task: task.clone(), assigned };
+        let status = TaskStatus { state: types::TaskState::Running, ..TaskStatus::default() };
+        let observed = Write::Status { task: plain.id, status: status.clone() };
         let first = vec![write(&plain, true), write(&gone, true), observed];
         database.write(gathered(first)).unwrap();
         let second = vec![write(&private, false), Write::Forget(gone.id)];
@@ -377,14 +354,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let database = Database::open(LocalDb::open(&dir.path().join("db")).unwrap().0).unwrap();
         let task = Arc::new(executor::testing::task("again", |_| {}));
-        let write = |assigned| Write::Task {
-            task: task.clone(),
-            assigned,
-        };
-        let observed = Write::Status {
-            task: task.id,
-            status: TaskStatus::default(),
-        };
+        let write = |assigned| Write::Task { task: task.clone(), assigned };
+        let observed = Write::Status { task: task.id, status: TaskStatus::default() };
         let writes = vec![write(false), observed, Write::Forget(task.id), write(true)];
         database.write(gathered(writes)).unwrap();
         let loaded = database.load().unwrap();
@@ -441,10 +412,7 @@ mod tests {
         let path = dir.path().join("db");
         let (db, _) = LocalDb::open(&path).unwrap();
         let writer = Database::open(db).unwrap().writer();
-        let write = |task: types::Task| Write::Task {
-            task: Arc::new(task),
-            assigned: true,
-        };
+        let write = |task: types::Task| Write::Task { task: Arc::new(task), assigned: true };
         let early = write(executor::testing::task("early", |_| {}));
         writer.write(vec![early]);
         // An oversized value is rejected like a write to a full disk.

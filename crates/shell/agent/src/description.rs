@@ -96,10 +96,7 @@ async fn with_timeout<T>(
 ) -> Result<T, String> {
     match timeout(limit, answer).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!(
-            "the {name} executor does not answer within {} s",
-            limit.as_secs()
-        )),
+        Err(_) => Err(format!("the {name} executor does not answer within {} s", limit.as_secs())),
     }
 }
 
@@ -122,9 +119,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn times_out_a_hanging_executor() {
         let never = std::future::pending::<Result<(), ExecError>>();
-        let reason = with_timeout("docker", ADOPT_TIMEOUT, never)
-            .await
-            .unwrap_err();
+        let reason = with_timeout("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
         assert_eq!(reason, "the docker executor does not answer within 60 s");
     }
 }

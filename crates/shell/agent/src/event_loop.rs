@@ -21,23 +21,13 @@ use crate::removals::Removals;
 /// ignored.
 pub(crate) enum Message {
     /// A session is up.
-    Connected {
-        generation: u64,
-        outbox: mpsc::Sender<Outgoing>,
-    },
+    Connected { generation: u64, outbox: mpsc::Sender<Outgoing> },
     /// The session has ended.
     Disconnected { generation: u64 },
     /// Assignments have arrived.
-    Assignments {
-        generation: u64,
-        message: Assignments,
-    },
+    Assignments { generation: u64, message: Assignments },
     /// A report was answered.
-    Reported {
-        generation: u64,
-        report: u64,
-        accepted: bool,
-    },
+    Reported { generation: u64, report: u64, accepted: bool },
     /// The tasks that the executor found at startup.
     Found(Vec<executor::FoundTask>),
     /// The node has left its cluster, so all tasks must be stopped and removed, including unknown
@@ -52,10 +42,7 @@ pub(crate) enum Message {
 /// A request from the event loop to the session.
 pub(crate) enum Outgoing {
     /// Report statuses.
-    Report {
-        report: u64,
-        statuses: Vec<(TaskId, TaskStatus)>,
-    },
+    Report { report: u64, statuses: Vec<(TaskId, TaskStatus)> },
     /// Reopen the assignments stream.
     Resync,
 }
@@ -123,20 +110,14 @@ impl EventLoop {
 
 impl Running {
     fn message(&mut self, message: Message) {
-        let is_current = |generation: u64| {
-            self.generation
-                .as_ref()
-                .is_some_and(|(id, _)| *id == generation)
-        };
+        let is_current =
+            |generation: u64| self.generation.as_ref().is_some_and(|(id, _)| *id == generation);
         match message {
             Message::RemoveAllTasks(left) => {
                 self.generation = None;
                 self.leaving = Some(left);
                 // Act as if a manager had sent an empty set of assignments.
-                let nothing = Assignments {
-                    complete: true,
-                    ..Assignments::default()
-                };
+                let nothing = Assignments { complete: true, ..Assignments::default() };
                 self.input(Input::Assignments(nothing));
             }
             Message::Connected { .. } if self.leaving.is_some() => {}
@@ -148,19 +129,14 @@ impl Running {
                 self.generation = None;
                 self.input(Input::Disconnected);
             }
-            Message::Assignments {
-                generation,
-                message,
-            } if is_current(generation) => {
+            Message::Assignments { generation, message } if is_current(generation) => {
                 self.removals.record(&message);
                 self.input(Input::Assignments(message));
                 self.event_loop.tasks_changed.send_replace(());
             }
-            Message::Reported {
-                generation,
-                report,
-                accepted,
-            } if is_current(generation) => self.input(Input::Reported { report, accepted }),
+            Message::Reported { generation, report, accepted } if is_current(generation) => {
+                self.input(Input::Reported { report, accepted })
+            }
             Message::Found(found) => {
                 let runs =
                     |f: &&executor::FoundTask| matches!(f.state, executor::FoundState::Running(_));
@@ -196,21 +172,14 @@ impl Running {
         if self.commands.get(&task).is_some_and(|(a, _)| *a == attempt) {
             self.commands.remove(&task);
         }
-        self.input(Input::Done {
-            task,
-            attempt,
-            outcome,
-        });
+        self.input(Input::Done { task, attempt, outcome });
     }
 
     fn input(&mut self, input: Input) {
         let facts = &mut self.event_loop.runner.facts;
         let has_changed = facts.has_changed().unwrap_or_default();
         let facts = has_changed.then(|| facts.borrow_and_update().clone());
-        if let Some(NodeFacts {
-            hostname, platform, ..
-        }) = facts.flatten()
-        {
+        if let Some(NodeFacts { hostname, platform, .. }) = facts.flatten() {
             self.feed(Input::Described { hostname, platform });
         }
         self.feed(input);
@@ -222,16 +191,9 @@ impl Running {
         for effect in self.event_loop.worker.handle(input, now) {
             self.removals.follow(&effect);
             match effect {
-                Effect::Execute {
-                    task,
-                    attempt,
-                    command,
-                } => self.execute(task, attempt, command),
+                Effect::Execute { task, attempt, command } => self.execute(task, attempt, command),
                 Effect::Persist(write) => writes.push(write),
-                Effect::Report {
-                    report,
-                    mut statuses,
-                } => {
+                Effect::Report { report, mut statuses } => {
                     for (_, status) in &mut statuses {
                         status.timestamp = self.event_loop.clock.corrected(status.timestamp);
                     }
@@ -240,12 +202,7 @@ impl Running {
                 Effect::Resync => self.send(Outgoing::Resync),
             }
         }
-        if let Some(writer) = self
-            .event_loop
-            .writer
-            .as_ref()
-            .filter(|_| !writes.is_empty())
-        {
+        if let Some(writer) = self.event_loop.writer.as_ref().filter(|_| !writes.is_empty()) {
             writer.write(writes);
         }
         if let Some(left) = &self.leaving {

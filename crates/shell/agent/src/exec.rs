@@ -97,9 +97,7 @@ impl ExecServer {
         let Some(examiner) = &self.examiner else {
             return Reply::Failure("a simulated node cannot be examined".to_owned());
         };
-        let examination = examiner
-            .examine(requested.request.unwrap_or_default())
-            .await;
+        let examination = examiner.examine(requested.request.unwrap_or_default()).await;
         Reply::Examination(examination.encode_to_vec().into())
     }
 
@@ -176,10 +174,7 @@ async fn relay(
     inputs: &mut Streaming<ExecInput>,
     replies: &mpsc::Sender<ExecOutput>,
 ) -> Result<Reply, Status> {
-    let RunningCommand {
-        input,
-        output: mut written,
-    } = running;
+    let RunningCommand { input, output: mut written } = running;
     let feed = async {
         while let Some(message) = inputs.message().await? {
             let message = match message.input {
@@ -217,15 +212,10 @@ async fn relay(
 }
 
 fn output(replies: Reply) -> ExecOutput {
-    ExecOutput {
-        output: Some(replies),
-    }
+    ExecOutput { output: Some(replies) }
 }
 
 fn size(size: pb::TerminalSize) -> TerminalSize {
     let fits = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
-    TerminalSize {
-        rows: fits(size.rows),
-        columns: fits(size.columns),
-    }
+    TerminalSize { rows: fits(size.rows), columns: fits(size.columns) }
 }

@@ -33,15 +33,9 @@ pub(crate) fn with_routes(mut task: Task) -> Task {
     let is_route = |key: &String| key.starts_with(LABEL_PREFIX);
     if task.service_annotations().labels.keys().any(is_route) {
         let spec = Arc::make_mut(&mut task.service_spec);
-        for (key, text) in spec
-            .annotations
-            .labels
-            .extract_if(.., |key, _| is_route(key))
-        {
+        for (key, text) in spec.annotations.labels.extract_if(.., |key, _| is_route(key)) {
             let name = key[LABEL_PREFIX.len()..].to_owned();
-            spec.options
-                .routes
-                .extend(text.parse().ok().map(|route| (name, route)));
+            spec.options.routes.extend(text.parse().ok().map(|route| (name, route)));
         }
     }
     task

@@ -119,14 +119,10 @@ impl LogPublisher {
         // message.
         let (begins, closing) = (message(Vec::new(), false), message(Vec::new(), true));
         let batches = ReceiverStream::new(batched(queue)).map(move |lines| message(lines, false));
-        let stream = tokio_stream::once(begins)
-            .chain(batches)
-            .chain(tokio_stream::once(closing));
+        let stream = tokio_stream::once(begins).chain(batches).chain(tokio_stream::once(closing));
         let mut client = LogBrokerClient::new(self.streams.channel().await?);
-        let (sent, ()) = tokio::join!(
-            client.publish_logs(stream),
-            self.collect(subscription, records)
-        );
+        let (sent, ()) =
+            tokio::join!(client.publish_logs(stream), self.collect(subscription, records));
         sent.map(drop)
     }
 
@@ -300,9 +296,8 @@ fn log_options(requested: &api::LogSubscriptionOptions) -> LogOptions {
         n if n < 0 => Some(n.unsigned_abs() - 1),
         n => Some(n.unsigned_abs()),
     };
-    let since = requested.since.map_or(Timestamp::ZERO, |t| {
-        Timestamp::from_parts(t.seconds, t.nanos)
-    });
+    let since =
+        requested.since.map_or(Timestamp::ZERO, |t| Timestamp::from_parts(t.seconds, t.nanos));
     LogOptions {
         follow: requested.follow,
         tail,
@@ -436,17 +431,11 @@ mod tests {
         let (records, written) = mpsc::channel(LOG_QUEUE_MAX);
         let (event_loop, mut requested) = mpsc::channel(1);
         let reader = Reader {
-            executor: Arc::new(LogStub {
-                lines,
-                broke_off: AtomicBool::new(false),
-            }),
+            executor: Arc::new(LogStub { lines, broke_off: AtomicBool::new(false) }),
             node: executor::testing::node_id(),
             event_loop,
             task: task.clone(),
-            options: LogOptions {
-                follow: true,
-                ..LogOptions::default()
-            },
+            options: LogOptions { follow: true, ..LogOptions::default() },
             records,
         };
         tokio::spawn(async move {
@@ -479,13 +468,8 @@ mod tests {
 
     #[test]
     fn a_tail_below_zero_counts_from_minus_one() {
-        let tail = |tail| {
-            log_options(&api::LogSubscriptionOptions {
-                tail,
-                ..Default::default()
-            })
-            .tail
-        };
+        let tail =
+            |tail| log_options(&api::LogSubscriptionOptions { tail, ..Default::default() }).tail;
         assert_eq!(tail(0), None);
         assert_eq!(tail(-1), Some(0));
         assert_eq!(tail(-11), Some(10));

@@ -57,10 +57,7 @@ async fn listen(
     applied: watch::Receiver<u64>,
 ) -> Result<(), Status> {
     let confirms = drain::can_confirm(session.clone()).await?;
-    let request = WatchNetworksRequest {
-        knows_encryption: true,
-        confirms,
-    };
+    let request = WatchNetworksRequest { knows_encryption: true, confirms };
     let client = NetworksClient::new(session.clone());
     let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut stream = client.watch(request).await?.into_inner();
@@ -113,11 +110,7 @@ impl Attacher for Managers {
         wanted: Attachment,
     ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>> {
         Box::pin(async move {
-            let given = self
-                .0
-                .clone()
-                .attach(tonic::Request::new(wanted.into()))
-                .await;
+            let given = self.0.clone().attach(tonic::Request::new(wanted.into())).await;
             let given = given.map_err(refusal)?.into_inner();
             let mut addresses = vec![given.addr, given.ipv6_addr];
             addresses.retain(|address| !address.is_empty());
@@ -129,12 +122,7 @@ impl Attacher for Managers {
         Box::pin(async move {
             let endpoint_id = endpoint.to_owned();
             let request = DetachContainerRequest { endpoint_id };
-            self.0
-                .clone()
-                .detach(request)
-                .await
-                .map(drop)
-                .map_err(refusal)
+            self.0.clone().detach(request).await.map(drop).map_err(refusal)
         })
     }
 }

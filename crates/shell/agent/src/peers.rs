@@ -39,23 +39,15 @@ impl Peers {
     pub(crate) fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
         // Prefer an address without a node ID: the user just gave it, while the others were stored.
         let weight = |node: Option<NodeId>| node.map_or(WEIGHT_MAX, |_| OBSERVATION);
-        let known = peers
-            .into_iter()
-            .map(|p| (p.addr, (p.node, weight(p.node))));
-        Self {
-            known: known.collect(),
-            failed: None,
-        }
+        let known = peers.into_iter().map(|p| (p.addr, (p.node, weight(p.node))));
+        Self { known: known.collect(), failed: None }
     }
 
     /// Replaces the list with one from a manager, unless that is empty.
     pub(crate) fn replace(&mut self, listed: &[(Peer, i64)]) {
         let mut known = BTreeMap::new();
         for (peer, weight) in listed {
-            let old = self
-                .known
-                .get(&peer.addr)
-                .map(|(_, weight)| weight.min(OBSERVATION));
+            let old = self.known.get(&peer.addr).map(|(_, weight)| weight.min(OBSERVATION));
             #[expect(clippy::cast_precision_loss, reason = "weights are small numbers")]
             let weight = old.unwrap_or(*weight as f64);
             known.insert(peer.addr.clone(), (peer.node, weight));
@@ -73,10 +65,8 @@ impl Peers {
         let mut others: Vec<_> = self.known.iter().filter(|(a, _)| is_other(a)).collect();
         others.sort_by(|(_, (_, a)), (_, (_, b))| b.total_cmp(a));
         others.sort_by_key(|(addr, _)| Some(*addr) == self.failed.as_ref());
-        let others = others.into_iter().map(|(addr, (node, _))| Peer {
-            node: *node,
-            addr: addr.clone(),
-        });
+        let others =
+            others.into_iter().map(|(addr, (node, _))| Peer { node: *node, addr: addr.clone() });
         first.clone().into_iter().chain(others).collect()
     }
 
@@ -95,15 +85,10 @@ impl Peers {
         let only = self.known.len() < 2;
         let candidates = || {
             let failed = self.failed.as_ref().filter(|_| !only);
-            self.known
-                .iter()
-                .filter(move |(addr, _)| Some(*addr) != failed)
+            self.known.iter().filter(move |(addr, _)| Some(*addr) != failed)
         };
         let total: f64 = candidates().map(|(_, (_, w))| share(*w)).sum();
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "a random fraction needs no more bits"
-        )]
+        #[expect(clippy::cast_precision_loss, reason = "a random fraction needs no more bits")]
         let fraction = entropy.next_u64() as f64 / u64::MAX as f64;
         let mut point = fraction * total;
         let mut last = None;
@@ -114,10 +99,7 @@ impl Peers {
                 break;
             }
         }
-        last.map(|(addr, node)| Peer {
-            node: *node,
-            addr: addr.clone(),
-        })
+        last.map(|(addr, node)| Peer { node: *node, addr: addr.clone() })
     }
 }
 
@@ -127,10 +109,7 @@ mod tests {
     use types::entropy::SeededEntropy;
 
     fn peer(addr: &str) -> Peer {
-        Peer {
-            node: Some(NodeId::MIN),
-            addr: addr.into(),
-        }
+        Peer { node: Some(NodeId::MIN), addr: addr.into() }
     }
 
     fn count(peers: &Peers, addr: &str) -> usize {
@@ -165,10 +144,7 @@ mod tests {
             }
         }
         assert_eq!(count(&peers, "c"), 0, "it failed a moment ago");
-        assert!(
-            (400..600).contains(&count(&peers, "a")),
-            "any of the others"
-        );
+        assert!((400..600).contains(&count(&peers, "a")), "any of the others");
         let mut only = Peers::new([peer("a")]);
         only.observe("a", -OBSERVATION);
         assert_eq!(count(&only, "a"), 1000);

@@ -141,10 +141,7 @@ pub(crate) struct Session<'a> {
 }
 
 fn refused(call: &'static str) -> impl Fn(Status) -> SessionError {
-    move |status| SessionError::Refused {
-        call,
-        status: Box::new(status),
-    }
+    move |status| SessionError::Refused { call, status: Box::new(status) }
 }
 
 /// Awaits a call to the manager, with a timeout of [`CALL_TIMEOUT`].
@@ -174,13 +171,7 @@ impl OpenSession {
     ) -> Result<Self, SessionError> {
         let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let (stream, first) = open(client.clone(), description, machine, String::new()).await?;
-        Ok(Self {
-            client,
-            id: first.session_id.clone(),
-            stream,
-            first,
-            machine,
-        })
+        Ok(Self { client, id: first.session_id.clone(), stream, first, machine })
     }
 }
 
@@ -196,9 +187,7 @@ async fn open(
         session_id,
     });
     if let Some(machine) = machine {
-        request
-            .metadata_mut()
-            .insert(transport::MACHINE_KEY, machine.into());
+        request.metadata_mut().insert(transport::MACHINE_KEY, machine.into());
     }
     let both = async {
         let mut stream = client.session(request).await?.into_inner();
@@ -241,9 +230,7 @@ impl Session<'_> {
         const CALL: &str = "assignments";
         let mut specs = SpecCache::default();
         loop {
-            let request = api::AssignmentsRequest {
-                session_id: session.to_owned(),
-            };
+            let request = api::AssignmentsRequest { session_id: session.to_owned() };
             let stream = call_manager(CALL, client.assignments(request)).await?;
             let mut stream = stream.into_inner();
             loop {
@@ -253,11 +240,7 @@ impl Session<'_> {
                 };
                 let message = specs.assignments(message)?;
                 let generation = self.generation;
-                self.notify(Message::Assignments {
-                    generation,
-                    message,
-                })
-                .await?;
+                self.notify(Message::Assignments { generation, message }).await?;
             }
         }
     }
@@ -289,12 +272,8 @@ impl Session<'_> {
                 Err(e) if e.code() == Some(Code::Unavailable) => false,
                 Err(e) => return Err(e),
             };
-            self.notify(Message::Reported {
-                generation: self.generation,
-                report,
-                accepted,
-            })
-            .await?;
+            self.notify(Message::Reported { generation: self.generation, report, accepted })
+                .await?;
         }
         Err(SessionError::Stopping)
     }
@@ -307,13 +286,7 @@ impl Session<'_> {
         mut publish: impl FnMut(&SessionFacts) + Send,
     ) -> Result<(), SessionError> {
         const CALL: &str = "session messages";
-        let OpenSession {
-            client,
-            id,
-            mut stream,
-            first,
-            machine,
-        } = opened;
+        let OpenSession { client, id, mut stream, first, machine } = opened;
         let mut message = first;
         loop {
             if message.session_id != id {
@@ -359,12 +332,8 @@ impl Session<'_> {
 async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionError> {
     const CALL: &str = "a heartbeat";
     loop {
-        let request = api::HeartbeatRequest {
-            session_id: session.to_owned(),
-        };
-        let response = call_manager(CALL, client.heartbeat(request))
-            .await?
-            .into_inner();
+        let request = api::HeartbeatRequest { session_id: session.to_owned() };
+        let response = call_manager(CALL, client.heartbeat(request)).await?.into_inner();
         sleep(period(&response)).await;
     }
 }
@@ -373,16 +342,12 @@ async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionErro
 /// loop.
 fn period(response: &api::HeartbeatResponse) -> Duration {
     let requested = response.period.and_then(|p| Duration::try_from(p).ok());
-    requested
-        .filter(|p| !p.is_zero())
-        .unwrap_or(types::defaults::HEARTBEAT_PERIOD)
+    requested.filter(|p| !p.is_zero()).unwrap_or(types::defaults::HEARTBEAT_PERIOD)
 }
 
 fn facts(message: api::SessionMessage) -> Result<SessionFacts, MessageError> {
     const WHAT: &str = "a session message";
-    let node = message
-        .node
-        .ok_or(MessageError::Empty("the node's record"))?;
+    let node = message.node.ok_or(MessageError::Empty("the node's record"))?;
     let managers = message.managers.into_iter().filter_map(|m| {
         let peer = m.peer?;
         let node = peer.node_id.parse().ok();

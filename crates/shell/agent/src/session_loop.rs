@@ -127,14 +127,9 @@ impl SessionLoop {
             if let Some(addr) = addr.as_ref().filter(|_| !requested) {
                 self.peers.observe(addr, -OBSERVATION);
             }
-            let unreached = matches!(
-                error,
-                SessionError::Connect { .. } | SessionError::NoManager
-            );
+            let unreached = matches!(error, SessionError::Connect { .. } | SessionError::NoManager);
             tracing::info!(
-                manager = addr
-                    .as_deref()
-                    .unwrap_or(if unreached { "none" } else { "local" }),
+                manager = addr.as_deref().unwrap_or(if unreached { "none" } else { "local" }),
                 error = &error as &dyn std::error::Error,
                 "no session with a manager"
             );
@@ -182,9 +177,7 @@ impl SessionLoop {
         let mut cache = cache?;
         if cache.is_due() {
             // If the outage lasts, `describe` gets and reports the reason.
-            let _reported_later = cache
-                .refresh(self.executor.as_ref(), self.amend.as_ref())
-                .await;
+            let _reported_later = cache.refresh(self.executor.as_ref(), self.amend.as_ref()).await;
         }
         Some(cache).filter(|k| !k.is_stale())
     }
@@ -215,18 +208,12 @@ impl SessionLoop {
     async fn handle_outage(&mut self, outage: &mut Outage, reason: String) {
         let has_changed = outage.reason.as_ref() != Some(&reason);
         if has_changed {
-            tracing::warn!(
-                reason,
-                "this node waits for its executor and takes no tasks"
-            );
+            tracing::warn!(reason, "this node waits for its executor and takes no tasks");
             outage.reason = Some(reason.clone());
         }
         let shown = Some(reason.clone());
-        self.state
-            .send_replace(AgentState::WaitingForExecutor { reason: shown });
-        let is_due = outage
-            .reported_at
-            .is_none_or(|at| at.elapsed() >= OUTAGE_REPORT_INTERVAL);
+        self.state.send_replace(AgentState::WaitingForExecutor { reason: shown });
+        let is_due = outage.reported_at.is_none_or(|at| at.elapsed() >= OUTAGE_REPORT_INTERVAL);
         if has_changed || is_due {
             outage.reported_at = Some(Instant::now());
             self.report_unavailable(&reason).await;
@@ -285,12 +272,7 @@ impl SessionLoop {
             self.peers.observe(&peer.addr, OBSERVATION);
         }
         let (outbox, outgoing) = mpsc::channel(SESSION_QUEUE_MAX);
-        if self
-            .event_loop
-            .send(Message::Connected { generation, outbox })
-            .await
-            .is_err()
-        {
+        if self.event_loop.send(Message::Connected { generation, outbox }).await.is_err() {
             return SessionError::Stopping;
         }
         let manager = dialled.peer.as_ref().map(|peer| peer.addr.clone());
@@ -332,10 +314,7 @@ impl SessionLoop {
         };
         self.channel.send_replace(None);
         // The event loop exits only when the agent stops.
-        let _gone = self
-            .event_loop
-            .send(Message::Disconnected { generation })
-            .await;
+        let _gone = self.event_loop.send(Message::Disconnected { generation }).await;
         error
     }
 }

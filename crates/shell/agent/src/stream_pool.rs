@@ -23,11 +23,7 @@ impl StreamPool {
     /// Creates a pool for the manager of the session.
     pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
         let channel = Mutex::default();
-        Self {
-            connect,
-            peer,
-            channel,
-        }
+        Self { connect, peer, channel }
     }
 
     async fn open(&self) -> Result<Channel, ConnectError> {

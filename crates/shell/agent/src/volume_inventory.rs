@@ -119,14 +119,9 @@ mod tests {
 
     #[test]
     fn named_volumes_are_sorted_into_local_and_shared_ones() {
-        let local = |name: &str| Volume {
-            name: name.into(),
-            storage: VolumeStorage::Local(name.into()),
-        };
-        let external = |name: &str| Volume {
-            name: name.into(),
-            storage: VolumeStorage::External,
-        };
+        let local =
+            |name: &str| Volume { name: name.into(), storage: VolumeStorage::Local(name.into()) };
+        let external = |name: &str| Volume { name: name.into(), storage: VolumeStorage::External };
         let too_long = local(&"x".repeat(VOLUME_NAME_BYTES_MAX + 1));
         let report = inventory(vec![
             local("pg"),
@@ -134,10 +129,7 @@ mod tests {
             external("media"),
             external("block"),
             too_long,
-            Volume {
-                name: "sock".into(),
-                storage: VolumeStorage::Memory,
-            },
+            Volume { name: "sock".into(), storage: VolumeStorage::Memory },
         ]);
         assert_eq!(report.local, ["cache", "pg", "sock"]);
         assert_eq!(report.shared, ["block", "media", "sock"]);

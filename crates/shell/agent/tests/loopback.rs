@@ -60,8 +60,7 @@ impl Node {
     fn assign(&self, count: usize) -> Vec<TaskId> {
         let tasks: Vec<Task> = (0..count).map(|_| self.task()).collect();
         let ids = tasks.iter().map(|t| t.id).collect();
-        self.manager
-            .with(|s| s.tasks.extend(tasks.into_iter().map(|t| (t.id, t))));
+        self.manager.with(|s| s.tasks.extend(tasks.into_iter().map(|t| (t.id, t))));
         ids
     }
 
@@ -102,25 +101,14 @@ async fn assigned_tasks_run_and_are_reported_and_the_node_is_described() {
         engine.labels
     });
     assert!(labels.contains_key(OWN_AGENT_LABEL));
-    node.manager
-        .until("heartbeats come", |s| s.heartbeats > 3)
-        .await;
+    node.manager.until("heartbeats come", |s| s.heartbeats > 3).await;
     let mut facts = agent.facts();
     let facts = facts.wait_for(Option::is_some).await.unwrap().clone();
-    let SessionFacts {
-        node: record,
-        managers,
-        root_ca,
-        ..
-    } = facts.unwrap();
+    let SessionFacts { node: record, managers, root_ca, .. } = facts.unwrap();
     assert_eq!((record.id, root_ca.as_slice()), (node.id, &b"root"[..]));
     assert_eq!(managers[0].0, node.manager.peer());
     agent.stop().await;
-    assert_eq!(
-        node.engine.running_count(),
-        ids.len(),
-        "stopping leaves tasks running"
-    );
+    assert_eq!(node.engine.running_count(), ids.len(), "stopping leaves tasks running");
 }
 
 #[tokio::test]
@@ -132,13 +120,9 @@ async fn tasks_survive_a_lost_session() {
     let before = node.pids().await;
     node.manager.drop_session().await;
     node.manager.with(|s| s.tasks.remove(&ids[0]));
-    node.manager
-        .until("a second session", |s| s.sessions == 2)
-        .await;
+    node.manager.until("a second session", |s| s.sessions == 2).await;
     let extra = node.assign(1)[0];
-    node.manager
-        .until("assignments are open again", |s| s.assignment_streams >= 2)
-        .await;
+    node.manager.until("assignments are open again", |s| s.assignment_streams >= 2).await;
     let change = node.manager.with(|s| update(&s.tasks[&extra]));
     node.manager.send(vec![change]).await;
     node.manager.until_all(TaskState::Running).await;
@@ -167,9 +151,7 @@ async fn a_restarted_agent_adopts_its_tasks_without_a_manager() {
 
     let agent = node.start();
     node.manager
-        .until("the end is reported", |s| {
-            s.statuses[&ids[0]].state == TaskState::Failed
-        })
+        .until("the end is reported", |s| s.statuses[&ids[0]].state == TaskState::Failed)
         .await;
     let after = node.pids().await;
     assert!(ids[1..].iter().all(|id| before[id] == after[id]));
@@ -190,10 +172,7 @@ async fn adopts_or_removes_tasks_after_losing_the_database() {
     let agent = Agent::start(config).unwrap();
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     while node.engine.running_count() != 3 {
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "remains were not removed"
-        );
+        assert!(tokio::time::Instant::now() < deadline, "remains were not removed");
         tokio::task::yield_now().await;
     }
     let after = node.pids().await;
@@ -210,9 +189,7 @@ async fn resyncs_after_a_gap_in_the_assignments() {
     node.manager.lose_message();
     let extra = node.assign(1)[0];
     node.manager.send(vec![remove(extra)]).await;
-    node.manager
-        .until("the stream is opened anew", |s| s.assignment_streams == 2)
-        .await;
+    node.manager.until("the stream is opened anew", |s| s.assignment_streams == 2).await;
     node.manager.until_all(TaskState::Running).await;
     assert_eq!(node.manager.with(|s| s.sessions), 1, "the session goes on");
     agent.stop().await;
@@ -224,10 +201,8 @@ async fn the_output_of_tasks_is_published_on_request() {
     let ids = node.assign(2);
     let agent = node.start();
     node.manager.until_all(TaskState::Running).await;
-    let selector = api::LogSelector {
-        task_ids: vec![ids[1].to_string()],
-        ..api::LogSelector::default()
-    };
+    let selector =
+        api::LogSelector { task_ids: vec![ids[1].to_string()], ..api::LogSelector::default() };
     node.manager
         .subscribe(api::SubscriptionMessage {
             id: "s1".into(),
@@ -236,9 +211,7 @@ async fn the_output_of_tasks_is_published_on_request() {
             close: false,
         })
         .await;
-    node.manager
-        .until("the output is there", |s| s.logs_closed)
-        .await;
+    node.manager.until("the output is there", |s| s.logs_closed).await;
     let text: String = node.manager.with(|s| {
         assert!(s.log_lines.iter().all(|(id, _)| *id == ids[1]));
         s.log_lines.iter().map(|(_, line)| line.as_str()).collect()
@@ -279,9 +252,7 @@ async fn heartbeats_do_not_wait_behind_output_that_nobody_reads() {
     node.manager.subscribe(follower).await;
     node.manager.until("output comes", |s| s.stalled == 1).await;
     let before = node.manager.with(|s| s.heartbeats);
-    node.manager
-        .until("heartbeats go on", |s| s.heartbeats > before + 25)
-        .await;
+    node.manager.until("heartbeats go on", |s| s.heartbeats > before + 25).await;
     assert_eq!(node.manager.with(|s| s.sessions), 1, "the session goes on");
     agent.stop().await;
 }
@@ -304,9 +275,7 @@ async fn closed_subscriptions_release_their_permits() {
     }
     let last = following("last", &ids[0].to_string());
     node.manager.subscribe(last).await;
-    node.manager
-        .until("the last one is served", |s| s.log_lines.len() == 2)
-        .await;
+    node.manager.until("the last one is served", |s| s.log_lines.len() == 2).await;
     agent.stop().await;
 }
 
@@ -334,17 +303,13 @@ async fn prefers_the_local_manager_and_falls_back_to_a_remote_one() {
     let node = Node::new().await;
     let own = Manager::start(node.id).await;
     let mut config = node.config();
-    config.connect = Arc::new(WithOwnManager {
-        own: Plain.connect(&own.peer()).await.unwrap(),
-    });
+    config.connect = Arc::new(WithOwnManager { own: Plain.connect(&own.peer()).await.unwrap() });
     let agent = Agent::start(config).unwrap();
-    own.until("the own manager has a session", |s| s.heartbeats > 0)
-        .await;
+    own.until("the own manager has a session", |s| s.heartbeats > 0).await;
     assert_eq!(node.manager.with(|s| s.sessions), 0);
     // The local manager listed only itself, so the agent now dials it over the network.
     own.drop_session().await;
-    own.until("there is another session", |s| s.sessions == 2)
-        .await;
+    own.until("there is another session", |s| s.sessions == 2).await;
     let mut state = agent.state();
     let addr = own.peer().addr;
     let by_network = |s: &AgentState| match s {
@@ -359,15 +324,10 @@ async fn prefers_the_local_manager_and_falls_back_to_a_remote_one() {
 async fn fails_over_from_an_unreachable_manager() {
     let node = Node::new().await;
     let mut config = node.config();
-    let dead = Peer {
-        node: None,
-        addr: "127.0.0.1:1".into(),
-    };
+    let dead = Peer { node: None, addr: "127.0.0.1:1".into() };
     config.managers.insert(0, dead.clone());
     let agent = Agent::start(config).unwrap();
-    node.manager
-        .until("there is a session", |s| s.heartbeats > 0)
-        .await;
+    node.manager.until("there is a session", |s| s.heartbeats > 0).await;
     agent.stop().await;
 
     let mut config = node.config();
@@ -409,12 +369,7 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
     node.assign(5);
     let agent = node.start();
     node.manager.until_all(TaskState::Running).await;
-    assert_eq!(
-        agent
-            .remove_all_tasks(std::time::Duration::from_secs(20))
-            .await,
-        0
-    );
+    assert_eq!(agent.remove_all_tasks(std::time::Duration::from_secs(20)).await, 0);
     assert_eq!(node.engine.running_count(), 0);
     let executor = SimExecutor::attach(node.engine.clone());
     assert_eq!(executor.adopt(node.id).await.unwrap(), []);
@@ -422,9 +377,7 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
     // The database is empty too, so a new agent adopts nothing.
     node.manager.with(|s| s.tasks.clear());
     let again = node.start();
-    node.manager
-        .until("a further session", |s| s.sessions >= 2)
-        .await;
+    node.manager.until("a further session", |s| s.sessions >= 2).await;
     assert_eq!(node.engine.running_count(), 0);
     again.stop().await;
 }
@@ -527,24 +480,15 @@ impl Executor for Flaky {
 async fn a_short_executor_outage_does_not_block_a_new_session() {
     let node = Node::new().await;
     node.assign(1);
-    let executor = Arc::new(Flaky {
-        inner: SimExecutor::attach(node.engine.clone()),
-        is_down: false.into(),
-    });
-    let config = Config {
-        executor: executor.clone(),
-        ..node.config()
-    };
+    let executor =
+        Arc::new(Flaky { inner: SimExecutor::attach(node.engine.clone()), is_down: false.into() });
+    let config = Config { executor: executor.clone(), ..node.config() };
     let agent = Agent::start(config).unwrap();
     node.manager.until_all(TaskState::Running).await;
-    executor
-        .is_down
-        .store(true, std::sync::atomic::Ordering::SeqCst);
+    executor.is_down.store(true, std::sync::atomic::Ordering::SeqCst);
     let before = node.manager.with(|s| s.sessions);
     agent.reconnect();
-    node.manager
-        .until("there is another session", |s| s.sessions > before)
-        .await;
+    node.manager.until("there is another session", |s| s.sessions > before).await;
     assert_eq!(node.manager.with(|s| reported_outage(s)), None);
     assert!(matches!(
         &*agent.state().borrow(),
@@ -573,19 +517,13 @@ impl Connect for Unreachable {
 #[tokio::test(start_paused = true)]
 async fn detects_an_executor_outage_without_a_session() {
     let engine = Arc::new(SimEngine::new(SimConfig::default()));
-    let executor = Arc::new(Flaky {
-        inner: SimExecutor::attach(engine),
-        is_down: false.into(),
-    });
+    let executor = Arc::new(Flaky { inner: SimExecutor::attach(engine), is_down: false.into() });
     let agent = Agent::start(Config {
         node: executor::testing::node_id(),
         executor: executor.clone(),
         database: None,
         connect: Arc::new(Unreachable),
-        managers: vec![Peer {
-            node: None,
-            addr: "nowhere:2377".to_owned(),
-        }],
+        managers: vec![Peer { node: None, addr: "nowhere:2377".to_owned() }],
         amend: Arc::new(|_| {}),
         examiner: None,
         networks: None,
@@ -594,9 +532,7 @@ async fn detects_an_executor_outage_without_a_session() {
     let mut state = agent.state();
     let tried = |s: &AgentState| matches!(s, AgentState::Connecting { last: Some(_) });
     state.wait_for(tried).await.unwrap();
-    executor
-        .is_down
-        .store(true, std::sync::atomic::Ordering::SeqCst);
+    executor.is_down.store(true, std::sync::atomic::Ordering::SeqCst);
     let is_waiting =
         |s: &AgentState| matches!(s, AgentState::WaitingForExecutor { reason: Some(_) });
     let hour = std::time::Duration::from_secs(3600);
@@ -655,27 +591,17 @@ fn reported_outage(state: &fake::State) -> Option<String> {
 async fn reports_an_executor_outage_and_recovers() {
     let node = Node::new().await;
     node.assign(2);
-    let executor = Arc::new(Flaky {
-        inner: SimExecutor::attach(node.engine.clone()),
-        is_down: true.into(),
-    });
-    let config = Config {
-        executor: executor.clone(),
-        ..node.config()
-    };
+    let executor =
+        Arc::new(Flaky { inner: SimExecutor::attach(node.engine.clone()), is_down: true.into() });
+    let config = Config { executor: executor.clone(), ..node.config() };
     let agent = Agent::start(config).unwrap();
     node.manager
         .until("the reason is told", |s| {
             reported_outage(s).as_deref() == Some("the engine is away")
         })
         .await;
-    assert!(matches!(
-        &*agent.state().borrow(),
-        AgentState::WaitingForExecutor { reason: Some(_) }
-    ));
-    executor
-        .is_down
-        .store(false, std::sync::atomic::Ordering::SeqCst);
+    assert!(matches!(&*agent.state().borrow(), AgentState::WaitingForExecutor { reason: Some(_) }));
+    executor.is_down.store(false, std::sync::atomic::Ordering::SeqCst);
     node.manager.until_all(TaskState::Running).await;
     assert_eq!(node.manager.with(|s| reported_outage(s)), None);
     agent.stop().await;

@@ -23,10 +23,7 @@ pub async fn prepare_root_change(
     now: Timestamp,
     entropy: &mut (dyn Entropy + Send),
 ) -> Result<Option<Roots>, ControlError> {
-    let Some(old) = state
-        .cluster()
-        .filter(|c| affects_root(&c.spec.ca, &spec.ca))
-    else {
+    let Some(old) = state.cluster().filter(|c| affects_root(&c.spec.ca, &spec.ca)) else {
         return Ok(None);
     };
     if old.meta.version != version {
@@ -43,12 +40,7 @@ pub async fn prepare_root_change(
     let wish = requested_change(state, old, &mut spec.ca, now)?;
     let mut new = Cluster::clone(old);
     new.spec.ca = spec.ca.clone();
-    let signing = Signing {
-        cluster: &new,
-        client_credentials,
-        now,
-        serial: Serial::draw(entropy),
-    };
+    let signing = Signing { cluster: &new, client_credentials, now, serial: Serial::draw(entropy) };
     new.root_ca = match wish {
         RootChange::Roots(roots) => roots,
         RootChange::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
@@ -58,17 +50,9 @@ pub async fn prepare_root_change(
             rotate(signing, old, root.certificate_pem().to_vec(), key).await?
         }
     };
-    let trial = Signing {
-        cluster: &new,
-        client_credentials,
-        now,
-        serial: Serial::draw(entropy),
-    };
+    let trial = Signing { cluster: &new, client_credentials, now, serial: Serial::draw(entropy) };
     // A failure rejects the update, so it is not reported as a retryable error.
-    trial
-        .manager(NodeId::random(entropy))
-        .await
-        .map_err(precondition_error)?;
+    trial.manager(NodeId::random(entropy)).await.map_err(precondition_error)?;
     Ok(Some(new.root_ca))
 }
 
@@ -78,11 +62,7 @@ async fn rotate(
     certificate: Vec<u8>,
     key: SecretBytes,
 ) -> Result<Roots, ControlError> {
-    let successor = Signer {
-        certificate: &certificate,
-        key: &key,
-        intermediates: &[],
-    };
+    let successor = Signer { certificate: &certificate, key: &key, intermediates: &[] };
     let config = &signing.cluster.spec.ca;
     if authorities(config, &certificate).is_empty() {
         load(successor)?;
@@ -108,9 +88,7 @@ mod tests {
     async fn rejects_a_stale_version() {
         let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
-        draft
-            .add(Step::unguarded(Action::Create(cluster.into())))
-            .unwrap();
+        draft.add(Step::unguarded(Action::Create(cluster.into()))).unwrap();
         let mut spec = ClusterSpec::default();
         spec.ca.force_rotate += 1;
         let (state, mut entropy) = (draft.state(), SeededEntropy::new(1));
@@ -118,9 +96,7 @@ mod tests {
             prepare_root_change(state, (0, &mut spec), None, Timestamp::ZERO, &mut entropy).await;
         assert!(matches!(
             refused,
-            Err(ControlError::Store(StepError::Action(
-                ApplyError::Stale { .. }
-            )))
+            Err(ControlError::Store(StepError::Action(ApplyError::Stale { .. })))
         ));
     }
 }

@@ -50,11 +50,7 @@ pub struct Authority<H> {
 impl<H: Host> Authority<H> {
     /// Creates the CA of the manager with these credentials.
     pub fn new(host: Arc<H>, credentials: Arc<Credentials>) -> Self {
-        Self {
-            host,
-            credentials,
-            unknown_nodes: Arc::default(),
-        }
+        Self { host, credentials, unknown_nodes: Arc::default() }
     }
 
     /// Creates a node for a join token and issues its first certificate. `is_swarmd` is false for a
@@ -120,12 +116,8 @@ impl<H: Host> Authority<H> {
         csr: Vec<u8>,
     ) -> Result<Certificate, Status> {
         let (own, serial) = (self.credentials.current(), Serial::draw(&mut H::entropy()));
-        let signing = Signing {
-            cluster,
-            client_credentials: Some(own.node()),
-            now: H::now(),
-            serial,
-        };
+        let signing =
+            Signing { cluster, client_credentials: Some(own.node()), now: H::now(), serial };
         let chain = signing.node(id, role, &csr).await.map_err(|error| {
             if matches!(error, ControlError::Unavailable(_)) {
                 tracing::warn!(node = %id, %error, "a certificate could not be signed");
@@ -171,11 +163,7 @@ impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
         request: Request<pb::AdmitRequest>,
     ) -> Result<Response<pb::AdmitResponse>, Status> {
         let pb::AdmitRequest { node_ids, all } = request.into_inner();
-        let waiting = if all {
-            self.unknown_nodes.recent()
-        } else {
-            Vec::new()
-        };
+        let waiting = if all { self.unknown_nodes.recent() } else { Vec::new() };
         let admit = |draft: &mut Draft| certificate::admit(draft, &node_ids, &waiting);
         let admitted = self.host.commit(admit).await?;
         let node_ids = admitted.iter().map(ToString::to_string).collect();

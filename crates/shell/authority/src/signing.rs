@@ -51,9 +51,7 @@ impl Signing<'_> {
             role,
             cluster_id: self.cluster.id,
             now: self.now,
-            validity: config
-                .node_cert_expiry
-                .unwrap_or(defaults::NODE_CERT_EXPIRY),
+            validity: config.node_cert_expiry.unwrap_or(defaults::NODE_CERT_EXPIRY),
             serial: self.serial,
         };
         let external = authorities(config, signer.certificate);
@@ -78,9 +76,7 @@ impl Signing<'_> {
     /// If signing fails, or the certificate does not chain to the trusted root.
     pub async fn manager(&self, id: NodeId) -> Result<NodeCredentials, ControlError> {
         let (csr, key) = Csr::generate().map_err(precondition_error)?;
-        let chain = self
-            .node(id, NodeRole::Manager, csr.pem().as_bytes())
-            .await?;
+        let chain = self.node(id, NodeRole::Manager, csr.pem().as_bytes()).await?;
         let checked = NodeCredentials::check(&self.cluster.root_ca.ca_cert, &chain, key, self.now);
         checked.map_err(|why| {
             precondition_error(format!("nodes would refuse what this root signs ({why})"))

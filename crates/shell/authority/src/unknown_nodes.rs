@@ -49,10 +49,7 @@ impl UnknownNodes {
 
     pub(crate) fn recent(&self) -> Vec<NodeId> {
         let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = calls
-            .newest
-            .iter()
-            .filter(|(_, at)| at.elapsed() < RETENTION);
+        let recent = calls.newest.iter().filter(|(_, at)| at.elapsed() < RETENTION);
         recent.map(|(node, _)| *node).collect()
     }
 }

@@ -115,11 +115,7 @@ impl Attempts {
         let filter = only_unanswered();
         let tuples = list(&socket, family, &filter, is_stale, CTA_TUPLE_REPLY);
         let tuples = tuples.inspect_err(warn_about_attempts).ok()?;
-        (!tuples.is_empty()).then_some(Self {
-            socket,
-            family,
-            tuples,
-        })
+        (!tuples.is_empty()).then_some(Self { socket, family, tuples })
     }
 
     /// Deletes the attempts in the background, after [`ANSWER_TIME`]. A draining task still
@@ -235,11 +231,7 @@ fn only_unanswered() -> Vec<u8> {
 fn only_protocol(number: u8) -> Vec<u8> {
     let protocol = nested(CTA_TUPLE_PROTO, &attribute(CTA_PROTO_NUM, &[number]));
     let flags = attribute(CTA_FILTER_ORIG_FLAGS, &CTA_FILTER_F_PROTO_NUM.to_ne_bytes());
-    [
-        nested(CTA_TUPLE_ORIG, &protocol),
-        nested(CTA_FILTER, &flags),
-    ]
-    .concat()
+    [nested(CTA_TUPLE_ORIG, &protocol), nested(CTA_FILTER, &flags)].concat()
 }
 
 /// Builds a filter for the source address of replies.
@@ -395,10 +387,9 @@ mod tests {
 
     #[test]
     fn only_a_translated_syn_without_a_reply_is_an_attempt() {
-        for (original, target) in [
-            ("10.0.0.3:80", "10.0.0.7:8080"),
-            ("[fd00::3]:80", "[fd00::7]:8080"),
-        ] {
+        for (original, target) in
+            [("10.0.0.3:80", "10.0.0.7:8080"), ("[fd00::3]:80", "[fd00::7]:8080")]
+        {
             let sent = Flow {
                 original: original.parse().unwrap(),
                 target: target.parse().unwrap(),

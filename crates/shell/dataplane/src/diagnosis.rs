@@ -146,15 +146,9 @@ async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathPr
     let large_bytes = large_bytes(peer).await?;
     let vxlan_bytes = Family::of(peer).vxlan_bytes();
     let (target, overhead) = match is_tunneled {
-        true => (
-            (inner_address(peer), PORT).into(),
-            HEADER_BYTES + vxlan_bytes,
-        ),
+        true => ((inner_address(peer), PORT).into(), HEADER_BYTES + vxlan_bytes),
         // Add the extra size of an IPv6 header, which equals the difference in VXLAN overhead.
-        false => (
-            (peer, port).into(),
-            HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes(),
-        ),
+        false => ((peer, port).into(), HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes()),
     };
     let work = move || measure(peer, (target, is_tunneled), large_bytes, overhead);
     match is_tunneled {

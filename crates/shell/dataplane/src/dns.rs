@@ -62,9 +62,7 @@ impl SnapshotResolver {
                 resolvers.spawn(serve(sockets, *id, desired.clone()));
             }
         }
-        Self {
-            _resolvers: resolvers,
-        }
+        Self { _resolvers: resolvers }
     }
 }
 
@@ -83,10 +81,7 @@ pub(crate) async fn serve(
     let served = async {
         let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
         let tcp = TcpListener::from_std(sockets.tcp)?;
-        tokio::try_join!(
-            resolver.clone().serve_udp(udp),
-            resolver.clone().serve_tcp(tcp),
-        )
+        tokio::try_join!(resolver.clone().serve_udp(udp), resolver.clone().serve_tcp(tcp),)
     };
     let served: io::Result<((), ())> = served.await;
     if let Err(error) = served {

@@ -54,9 +54,7 @@ fn balancing(desired: &Option<NodeNetworks>, task: TaskId) -> impl Iterator<Item
     desired.iter().flat_map(move |attached| {
         let mesh = attached.mesh.as_ref().and_then(|mesh| in_mesh(mesh, task));
         let networks = attached.networks.values();
-        networks
-            .filter_map(move |directory| on_network(directory, task))
-            .chain(mesh)
+        networks.filter_map(move |directory| on_network(directory, task)).chain(mesh)
     })
 }
 
@@ -72,10 +70,7 @@ fn on_network(directory: &Directory, task: TaskId) -> Option<Balancing> {
 fn in_mesh(mesh: &Mesh, task: TaskId) -> Option<Balancing> {
     let own = mesh.backends.get(&task)?;
     let ports: BTreeSet<_> = ports_of(own).collect();
-    let mut others = mesh
-        .backends
-        .iter()
-        .filter(|(id, b)| b.serves && **id != task);
+    let mut others = mesh.backends.iter().filter(|(id, b)| b.serves && **id != task);
     Some(Balancing {
         serves: own.serves,
         is_covered: others.any(|(_, other)| ports_of(other).any(|port| ports.contains(&port))),

@@ -21,8 +21,7 @@ impl Firewall {
     pub(crate) fn check(&mut self, has_mesh: bool) -> Option<String> {
         let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
         let nat = Tool::Iptables.run(&["-w", "-t", "nat", "-S"]).ok()?;
-        self.is_flushed(&forward, &nat, has_mesh)
-            .then(|| FLUSHED.to_owned())
+        self.is_flushed(&forward, &nat, has_mesh).then(|| FLUSHED.to_owned())
     }
 
     /// Returns whether the rules were flushed. There are two signs: the engine's NAT rules have

@@ -32,14 +32,7 @@ pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 /// Returns the host's addresses.
 pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
     let shown = Tool::Ip.run(&["-o", "addr", "show"])?;
-    let address = |line: &str| {
-        line.split_whitespace()
-            .nth(3)?
-            .split('/')
-            .next()?
-            .parse()
-            .ok()
-    };
+    let address = |line: &str| line.split_whitespace().nth(3)?.split('/').next()?.parse().ok();
     Ok(shown.lines().filter_map(address).collect())
 }
 
@@ -133,9 +126,7 @@ fn listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
         return None;
     };
     let (address, port) = local.split_once(':')?;
-    let address = u32::from_str_radix(address, 16)
-        .ok()
-        .filter(|_| address.len() == 8);
+    let address = u32::from_str_radix(address, 16).ok().filter(|_| address.len() == 8);
     let address = Ipv4Addr::from(address.unwrap_or(0).to_ne_bytes());
     let listens = match protocol {
         Protocol::Tcp => state == LISTEN,
@@ -196,10 +187,7 @@ mod tests {
         let port = listener.local_addr().unwrap().port().into();
         assert!(listening(Protocol::Tcp).contains(&(Ipv4Addr::LOCALHOST, port)));
         let socket = std::net::UdpSocket::bind("127.0.0.53:0").unwrap();
-        let bound = (
-            [127, 0, 0, 53].into(),
-            socket.local_addr().unwrap().port().into(),
-        );
+        let bound = ([127, 0, 0, 53].into(), socket.local_addr().unwrap().port().into());
         assert!(listening(Protocol::Udp).contains(&bound));
         socket.connect("127.0.0.1:9").unwrap();
         assert!(!listening(Protocol::Udp).contains(&bound));

@@ -116,18 +116,9 @@ impl<'a> DesiredMesh<'a> {
     fn routed(&self) -> Mesh {
         let route = |(node, mesh_node): (&NodeId, &MeshNode)| {
             let host = self.underlay.destination(*node, mesh_node.host);
-            (
-                *node,
-                MeshNode {
-                    host,
-                    ..mesh_node.clone()
-                },
-            )
+            (*node, MeshNode { host, ..mesh_node.clone() })
         };
-        Mesh {
-            nodes: self.mesh.nodes.iter().map(route).collect(),
-            ..self.mesh.clone()
-        }
+        Mesh { nodes: self.mesh.nodes.iter().map(route).collect(), ..self.mesh.clone() }
     }
 }
 
@@ -219,9 +210,7 @@ impl Gateway {
         let apply = move || match wanted {
             Some(wanted) => {
                 let applied = uplink::prepare_machine().and_then(|()| wanted.apply(had.as_ref()));
-                applied
-                    .map(|()| Some(wanted))
-                    .inspect_err(|_| drop(remove_ipv6()))
+                applied.map(|()| Some(wanted)).inspect_err(|_| drop(remove_ipv6()))
             }
             None => remove_ipv6().map(|()| None),
         };
@@ -236,8 +225,7 @@ impl Gateway {
             let here = running.get(task).filter(|_| backend.node == desired.node);
             here.map(|(pid, _)| *pid)
         };
-        self.local
-            .retain(|task, (pid, _)| process(task) == Some(*pid));
+        self.local.retain(|task, (pid, _)| process(task) == Some(*pid));
         for task in desired.mesh.backends.keys() {
             if let (Some(pid), false) = (process(task), self.local.contains_key(task))
                 && let Some(address) = address_of(pid).await
@@ -267,9 +255,7 @@ impl Gateway {
             Ok(own.is_there()
                 && own.tune().is_ok()
                 && return_rules.count() >= tunnels * BRIDGES.len()
-                && Tool::Nft
-                    .run(&["list", "table", "ip", "swarmd_mesh"])
-                    .is_ok()
+                && Tool::Nft.run(&["list", "table", "ip", "swarmd_mesh"]).is_ok()
                 && ipv6.is_none_or(|it| uplink::prepare_machine().is_ok() && it.are_intact())
                 && is_accepted()?)
         };
@@ -383,10 +369,7 @@ impl Device {
     fn is_there(&self) -> bool {
         let addresses = Tool::Ip.run(&["-4", "-o", "addr", "show", "dev", TUNNEL]);
         let link = Tool::Ip.run(&["-d", "-o", "link", "show", "dev", TUNNEL]);
-        let (own, vni) = (
-            format!(" {}/32 ", self.address),
-            format!(" id {} ", self.vni),
-        );
+        let (own, vni) = (format!(" {}/32 ", self.address), format!(" id {} ", self.vni));
         let port = format!(" dstport {} ", self.port);
         addresses.is_ok_and(|text| text.contains(&own))
             && link.is_ok_and(|text| {
@@ -414,14 +397,7 @@ impl Device {
 
     async fn create(self) -> Result<(), CommandError> {
         let _not_there = on_own_thread(|| Tool::Ip.run(&["link", "del", TUNNEL])).await;
-        let Self {
-            address,
-            vni,
-            mtu,
-            port,
-            is_encrypted,
-            family,
-        } = self;
+        let Self { address, vni, mtu, port, is_encrypted, family } = self;
         let place = match is_encrypted {
             true => format!("netns {} ", std::process::id()),
             false => String::new(),
@@ -493,9 +469,7 @@ fn accept_rule(verb: &str) -> Result<(), CommandError> {
 async fn sync_tunnels(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
     let gone = had.keys().filter(|peer| !wanted.contains_key(peer));
     let gone: Vec<_> = gone.copied().collect();
-    let new = wanted
-        .iter()
-        .filter(|(peer, host)| had.get(peer) != Some(host));
+    let new = wanted.iter().filter(|(peer, host)| had.get(peer) != Some(host));
     let new: Vec<_> = new.map(|(peer, host)| (*peer, *host)).collect();
     if gone.is_empty() && new.is_empty() {
         return Ok(());

@@ -58,8 +58,7 @@ pub(crate) struct MirrorLink {
 impl MirrorLink {
     pub(crate) fn set_peers(&self, own: NodeId, peers: BTreeSet<NodeId>) {
         let ends = Some(Ends { own, peers });
-        self.ends
-            .send_if_modified(|known| std::mem::replace(known, ends.clone()) != ends);
+        self.ends.send_if_modified(|known| std::mem::replace(known, ends.clone()) != ends);
     }
 
     pub(crate) fn is_up(&self) -> bool {

@@ -115,11 +115,8 @@ impl Tool {
         command.args((self == Self::Ip6).then_some("-6"));
         command.args(args).stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let not_run = |source| CommandError::NotRun {
-            program: self.name(),
-            package: self.package(),
-            source,
-        };
+        let not_run =
+            |source| CommandError::NotRun { program: self.name(), package: self.package(), source };
         let mut child = command.spawn().map_err(not_run)?;
         if let Some(mut stdin) = child.stdin.take() {
             // If the program has exited, its error output gives the reason.
@@ -166,9 +163,7 @@ impl Namespace {
     /// Lists the named namespaces.
     pub(crate) fn all() -> Vec<Self> {
         let entries = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten();
-        entries
-            .filter_map(|entry| Some(Self(entry.ok()?.path())))
-            .collect()
+        entries.filter_map(|entry| Some(Self(entry.ok()?.path()))).collect()
     }
 
     /// Runs a closure in the namespace, where its commands and sockets then live. It gets a new

@@ -158,11 +158,7 @@ impl Plane {
             problems.clone(),
             stop.clone(),
         ));
-        let prober = workers.spawn(probe_peers(
-            desired_rx.clone(),
-            problems.clone(),
-            stop.clone(),
-        ));
+        let prober = workers.spawn(probe_peers(desired_rx.clone(), problems.clone(), stop.clone()));
         let reconciler = workers.spawn(reconcile(
             desired_rx,
             (running_rx, processes_tx),
@@ -255,9 +251,7 @@ impl Plane {
         if let Some((pid, _)) = process {
             drain::wait(self.desired.subscribe(), task, pid).await;
             self.running.send_modify(|running| {
-                running
-                    .entry(task)
-                    .and_modify(|p| p.1 = ProcessStage::Stopping);
+                running.entry(task).and_modify(|p| p.1 = ProcessStage::Stopping);
             });
             self.wait_for_mesh(task).await;
         }
@@ -273,9 +267,7 @@ impl Plane {
         }
         let is_current = |given: &Running| given.get(&task) == self.running.borrow().get(&task);
         let mut applied_processes = self.applied_processes.clone();
-        let is_late = timeout(APPLY_TIMEOUT, applied_processes.wait_for(is_current))
-            .await
-            .is_err();
+        let is_late = timeout(APPLY_TIMEOUT, applied_processes.wait_for(is_current)).await.is_err();
         if is_late {
             let waited = APPLY_TIMEOUT;
             tracing::warn!(%task, ?waited, "the routing mesh rules were not updated in time");
@@ -366,10 +358,7 @@ fn dummy_network() -> NodeNetworks {
     };
     let mut attached = NodeNetworks::new(NodeId::random(&mut entropy));
     let id = network.id;
-    attached.apply(NetworkUpdate::Joined {
-        network,
-        vxlan_port: VXLAN_PORT_DEFAULT,
-    });
+    attached.apply(NetworkUpdate::Joined { network, vxlan_port: VXLAN_PORT_DEFAULT });
     attached.apply(NetworkUpdate::Changed {
         network: id,
         entries: vec![(Ipv4Addr::new(192, 0, 2, 3), entry)],
@@ -496,11 +485,8 @@ async fn apply_networks(
 ) -> bool {
     let mut problem = None;
     let mut is_done = true;
-    let left: Vec<_> = open
-        .keys()
-        .filter(|id| !attached.networks.contains_key(id))
-        .copied()
-        .collect();
+    let left: Vec<_> =
+        open.keys().filter(|id| !attached.networks.contains_key(id)).copied().collect();
     for id in left {
         // Keep the segment until its last container has exited.
         let Some(OpenNetwork { segment, resolver }) = open.remove(&id) else {
@@ -517,10 +503,8 @@ async fn apply_networks(
     }
     for (id, directory) in &attached.networks {
         let underlay = attached.underlay(&directory.network);
-        let is_known = networks_tx
-            .borrow()
-            .get(id)
-            .is_some_and(|known| Arc::ptr_eq(known, directory));
+        let is_known =
+            networks_tx.borrow().get(id).is_some_and(|known| Arc::ptr_eq(known, directory));
         let path_mtu = mtu::path_mtu(&directory.network, &underlay, link_mtu);
         let is_current = |it: &OpenNetwork| it.segment.uses(&underlay, path_mtu);
         if is_known && open.get(id).is_some_and(is_current) {

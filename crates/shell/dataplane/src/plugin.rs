@@ -171,11 +171,7 @@ impl DockerPlugin {
         let listener = bind(dir).await?;
         let plane = plane.start().await.inspect_err(|_| unbind(dir))?;
         let server = tokio::spawn(serve(listener, plane.ports().clone(), handler));
-        Ok(Self {
-            plane,
-            dir: dir.to_owned(),
-            _server: AbortOnDropHandle::new(server),
-        })
+        Ok(Self { plane, dir: dir.to_owned(), _server: AbortOnDropHandle::new(server) })
     }
 
     /// Returns the data plane that the plugin serves.
@@ -247,9 +243,7 @@ async fn is_taken(path: &Path) -> bool {
 async fn is_placeholder(mut stream: UnixStream) -> bool {
     let mut status = [0; PLACEHOLDER_STATUS.len()];
     let ask = async {
-        stream
-            .write_all(b"POST /Plugin.Activate HTTP/1.1\r\nHost: plugin\r\n\r\n")
-            .await?;
+        stream.write_all(b"POST /Plugin.Activate HTTP/1.1\r\nHost: plugin\r\n\r\n").await?;
         stream.read_exact(&mut status).await
     };
     let answered = tokio::time::timeout(PLACEHOLDER_WAIT_MAX, ask).await;
@@ -272,10 +266,7 @@ async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
         }
         UnixListener::bind(&path)
     };
-    make().map_err(|source| BindError::Socket {
-        path: path.clone(),
-        source,
-    })
+    make().map_err(|source| BindError::Socket { path: path.clone(), source })
 }
 
 /// An endpoint that the engine has created.
@@ -296,11 +287,7 @@ struct Driver {
 
 /// Serves the engine until the task is aborted.
 async fn serve(listener: UnixListener, ports: Ports, handler: Arc<dyn AttachmentHandler>) {
-    let driver = Arc::new(Driver {
-        ports,
-        endpoints: Mutex::default(),
-        handler,
-    });
+    let driver = Arc::new(Driver { ports, endpoints: Mutex::default(), handler });
     // Connections must end with this task. The engine keeps them open, and would otherwise call a
     // stale driver after the node joins another cluster.
     let mut connections = tokio::task::JoinSet::new();
@@ -335,9 +322,7 @@ fn text<'a>(request: &'a Value, field: &str) -> &'a str {
 impl Driver {
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let method = request.uri().path().to_owned();
-        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX)
-            .collect()
-            .await;
+        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
         let body = body.map(|body| body.to_bytes()).unwrap_or_default();
         // Some calls have no body.
         let request = serde_json::from_slice(&body).unwrap_or(Value::Null);
@@ -347,9 +332,7 @@ impl Driver {
         });
         let mut response = Response::new(Full::from(answer.to_string()));
         let kind = http::HeaderValue::from_static("application/vnd.docker.plugins.v1+json");
-        response
-            .headers_mut()
-            .insert(http::header::CONTENT_TYPE, kind);
+        response.headers_mut().insert(http::header::CONTENT_TYPE, kind);
         response
     }
 
@@ -391,12 +374,7 @@ impl Driver {
             }
             Some(option) => {
                 let given = self.handler.begin(endpoint, option).await?;
-                (
-                    Some(given.network),
-                    Some(given.task),
-                    given.address,
-                    given.ipv6_address,
-                )
+                (Some(given.network), Some(given.task), given.address, given.ipv6_address)
             }
             None => (
                 text(options, NETWORK_OPTION).parse().ok(),
@@ -407,15 +385,10 @@ impl Driver {
         };
         let (Some(network), Some(address)) = (network, ipv4_without_prefix(&cidr)) else {
             return Err(
-                "name the network as the cluster does, at swarmd's Engine API socket".into(),
+                "name the network as the cluster does, at swarmd's Engine API socket".into()
             );
         };
-        let state = Endpoint {
-            network,
-            address,
-            task,
-            is_attachment: attachment.is_some(),
-        };
+        let state = Endpoint { network, address, task, is_attachment: attachment.is_some() };
         self.endpoints().insert(endpoint.to_owned(), state);
         let mut interface = json!({ "Address": cidr, "MacAddress": mac(address) });
         if let Some(ipv6) = ipv6 {
@@ -440,25 +413,17 @@ impl Driver {
             state.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
         let (network, address) = (state.network, state.address);
         if let Some(task) = state.task.filter(|_| state.is_attachment)
-            && !self
-                .ports
-                .ready(task, network, address, UPDATE_TIMEOUT)
-                .await
+            && !self.ports.ready(task, network, address, UPDATE_TIMEOUT).await
         {
             self.handler.deferred();
             return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
         }
-        let name = self
-            .ports
-            .add(endpoint, state.task, network, address)
-            .await?;
+        let name = self.ports.add(endpoint, state.task, network, address).await?;
         Ok(json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } }))
     }
 
     fn endpoints(&self) -> std::sync::MutexGuard<'_, HashMap<String, Endpoint>> {
-        self.endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

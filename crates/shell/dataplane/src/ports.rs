@@ -41,9 +41,7 @@ impl Ports {
             entry.is_some_and(|entry| entry.task == task)
         };
         let mut known = self.known.clone();
-        timeout(limit, known.wait_for(is_there))
-            .await
-            .is_ok_and(|known| known.is_ok())
+        timeout(limit, known.wait_for(is_there)).await.is_ok_and(|known| known.is_ok())
     }
 
     /// Creates the port of an endpoint. Returns the name of the interface that the runtime moves

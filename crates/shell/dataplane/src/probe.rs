@@ -74,12 +74,7 @@ impl Peers {
         let mesh_nodes = mesh.flat_map(|mesh| {
             let mesh_nodes = mesh.nodes.iter();
             mesh_nodes.map(|(node, mesh_node)| {
-                (
-                    *node,
-                    mesh_node.host,
-                    mesh_node.answers_probes,
-                    mesh.vxlan_port,
-                )
+                (*node, mesh_node.host, mesh_node.answers_probes, mesh.vxlan_port)
             })
         });
         let (mut own, mut hosts) = (None, BTreeMap::new());
@@ -92,11 +87,7 @@ impl Peers {
         }
         let (own, vxlan_port) = own?;
         hosts.remove(&own);
-        (!hosts.is_empty()).then_some(Self {
-            own,
-            vxlan_port,
-            hosts,
-        })
+        (!hosts.is_empty()).then_some(Self { own, vxlan_port, hosts })
     }
 
     /// Returns the peers in this node's address family.
@@ -108,18 +99,13 @@ impl Peers {
     /// Returns whether each peer is expected to respond, keyed by its [`inner_address`].
     fn expected(&self) -> BTreeMap<Ipv4Addr, bool> {
         let reachable = self.reachable();
-        reachable
-            .map(|(host, answers)| (inner_address(host), answers))
-            .collect()
+        reachable.map(|(host, answers)| (inner_address(host), answers)).collect()
     }
 
     /// Describes the problem if a live peer uses the other address family.
     fn mismatch(&self) -> Option<String> {
         let is_other = |host: &IpAddr| Family::of(*host) != Family::of(self.own);
-        let (other, _) = self
-            .hosts
-            .iter()
-            .find(|(host, up)| **up && is_other(host))?;
+        let (other, _) = self.hosts.iter().find(|(host, up)| **up && is_other(host))?;
         Some(format!(
             "this node sends the traffic of tasks from {}, which cannot reach {other}; give all \
              nodes a --data-path-addr of one IP version",
@@ -129,10 +115,7 @@ impl Peers {
 
     fn forwarding(&self) -> Forwarding {
         Forwarding {
-            peers: self
-                .reachable()
-                .map(|(host, _)| (inner_address(host), host))
-                .collect(),
+            peers: self.reachable().map(|(host, _)| (inner_address(host), host)).collect(),
             ..Forwarding::default()
         }
     }
@@ -192,13 +175,12 @@ impl Prober {
 
     fn problem(&self, peers: &Peers) -> Option<String> {
         let (hosts, port) = (peers.forwarding().peers, peers.vxlan_port);
-        self.silent(|inner| Some(hosts.get(&inner)?.to_string()))
-            .map(|named| {
-                format!(
-                    "no answer from {named} at UDP port {port}, so tasks cannot reach those \
+        self.silent(|inner| Some(hosts.get(&inner)?.to_string())).map(|named| {
+            format!(
+                "no answer from {named} at UDP port {port}, so tasks cannot reach those \
                  there; open {port}/udp between the nodes, in both directions"
-                )
-            })
+            )
+        })
     }
 }
 
@@ -210,12 +192,8 @@ async fn prepare(applied: Option<Peers>, peers: &Peers) -> Result<(), CommandErr
         None => create(own, port).await.map(|()| Forwarding::default())?,
     };
     let (wanted, device) = (peers.forwarding(), device_of(VNI));
-    let program = move || {
-        segment::change(
-            &had.removals(&wanted, &device),
-            &had.additions(&wanted, &device),
-        )
-    };
+    let program =
+        move || segment::change(&had.removals(&wanted, &device), &had.additions(&wanted, &device));
     namespace_of(VNI).within(program).await
 }
 
@@ -250,17 +228,11 @@ pub(crate) async fn probe(
         Ok(sockets.collect::<io::Result<Vec<_>>>()?)
     };
     let sockets = from.within(open).await?;
-    let probes = hosts
-        .into_iter()
-        .zip(sockets)
-        .map(|(host, socket)| async move {
-            let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
-            let error = answer.ok().and_then(Result::err);
-            (
-                host,
-                error.is_some_and(|e| e.kind() == ErrorKind::ConnectionRefused),
-            )
-        });
+    let probes = hosts.into_iter().zip(sockets).map(|(host, socket)| async move {
+        let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
+        let error = answer.ok().and_then(Result::err);
+        (host, error.is_some_and(|e| e.kind() == ErrorKind::ConnectionRefused))
+    });
     Ok(probes.collect::<JoinSet<_>>().join_all().await)
 }
 

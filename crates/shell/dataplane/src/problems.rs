@@ -90,9 +90,7 @@ pub(crate) fn port_conflict(attached: &NodeNetworks) -> Option<String> {
         ports.first()?;
         let listening = host::listening(protocol).into_iter();
         let taken = listening.filter(|(address, port)| !is_local_resolver(*address, *port));
-        let port = taken
-            .map(|(_, port)| port)
-            .filter(|port| ports.contains(port));
+        let port = taken.map(|(_, port)| port).filter(|port| ports.contains(port));
         Some(format!("{}/{}", port.min()?, protocol.name()))
     };
     let port = hidden(Protocol::Tcp).or_else(|| hidden(Protocol::Udp))?;

@@ -62,11 +62,7 @@ pub(crate) fn install_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> 
     let setting = Path::new(BRIDGE_FILTER_IPV6);
     // Neighbor discovery must stay bridged, because a router would not forward it.
     let discovery = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; ";
-    let rules = pair_rules(
-        ("swarmd6", "ip6", "ipv6"),
-        (gateway, &subnet.to_string()),
-        discovery,
-    );
+    let rules = pair_rules(("swarmd6", "ip6", "ipv6"), (gateway, &subnet.to_string()), discovery);
     match Tool::Nft.script(&rules) {
         Ok(()) if setting.exists() => fs::write(setting, "0"),
         Ok(()) => Ok(()),

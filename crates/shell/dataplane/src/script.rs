@@ -78,22 +78,14 @@ impl Forwarding {
             Family::V4 => Some(address.into()),
             Family::V6 => self.ipv6_of(address),
         };
-        let is_here = |task: &Ipv4Addr| {
-            directory
-                .entries()
-                .get(task)
-                .is_some_and(|e| e.node == node)
-        };
+        let is_here =
+            |task: &Ipv4Addr| directory.entries().get(task).is_some_and(|e| e.node == node);
         let is_reached = |task: &Ipv4Addr| self.peers.contains_key(task) || is_here(task);
         let service = |(address, tasks): (Ipv4Addr, Vec<Ipv4Addr>)| {
             let tasks = tasks.into_iter().filter(is_reached).filter_map(of_family);
             Some((of_family(address)?, tasks.collect()))
         };
-        directory
-            .virtual_ips()
-            .into_iter()
-            .filter_map(service)
-            .collect()
+        directory.virtual_ips().into_iter().filter_map(service).collect()
     }
 
     /// Parses the output of `bridge fdb show` and `ip -o addr show`.
@@ -155,26 +147,17 @@ impl Forwarding {
                 continue;
             }
             let mac = mac(*address);
-            for address in [(*address).into()]
-                .into_iter()
-                .chain(wanted.ipv6_of(*address))
-            {
+            for address in [(*address).into()].into_iter().chain(wanted.ipv6_of(*address)) {
                 let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
                 line(ip, format_args!("neigh replace {neighbour}"));
             }
-            line(
-                bridge,
-                format_args!("fdb replace {mac} dev {device} dst {host}"),
-            );
+            line(bridge, format_args!("fdb replace {mac} dev {device} dst {host}"));
         }
         for new in wanted.virtual_ips.difference(&self.virtual_ips) {
             // Add the IPv6 address first. Only the IPv4 address is read back from the kernel, so
             // its presence must imply that both were added.
             if let Some(ipv6) = wanted.ipv6_of(*new) {
-                line(
-                    ip,
-                    format_args!("addr replace {ipv6}/128 dev {BRIDGE} nodad"),
-                );
+                line(ip, format_args!("addr replace {ipv6}/128 dev {BRIDGE} nodad"));
             }
             line(ip, format_args!("addr add {new}/32 dev {BRIDGE}"));
         }
@@ -193,10 +176,7 @@ pub(crate) fn line(script: &mut String, text: std::fmt::Arguments<'_>) {
 /// A connection from a task to itself is masqueraded, because its replies would bypass NAT.
 pub(crate) fn rules(services: &Services, family: Family) -> String {
     let ip = family.nft();
-    let serving: Vec<_> = services
-        .iter()
-        .filter(|(_, tasks)| !tasks.is_empty())
-        .collect();
+    let serving: Vec<_> = services.iter().filter(|(_, tasks)| !tasks.is_empty()).collect();
     let mut text = format!("table {ip} swarmd\ndelete table {ip} swarmd\n");
     if serving.is_empty() {
         return text;
@@ -205,23 +185,11 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
     line(&mut text, format_args!("table {ip} swarmd {{"));
     for (ip, tasks) in &serving {
         let count = tasks.len();
-        let tasks = list(
-            tasks
-                .iter()
-                .enumerate()
-                .map(|(n, task)| format!("{n} : {task}")),
-        );
+        let tasks = list(tasks.iter().enumerate().map(|(n, task)| format!("{n} : {task}")));
         let choice = format_args!("numgen random mod {count} map {{ {tasks} }}");
-        line(
-            &mut text,
-            format_args!("chain {} {{ dnat to {choice}; }}", chain(ip)),
-        );
+        line(&mut text, format_args!("chain {} {{ dnat to {choice}; }}", chain(ip)));
     }
-    let services = list(
-        serving
-            .iter()
-            .map(|(ip, _)| format!("{ip} : goto {}", chain(ip))),
-    );
+    let services = list(serving.iter().map(|(ip, _)| format!("{ip} : goto {}", chain(ip))));
     let tasks: BTreeSet<_> = serving.iter().flat_map(|(_, tasks)| tasks.iter()).collect();
     let selves = list(tasks.iter().map(|task| format!("{task} . {task}")));
     line(
@@ -282,10 +250,7 @@ mod tests {
         };
         let (gone, new) = (had.removals(&wanted, "vx7"), had.additions(&wanted, "vx7"));
         assert_eq!(gone.bridge, "fdb del 02:0a:0a:00:01:07 dev vx7\n");
-        assert_eq!(
-            gone.ip,
-            "neigh del 10.0.1.7 dev vx7\naddr del 10.0.1.2/32 dev br0\n"
-        );
+        assert_eq!(gone.ip, "neigh del 10.0.1.7 dev vx7\naddr del 10.0.1.2/32 dev br0\n");
         assert_eq!(
             new.bridge,
             "fdb replace 02:0a:0a:00:01:06 dev vx7 dst 192.0.2.2\n\
@@ -318,10 +283,7 @@ mod tests {
         let ip = |n| IpAddr::V4(ip(n));
         let empty = rules(&[(ip(2), Vec::new())].into(), Family::V4);
         assert_eq!(empty, "table ip swarmd\ndelete table ip swarmd\n");
-        let text = rules(
-            &[(ip(2), vec![ip(5), ip(6)]), (ip(3), Vec::new())].into(),
-            Family::V4,
-        );
+        let text = rules(&[(ip(2), vec![ip(5), ip(6)]), (ip(3), Vec::new())].into(), Family::V4);
         let choice = "dnat to numgen random mod 2 map { 0 : 10.0.1.5, 1 : 10.0.1.6 };";
         assert!(text.contains(&format!("chain service_10_0_1_2 {{ {choice} }}")));
         assert!(text.contains("ip daddr vmap { 10.0.1.2 : goto service_10_0_1_2 }"));
@@ -331,10 +293,7 @@ mod tests {
 
     #[test]
     fn only_ports_whose_address_has_moved_are_fenced() {
-        let wanted = Forwarding {
-            peers: [(ip(5), host(1))].into(),
-            ..Forwarding::default()
-        };
+        let wanted = Forwarding { peers: [(ip(5), host(1))].into(), ..Forwarding::default() };
         let forwarding = "02:0a:0a:00:01:05 dev vx7 dst 192.0.2.1 self permanent\n\
                           02:0a:0a:00:01:05 dev so1 master br0 static\n\
                           02:0a:0a:00:01:06 dev so2 master br0 static\n";

@@ -129,10 +129,7 @@ impl Segment {
             backends: None,
         };
         if segment.namespace.exists() {
-            if segment
-                .is_complete(format!("{gateway}/{prefix_len}"))
-                .await?
-            {
+            if segment.is_complete(format!("{gateway}/{prefix_len}")).await? {
                 return Ok(segment);
             }
             segment.namespace.remove(segment.device.clone()).await;
@@ -250,32 +247,21 @@ impl Segment {
         }
         let wanted = Forwarding::wanted(directory, node, underlay);
         let (gone, new) = match self.forwarding.take() {
-            Some(had) => (
-                had.removals(&wanted, &self.device),
-                had.additions(&wanted, &self.device),
-            ),
+            Some(had) => {
+                (had.removals(&wanted, &self.device), had.additions(&wanted, &self.device))
+            }
             None => {
                 let had = self.read().await?;
                 // A peer may be only partly programmed, so add all of them again.
-                let known = Forwarding {
-                    virtual_ips: had.virtual_ips.clone(),
-                    ..Forwarding::default()
-                };
-                (
-                    had.removals(&wanted, &self.device),
-                    known.additions(&wanted, &self.device),
-                )
+                let known =
+                    Forwarding { virtual_ips: had.virtual_ips.clone(), ..Forwarding::default() };
+                (had.removals(&wanted, &self.device), known.additions(&wanted, &self.device))
             }
         };
-        let families = [Family::V4]
-            .into_iter()
-            .chain(wanted.dual_stack.map(|_| Family::V6));
+        let families = [Family::V4].into_iter().chain(wanted.dual_stack.map(|_| Family::V6));
         let services = families.map(|family| (family, wanted.services(directory, node, family)));
         let services: Vec<_> = services.collect();
-        let rules: String = services
-            .iter()
-            .map(|(family, of)| rules(of, *family))
-            .collect();
+        let rules: String = services.iter().map(|(family, of)| rules(of, *family)).collect();
         let new_rules = (rules != self.rules).then(|| rules.clone());
         self.rules.clear();
         let (before, backends) = (self.backends.take(), backends_of(&services));
@@ -363,8 +349,7 @@ fn stale_attempts(services: &[(Family, Services)]) -> Vec<Attempts> {
 
 fn backends_of(services: &[(Family, Services)]) -> Backends {
     let all = services.iter().flat_map(|(_, of)| of);
-    all.flat_map(|(ip, tasks)| tasks.iter().map(move |task| (*ip, *task)))
-        .collect()
+    all.flat_map(|(ip, tasks)| tasks.iter().map(move |task| (*ip, *task))).collect()
 }
 
 /// Opens the DNS sockets in the namespace of an existing segment.
@@ -374,15 +359,9 @@ pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, Command
     let namespace = namespace_of(network.vni().ok_or_else(unusable)?);
     let at = SocketAddrV4::new(gateway, DNS_PORT);
     let open = move || {
-        let (udp, tcp) = (
-            bind_reusable(at, Type::DGRAM)?,
-            bind_reusable(at, Type::STREAM)?,
-        );
+        let (udp, tcp) = (bind_reusable(at, Type::DGRAM)?, bind_reusable(at, Type::STREAM)?);
         tcp.listen(DNS_BACKLOG)?;
-        Ok(DnsSockets {
-            udp: udp.into(),
-            tcp: tcp.into(),
-        })
+        Ok(DnsSockets { udp: udp.into(), tcp: tcp.into() })
     };
     namespace.within(open).await
 }
@@ -483,10 +462,7 @@ impl Port {
     /// Derives the names from an endpoint ID. Interface names are limited to 15 characters.
     fn of(endpoint: &str) -> Self {
         let short: String = endpoint.chars().take(ENDPOINT_CHARS).collect();
-        Self {
-            outer: format!("{OUTER}{short}"),
-            inner: format!("{INNER}{short}"),
-        }
+        Self { outer: format!("{OUTER}{short}"), inner: format!("{INNER}{short}") }
     }
 }
 

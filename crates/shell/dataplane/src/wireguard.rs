@@ -73,8 +73,7 @@ impl Status {
     }
 
     fn publish(&self, report: Option<TunnelReport>) {
-        self.report
-            .send_if_modified(|known| std::mem::replace(known, report.clone()) != report);
+        self.report.send_if_modified(|known| std::mem::replace(known, report.clone()) != report);
         self.is_known.store(true, Ordering::Release);
     }
 }
@@ -238,10 +237,7 @@ async fn probe_peers(
         sleep(PROBE_PAUSE).await;
         let (peers, port) = match wanted(&mut desired) {
             Some((node, Some(all))) if all.peers.contains_key(&node) => {
-                let others = all
-                    .peers
-                    .into_iter()
-                    .filter(|(id, p)| *id != node && p.is_up);
+                let others = all.peers.into_iter().filter(|(id, p)| *id != node && p.is_up);
                 let others = others.map(|(id, peer)| (peer.address, (id, peer.endpoint)));
                 (others.collect(), all.settings.port)
             }
@@ -250,9 +246,7 @@ async fn probe_peers(
         let due = prober.due(&peers.keys().map(|address| (*address, true)).collect());
         let probed = match due.is_empty() {
             true => Vec::new(),
-            false => probe::probe(&wireguard_namespace(), due)
-                .await
-                .unwrap_or_default(),
+            false => probe::probe(&wireguard_namespace(), due).await.unwrap_or_default(),
         };
         for (address, has_answered) in probed {
             prober.note(address, has_answered);

@@ -54,15 +54,10 @@ pub fn read_small_file(path: &Path) -> Result<Option<Vec<u8>>, SmallFileError> {
         Ok(framed) => framed,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => {
-            return Err(SmallFileError::Io {
-                path: path.to_owned(),
-                source,
-            });
+            return Err(SmallFileError::Io { path: path.to_owned(), source });
         }
     };
-    let damaged = || SmallFileError::Damaged {
-        path: path.to_owned(),
-    };
+    let damaged = || SmallFileError::Damaged { path: path.to_owned() };
     if framed.len() < SMALL_FILE_HEADER_BYTES || framed[0] != SMALL_FILE_VERSION {
         return Err(damaged());
     }
@@ -93,13 +88,7 @@ pub(crate) fn temporary(path: &Path) -> PathBuf {
 
 /// Opens an empty file that only its owner can read.
 pub(crate) fn private_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
+    OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// Bytes an ordinary process may still write on the file system of `path`.
@@ -112,11 +101,7 @@ pub fn available_bytes(path: &Path) -> io::Result<u64> {
 ///
 /// The suffix is a counter, not a timestamp, so that the names are reproducible.
 pub fn unused_name(path: &Path, label: &str) -> PathBuf {
-    let name = path
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned();
+    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     (1u32..)
         .map(|n| path.with_file_name(format!("{name}.{label}-{n}")))
         .find(|candidate| !candidate.exists())
@@ -161,10 +146,7 @@ mod tests {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, &bad).unwrap();
-            assert!(matches!(
-                read_small_file(&path),
-                Err(SmallFileError::Damaged { .. })
-            ));
+            assert!(matches!(read_small_file(&path), Err(SmallFileError::Damaged { .. })));
         }
         for cut in 0..good.len() {
             fs::write(&path, &good[..cut]).unwrap();

@@ -49,10 +49,7 @@ impl Keys {
 
     pub(crate) fn lease(&self) -> Lease {
         let held = self.held();
-        Lease {
-            key: held.keys.first().cloned(),
-            _held: held.leases.clone(),
-        }
+        Lease { key: held.keys.first().cloned(), _held: held.leases.clone() }
     }
 
     /// Returns whether a file is still being written with an old key, or in plaintext.

@@ -125,17 +125,13 @@ pub struct Batch {
 
 impl std::fmt::Debug for LocalDb {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LocalDb")
-            .field("path", &self.shared.path)
-            .finish_non_exhaustive()
+        f.debug_struct("LocalDb").field("path", &self.shared.path).finish_non_exhaustive()
     }
 }
 
 impl std::fmt::Debug for Tree {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tree")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
+        f.debug_struct("Tree").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
@@ -153,10 +149,7 @@ impl LocalDb {
                 let kept = disk::unused_name(path, "damaged");
                 fs::rename(path, &kept)
                     .and_then(|()| disk::sync_dir(disk::parent(path)))
-                    .map_err(|source| LocalDbError::Io {
-                        path: path.to_owned(),
-                        source,
-                    })?;
+                    .map_err(|source| LocalDbError::Io { path: path.to_owned(), source })?;
                 let db = Self::open_checked(path)?;
                 Ok((db, OpenOutcome::Replaced { kept, reason }))
             }
@@ -172,11 +165,7 @@ impl LocalDb {
     /// Opens a tree, creating it if needed.
     pub fn tree(&self, name: &str) -> Result<Tree, LocalDbError> {
         let tree = self.shared.guard(|| self.shared.db.open_tree(name))?;
-        Ok(Tree {
-            shared: self.shared.clone(),
-            name: name.into(),
-            tree,
-        })
+        Ok(Tree { shared: self.shared.clone(), name: name.into(), tree })
     }
 
     /// Makes everything written so far durable. A failure is final: every later call fails too.
@@ -193,10 +182,7 @@ impl LocalDb {
         let path = &self.shared.path;
         let removed = fs::remove_dir_all(path);
         let removed = removed.and_then(|()| disk::sync_dir(disk::parent(path)));
-        removed.map_err(|source| LocalDbError::Io {
-            path: path.clone(),
-            source,
-        })
+        removed.map_err(|source| LocalDbError::Io { path: path.clone(), source })
     }
 
     /// Copies the live records to a new database, for [`LocalDb::switch_to_copy`]. This purges
@@ -204,14 +190,11 @@ impl LocalDb {
     pub fn write_copy(&self) -> Result<(), LocalDbError> {
         let path = copy_path(&self.shared.path);
         if path.exists() {
-            fs::remove_dir_all(&path).map_err(|source| LocalDbError::Io {
-                path: path.clone(),
-                source,
-            })?;
+            fs::remove_dir_all(&path)
+                .map_err(|source| LocalDbError::Io { path: path.clone(), source })?;
         }
         // Remove a partial copy, because the likely cause is a full disk.
-        self.copy_to(&path)
-            .inspect_err(|_| drop(fs::remove_dir_all(&path)))
+        self.copy_to(&path).inspect_err(|_| drop(fs::remove_dir_all(&path)))
     }
 
     fn copy_to(&self, path: &Path) -> Result<(), LocalDbError> {
@@ -232,33 +215,19 @@ impl LocalDb {
         let path = self.shared.path.clone();
         self.discard()?;
         drop(self);
-        fs::rename(copy_path(&path), &path).map_err(|source| LocalDbError::Io {
-            path: path.clone(),
-            source,
-        })?;
+        fs::rename(copy_path(&path), &path)
+            .map_err(|source| LocalDbError::Io { path: path.clone(), source })?;
         Self::open_checked(&path).inspect_err(|_| drop(fs::remove_dir_all(&path)))
     }
 
     fn open_checked(path: &Path) -> Result<Self, LocalDbError> {
-        fs::create_dir_all(path).map_err(|source| LocalDbError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
+        fs::create_dir_all(path)
+            .map_err(|source| LocalDbError::Io { path: path.to_owned(), source })?;
         let db = open_sled(path)?;
-        let io_error = |source| LocalDbError::Io {
-            path: path.to_owned(),
-            source,
-        };
+        let io_error = |source| LocalDbError::Io { path: path.to_owned(), source };
         let data_file = File::open(path.join("db")).map_err(io_error)?;
-        let sync = Mutex::new(SyncState {
-            data_file,
-            failed: false,
-        });
-        let shared = Arc::new(Shared {
-            db,
-            path: path.to_owned(),
-            sync,
-        });
+        let sync = Mutex::new(SyncState { data_file, failed: false });
+        let shared = Arc::new(Shared { db, path: path.to_owned(), sync });
         let db = Self { shared };
         db.check_every_record()?;
         db.sync()?;
@@ -278,10 +247,7 @@ impl LocalDb {
 
     fn check_every_record(&self) -> Result<(), LocalDbError> {
         let trees = self.trees()?;
-        trees
-            .iter()
-            .flat_map(Tree::iter)
-            .try_for_each(|record| record.map(drop))
+        trees.iter().flat_map(Tree::iter).try_for_each(|record| record.map(drop))
     }
 }
 
@@ -304,19 +270,14 @@ fn open_sled(path: &Path) -> Result<sled::Db, LocalDbError> {
             Ok(Ok(db)) => return Ok(db),
             Ok(Err(e)) if is_lock_error(&e) => {
                 if Instant::now() >= deadline {
-                    return Err(LocalDbError::Locked {
-                        path: path.to_owned(),
-                    });
+                    return Err(LocalDbError::Locked { path: path.to_owned() });
                 }
                 std::thread::park_timeout(LOCK_POLL);
             }
             Ok(Err(e)) => return Err(translate(path, e)),
             Err(panic) => {
                 let detail = panic_text(panic.as_ref());
-                return Err(LocalDbError::Damaged {
-                    path: path.to_owned(),
-                    detail,
-                });
+                return Err(LocalDbError::Damaged { path: path.to_owned(), detail });
             }
         }
     }
@@ -340,10 +301,7 @@ fn translate(path: &Path, error: sled::Error) -> LocalDbError {
         {
             LocalDbError::Io { path, source }
         }
-        other => LocalDbError::Damaged {
-            path,
-            detail: other.to_string(),
-        },
+        other => LocalDbError::Damaged { path, detail: other.to_string() },
     }
 }
 
@@ -369,27 +327,19 @@ impl Shared {
     }
 
     fn damaged(&self, detail: &str) -> LocalDbError {
-        LocalDbError::Damaged {
-            path: self.path.clone(),
-            detail: detail.to_owned(),
-        }
+        LocalDbError::Damaged { path: self.path.clone(), detail: detail.to_owned() }
     }
 
     fn sync(&self) -> Result<(), LocalDbError> {
         let mut state = self.sync.lock().unwrap_or_else(PoisonError::into_inner);
         if state.failed {
-            return Err(LocalDbError::SyncFailed {
-                path: self.path.clone(),
-            });
+            return Err(LocalDbError::SyncFailed { path: self.path.clone() });
         }
         self.guard(|| self.db.flush())?;
         let synced = state.data_file.sync_data().and_then(|()| self.sync_blobs());
         synced.map_err(|source| {
             state.failed = true;
-            LocalDbError::Io {
-                path: self.path.clone(),
-                source,
-            }
+            LocalDbError::Io { path: self.path.clone(), source }
         })
     }
 
@@ -430,9 +380,7 @@ impl Tree {
     /// Sets `key`. Durable only after [`LocalDb::sync`].
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), LocalDbError> {
         let stored = self.encode(key, value)?;
-        self.shared
-            .guard(|| self.tree.insert(key, stored))
-            .map(drop)
+        self.shared.guard(|| self.tree.insert(key, stored)).map(drop)
     }
 
     /// Removes `key`, if it exists.
@@ -461,9 +409,9 @@ impl Tree {
                 return None;
             }
             let record = match self.shared.guard(|| records.next().transpose()) {
-                Ok(Some((key, stored))) => self
-                    .decode(&key, &stored)
-                    .map(|value| (key.to_vec(), value)),
+                Ok(Some((key, stored))) => {
+                    self.decode(&key, &stored).map(|value| (key.to_vec(), value))
+                }
                 Ok(None) => return None,
                 Err(e) => Err(e),
             };
@@ -499,10 +447,7 @@ impl Tree {
     fn decode(&self, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, LocalDbError> {
         let bad = || {
             let key = String::from_utf8_lossy(key);
-            self.shared.damaged(&format!(
-                "record {key:?} of tree {:?} fails its check",
-                self.name
-            ))
+            self.shared.damaged(&format!("record {key:?} of tree {:?} fails its check", self.name))
         };
         if stored.len() < VALUE_HEADER_BYTES || stored[0] != VALUE_VERSION {
             return Err(bad());
@@ -571,10 +516,7 @@ mod tests {
     fn a_second_handle_is_refused_while_the_first_lives() {
         let dir = tempfile::tempdir().unwrap();
         let (_db, _) = open(dir.path());
-        assert!(matches!(
-            LocalDb::open(dir.path()),
-            Err(LocalDbError::Locked { .. })
-        ));
+        assert!(matches!(LocalDb::open(dir.path()), Err(LocalDbError::Locked { .. })));
     }
 
     #[test]
@@ -602,16 +544,12 @@ mod tests {
         }
         db.sync().unwrap();
         // A record whose checksum is wrong: the plainest damage, and the one sled cannot see.
-        tree.tree
-            .insert(7u32.to_be_bytes(), &b"garbage"[..])
-            .unwrap();
+        tree.tree.insert(7u32.to_be_bytes(), &b"garbage"[..]).unwrap();
         db.sync().unwrap();
         drop((tree, db));
 
         let (db, outcome) = open(&path);
-        let OpenOutcome::Replaced { kept, reason } = outcome else {
-            panic!("{outcome:?}")
-        };
+        let OpenOutcome::Replaced { kept, reason } = outcome else { panic!("{outcome:?}") };
         assert!(kept.join("db").exists());
         assert!(reason.contains("fails its check"), "{reason}");
         assert_eq!(db.tree("tasks").unwrap().iter().count(), 0);

@@ -127,20 +127,14 @@ impl StateDir {
     /// Opens or creates the directory, takes its lock and checks its format.
     pub fn open(root: &Path) -> Result<Self, StateDirError> {
         create_private_dir(root)?;
-        let root = root
-            .canonicalize()
-            .map_err(|source| io_error(root, source))?;
+        let root = root.canonicalize().map_err(|source| io_error(root, source))?;
         let lock = take_lock(&root)?;
         check_version(&root)?;
         for dir in ["certificates", "raft", "raft/snapshots", "worker"] {
             create_private_dir(&root.join(dir))?;
         }
         disk::sync_dir(&root).map_err(|source| io_error(&root, source))?;
-        Ok(Self {
-            key_store: KeyStore::open(&root)?,
-            root,
-            _lock: lock,
-        })
+        Ok(Self { key_store: KeyStore::open(&root)?, root, _lock: lock })
     }
 
     /// Returns the PID of the process that holds the directory. This does not try the lock, which
@@ -153,10 +147,7 @@ impl StateDir {
             };
             let lock = fs::metadata(path)?;
             // The PID may have been reused, so check that the process has the lock file open.
-            let open = fs::read_dir(format!("/proc/{pid}/fd"))
-                .into_iter()
-                .flatten()
-                .flatten();
+            let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
             let mut open = open.filter_map(|descriptor| fs::metadata(descriptor.path()).ok());
             let holds = open.any(|file| (file.dev(), file.ino()) == (lock.dev(), lock.ino()));
             io::Result::Ok(holds.then_some(pid))
@@ -207,9 +198,7 @@ impl StateDir {
         let Some(bytes) = self.read_small(CLUSTER_FILE)? else {
             return Ok(None);
         };
-        String::from_utf8(bytes)
-            .map(Some)
-            .map_err(|_| self.damaged(CLUSTER_FILE))
+        String::from_utf8(bytes).map(Some).map_err(|_| self.damaged(CLUSTER_FILE))
     }
 
     /// Ties the directory to a cluster; refused when it already belongs to another one.
@@ -315,10 +304,7 @@ impl StateDir {
     }
 
     fn damaged(&self, file: &str) -> StateDirError {
-        StateDirError::Damaged {
-            path: self.root.clone(),
-            file: file.to_owned(),
-        }
+        StateDirError::Damaged { path: self.root.clone(), file: file.to_owned() }
     }
 }
 
@@ -347,19 +333,13 @@ pub(crate) fn has_logs(root: &Path) -> bool {
 }
 
 fn io_error(path: &Path, source: io::Error) -> StateDirError {
-    StateDirError::Io {
-        path: path.to_owned(),
-        source,
-    }
+    StateDirError::Io { path: path.to_owned(), source }
 }
 
 fn write_error(path: &Path, source: io::Error) -> StateDirError {
     match source.kind() {
         io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => {
-            StateDirError::ReadOnly {
-                path: path.to_owned(),
-                source,
-            }
+            StateDirError::ReadOnly { path: path.to_owned(), source }
         }
         _ => io_error(path, source),
     }
@@ -388,15 +368,8 @@ fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut pid = String::new();
             let known = file.read_to_string(&mut pid).is_ok() && !pid.trim().is_empty();
-            let pid = if known {
-                pid.trim().to_owned()
-            } else {
-                "unknown".to_owned()
-            };
-            return Err(StateDirError::InUse {
-                path: root.to_owned(),
-                pid,
-            });
+            let pid = if known { pid.trim().to_owned() } else { "unknown".to_owned() };
+            return Err(StateDirError::InUse { path: root.to_owned(), pid });
         }
         Err((_, errno)) => return Err(io_error(root, errno.into())),
     };
@@ -424,10 +397,7 @@ fn check_version(root: &Path) -> Result<u32, StateDirError> {
         file: VERSION_FILE.to_owned(),
     })?;
     if found > FORMAT_VERSION {
-        return Err(StateDirError::Newer {
-            path: root.to_owned(),
-            found,
-        });
+        return Err(StateDirError::Newer { path: root.to_owned(), found });
     }
     Ok(found)
 }
@@ -454,10 +424,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = StateDir::open(dir.path()).unwrap();
         let error = StateDir::open(dir.path()).unwrap_err();
-        assert!(
-            error.to_string().contains(&std::process::id().to_string()),
-            "{error}"
-        );
+        assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
         drop(first);
         StateDir::open(dir.path()).unwrap();
     }
@@ -468,15 +435,9 @@ mod tests {
         drop(StateDir::open(dir.path()).unwrap());
         fs::write(dir.path().join(VERSION_FILE), "999\n").unwrap();
         let error = StateDir::open(dir.path()).unwrap_err();
-        assert!(
-            matches!(error, StateDirError::Newer { found: 999, .. }),
-            "{error}"
-        );
+        assert!(matches!(error, StateDirError::Newer { found: 999, .. }), "{error}");
         fs::write(dir.path().join(VERSION_FILE), "x\n").unwrap();
-        assert!(matches!(
-            StateDir::open(dir.path()),
-            Err(StateDirError::Damaged { .. })
-        ));
+        assert!(matches!(StateDir::open(dir.path()), Err(StateDirError::Damaged { .. })));
     }
 
     #[test]
@@ -487,10 +448,7 @@ mod tests {
         state.bind_cluster("one").unwrap();
         state.bind_cluster("one").unwrap();
         let error = state.bind_cluster("two").unwrap_err();
-        assert!(
-            matches!(error, StateDirError::OtherCluster { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, StateDirError::OtherCluster { .. }), "{error}");
         state.unbind_cluster().unwrap();
         state.bind_cluster("two").unwrap();
     }

@@ -30,35 +30,19 @@ fn serialize() -> MutexGuard<'static, ()> {
 fn entry(index: u64) -> Entry {
     let bytes = (index * 37 % 900) as usize;
     let data = Bytes::from(vec![(index % 250) as u8 + 1; bytes]);
-    Entry {
-        term: 1 + index / 1000,
-        index,
-        kind: EntryKind::Normal,
-        data,
-    }
+    Entry { term: 1 + index / 1000, index, kind: EntryKind::Normal, data }
 }
 
 fn config(dir: &Path) -> EngineLogConfig {
-    EngineLogConfig {
-        budget: DiskBudget::NONE,
-        ..EngineLogConfig::new(dir)
-    }
+    EngineLogConfig { budget: DiskBudget::NONE, ..EngineLogConfig::new(dir) }
 }
 
 fn append(log: &mut EngineLog, count: u64) -> Result<u64, AppendError> {
     let first = log.last_index() + 1;
     let entries: Vec<_> = (first..first + count).map(entry).collect();
     let last = first + count - 1;
-    let hard_state = HardState {
-        term: entry(last).term,
-        vote: RaftId::new(1),
-        commit: first - 1,
-    };
-    log.append(LogBatch {
-        entries: &entries,
-        hard_state: Some(hard_state),
-        installed: None,
-    })?;
+    let hard_state = HardState { term: entry(last).term, vote: RaftId::new(1), commit: first - 1 };
+    log.append(LogBatch { entries: &entries, hard_state: Some(hard_state), installed: None })?;
     Ok(last)
 }
 
@@ -70,11 +54,7 @@ fn check(dir: &Path, acknowledged: u64) -> u64 {
         assert_eq!(found, &entry(next));
         next += 1;
     }
-    assert!(
-        next > acknowledged,
-        "acknowledged up to {acknowledged}, log ends at {}",
-        next - 1
-    );
+    assert!(next > acknowledged, "acknowledged up to {acknowledged}, log ends at {}", next - 1);
     assert!(loaded.hard_state.commit < next);
     next - 1
 }
@@ -92,10 +72,7 @@ fn child_appends_until_killed() {
         writeln!(out, "acknowledged {last}").unwrap();
         out.flush().unwrap();
         if round % 40 == 39 {
-            let mark = SnapshotMark {
-                index: last - 20,
-                term: entry(last - 20).term,
-            };
+            let mark = SnapshotMark { index: last - 20, term: entry(last - 20).term };
             log.truncate_prefix(mark, last - 60).unwrap();
         }
     }
@@ -142,10 +119,7 @@ fn run(program: &str, args: &[&str]) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    Err(format!(
-        "{program} {args:?}: {}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    ))
+    Err(format!("{program} {args:?}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 /// A mounted file system, unmounted when dropped.
@@ -159,9 +133,7 @@ impl Mounted {
         let mut all: Vec<&str> = args.to_vec();
         all.push(point.to_str().unwrap());
         run("mount", &all)?;
-        Ok(Self {
-            point: point.to_owned(),
-        })
+        Ok(Self { point: point.to_owned() })
     }
 }
 
@@ -178,10 +150,7 @@ impl Drop for Mounted {
 fn a_really_full_file_system_stops_writes_and_recovers() {
     let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
-    let mounted = Mounted::new(
-        &dir.path().join("m"),
-        &["-t", "tmpfs", "-o", "size=12m", "none"],
-    );
+    let mounted = Mounted::new(&dir.path().join("m"), &["-t", "tmpfs", "-o", "size=12m", "none"]);
     let mounted = match mounted {
         Ok(mounted) => mounted,
         Err(e) => return test_skip::skip(&format!("a tmpfs cannot be mounted: {e}")),
@@ -207,32 +176,14 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
 
     // Once only the reserve is left, new entries are not accepted. Already accepted entries and the
     // hard state can still be written.
-    let budget = DiskBudget {
-        reserve_bytes: 64 << 20,
-        floor_bytes: 0,
-    };
-    let (mut log, _) = EngineLog::open(EngineLogConfig {
-        budget,
-        ..config(&log_dir)
-    })
-    .unwrap();
+    let budget = DiskBudget { reserve_bytes: 64 << 20, floor_bytes: 0 };
+    let (mut log, _) = EngineLog::open(EngineLogConfig { budget, ..config(&log_dir) }).unwrap();
     assert!(!log.has_space(1));
     append(&mut log, 1).unwrap();
-    let vote = HardState {
-        term: 900,
-        vote: RaftId::new(2),
-        commit: 1,
-    };
-    log.append(LogBatch {
-        hard_state: Some(vote),
-        ..LogBatch::default()
-    })
-    .unwrap();
+    let vote = HardState { term: 900, vote: RaftId::new(2), commit: 1 };
+    log.append(LogBatch { hard_state: Some(vote), ..LogBatch::default() }).unwrap();
     drop(log);
-    assert_eq!(
-        EngineLog::open(config(&log_dir)).unwrap().1.hard_state,
-        vote
-    );
+    assert_eq!(EngineLog::open(config(&log_dir)).unwrap().1.hard_state, vote);
 }
 
 /// Copies the image of a mounted file system at the moment of an acknowledgement: what is in the

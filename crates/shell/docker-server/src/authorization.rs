@@ -129,10 +129,7 @@ fn admit_user(
     let user = manager.authenticate(*login).ok_or_else(unknown_user)?;
     let (who, from) = (format!("user:{}", user.annotations.name), addr.to_string());
     let (method, path) = (request.method(), request.uri().path());
-    let call = format!(
-        "{method} {}",
-        &path[..path.floor_char_boundary(PATH_BYTES_MAX)]
-    );
+    let call = format!("{method} {}", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]);
     let caller = EngineCaller::User(user.role);
     let Some(reach) = decide_engine(route.name(), caller) else {
         let reason = format!("{} may not use {call}", CallerKind::User(user.role));

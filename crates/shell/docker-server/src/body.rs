@@ -47,9 +47,7 @@ pub(crate) fn incoming(body: Incoming) -> Body {
 }
 
 pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into())
-        .map_err(|never| match never {})
-        .boxed_unsync()
+    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Reads the body as JSON, and leaves it in the request for the engine.
@@ -124,9 +122,7 @@ async fn read(body: &mut Body) -> Result<Vec<u8>> {
 
 pub(crate) fn typed(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 

@@ -43,10 +43,7 @@ async fn call(
     call: Call,
     state: &State,
 ) -> tonic::Result<Response> {
-    let (done, gone) = (
-        body::empty(StatusCode::OK),
-        body::empty(StatusCode::NO_CONTENT),
-    );
+    let (done, gone) = (body::empty(StatusCode::OK), body::empty(StatusCode::NO_CONTENT));
     let created = |id: Option<String>| body::json(StatusCode::CREATED, &json!({"ID": id}));
     match call {
         Call::CreateService(request) => {
@@ -59,12 +56,8 @@ async fn call(
         }
         Call::UpdateService(request) => {
             let response = control.update_service(*request).await?.into_inner();
-            let warnings = response
-                .service
-                .map(|service| change::warnings(state, service));
-            Ok(body::ok(
-                &json!({"Warnings": warnings.filter(|all| !all.is_empty())}),
-            ))
+            let warnings = response.service.map(|service| change::warnings(state, service));
+            Ok(body::ok(&json!({"Warnings": warnings.filter(|all| !all.is_empty())})))
         }
         Call::CreateSecret(request) => {
             let response = control.create_secret(request).await?.into_inner();

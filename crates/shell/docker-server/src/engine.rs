@@ -41,11 +41,7 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn new(address: EngineAddress, phase: watch::Receiver<Phase>) -> Self {
-        Self {
-            address,
-            phase,
-            ping_headers: ArcSwap::default(),
-        }
+        Self { address, phase, ping_headers: ArcSwap::default() }
     }
 
     /// Proxies a request. After a 101 response, relays bytes in both directions.
@@ -78,8 +74,7 @@ impl Engine {
         let mut request = Request::default();
         *request.uri_mut() = uri;
         let response = timeout(RESPONSE_TIMEOUT, self.forward(request)).await;
-        self.error_for_status(response.map_err(|e| self.unavailable(e))??)
-            .await
+        self.error_for_status(response.map_err(|e| self.unavailable(e))??).await
     }
 
     pub(crate) async fn get_json(&self, uri: Uri) -> Result<Value> {
@@ -97,20 +92,16 @@ impl Engine {
     }
 
     pub(crate) async fn json(&self, body: Body) -> Result<Value> {
-        let read = timeout(RESPONSE_TIMEOUT, body.collect())
-            .await
-            .map_err(|e| self.unavailable(e))?;
+        let read =
+            timeout(RESPONSE_TIMEOUT, body.collect()).await.map_err(|e| self.unavailable(e))?;
         let bytes = read.map_err(|e| self.unavailable(e))?.to_bytes();
         serde_json::from_slice(&bytes).map_err(|e| self.unavailable(e))
     }
 
     /// Pings the engine and returns the response headers, or the cached ones if the ping fails.
     pub(crate) async fn ping(&self) -> HeaderMap {
-        let limit = if self.ping_headers.load().is_empty() {
-            RESPONSE_TIMEOUT
-        } else {
-            PING_TIMEOUT
-        };
+        let limit =
+            if self.ping_headers.load().is_empty() { RESPONSE_TIMEOUT } else { PING_TIMEOUT };
         if let Ok(Ok(response)) = timeout(limit, self.get(Uri::from_static("/_ping"))).await {
             self.ping_headers.store(response.headers().clone().into());
         }
@@ -127,19 +118,12 @@ impl Engine {
 
 /// The newest version that both an engine and this server have, so that nothing is translated.
 pub(crate) fn common_version(of_engine: Option<&str>) -> Version {
-    of_engine
-        .and_then(Version::parse)
-        .map_or(Version::MAX, |v| v.min(Version::MAX))
+    of_engine.and_then(Version::parse).map_or(Version::MAX, |v| v.min(Version::MAX))
 }
 
 /// Rejects a request that a daemon has already forwarded.
 pub(crate) fn reject_loop(request: &Request) -> Result<()> {
-    if request
-        .headers()
-        .get_all(VIA)
-        .iter()
-        .any(|via| via == VIA_SWARMD)
-    {
+    if request.headers().get_all(VIA).iter().any(|via| via == VIA_SWARMD) {
         let why = "swarmd's engine is a socket of swarmd; name dockerd's with --docker-host";
         return Err(ApiError::new(StatusCode::LOOP_DETECTED, why));
     }
@@ -190,9 +174,6 @@ mod tests {
         assert_eq!(client.read_u8().await.unwrap(), 7);
         drop(client);
         let ended = timeout(Duration::from_secs(60), relayed).await;
-        assert!(
-            ended.is_ok(),
-            "the connection to a silent engine stays open"
-        );
+        assert!(ended.is_ok(), "the connection to a silent engine stays open");
     }
 }

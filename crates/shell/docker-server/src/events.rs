@@ -45,12 +45,9 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let followed = cx.reader_of(&manager).follow(selection.wants_past());
     let (past, feed) = followed.map_err(|_| authorization::unknown_user())?;
     let local = match cx.engine().filter(|_| selection.wants_engine()) {
-        Some(engine) => Some(
-            engine
-                .error_for_status(engine.forward(request).await?)
-                .await?
-                .into_body(),
-        ),
+        Some(engine) => {
+            Some(engine.error_for_status(engine.forward(request).await?).await?.into_body())
+        }
         None => None,
     };
     let stopped = cx.node()?.manager_stopped();
@@ -103,10 +100,8 @@ async fn stream_remote_engines(
     let is_relevant =
         |change: &Change| matches!(change, Change::Task(diff) if diff.latest().is_standalone());
     loop {
-        let new = selection
-            .remote_nodes(&store.state())
-            .into_iter()
-            .filter(|node| asked.insert(*node));
+        let new =
+            selection.remote_nodes(&store.state()).into_iter().filter(|node| asked.insert(*node));
         streams.extend(new.map(|node| stream_node(cx, node, start, selection, out)));
         tokio::select! {
             update = cursor.next_where(is_relevant) => drop(update.ok_or(SourceEnded)?),
@@ -139,9 +134,8 @@ async fn stream_node(
             drop(engines);
             let mut events = pin!(body::response_lines(response));
             while let Some(mut event) = events.next().await.transpose()? {
-                since = event["timeNano"]
-                    .as_u64()
-                    .map_or(since, |at| Timestamp(at.saturating_add(1)));
+                since =
+                    event["timeNano"].as_u64().map_or(since, |at| Timestamp(at.saturating_add(1)));
                 containers::add_to_event(&name, &mut event);
                 out.line(&event).await;
             }
@@ -168,13 +162,8 @@ async fn stream_cluster(
             () = wait_for_end(selection) => return Ok(()),
         };
         let Commits { commits, state } = update.ok_or(SourceEnded)?;
-        out.send(
-            commits
-                .iter()
-                .map(|commit| selection.lines(commit, &state))
-                .collect::<String>(),
-        )
-        .await;
+        out.send(commits.iter().map(|commit| selection.lines(commit, &state)).collect::<String>())
+            .await;
         if selection.until.is_some_and(|until| state.time() > until) {
             return Ok(());
         }
@@ -191,12 +180,7 @@ async fn stream_local_engine(
     let Some(mut body) = body else { return Ok(()) };
     let mut open = Vec::new();
     while let Some(frame) = body.frame().await {
-        open.extend(
-            frame
-                .map_err(|_| SourceEnded)?
-                .into_data()
-                .unwrap_or_default(),
-        );
+        open.extend(frame.map_err(|_| SourceEnded)?.into_data().unwrap_or_default());
         if let Some(end) = open.iter().rposition(|byte| *byte == b'\n') {
             let rest = open.split_off(end + 1);
             out.send(std::mem::replace(&mut open, rest)).await;

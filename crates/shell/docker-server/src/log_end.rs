@@ -23,10 +23,7 @@ fn task_has_ended(state: &State, id: TaskId) -> bool {
 fn service_has_ended(state: &Arc<State>, id: ServiceId) -> bool {
     let Some(service) = state.services().get(id) else {
         // The tasks of a removed service may still write output while they stop.
-        return state
-            .tasks()
-            .of_service(id)
-            .all(|task| task_has_ended(state, task.id));
+        return state.tasks().of_service(id).all(|task| task_has_ended(state, task.id));
     };
     if !service.spec.mode.is_job() || service.spec.options.schedule.is_some() {
         return false;

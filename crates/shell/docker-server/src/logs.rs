@@ -39,8 +39,7 @@ pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Respo
             ended = relay(&cx, client, first, &mut reader, &out) => ended,
             () = stopped => Err(Status::unavailable("the manager of this node has stopped")),
         };
-        out.send(reader.finish(ended.as_ref().err().map(Status::message)))
-            .await;
+        out.send(reader.finish(ended.as_ref().err().map(Status::message))).await;
     });
     Ok(body::typed(content_type, lines))
 }

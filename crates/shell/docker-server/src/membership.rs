@@ -91,10 +91,7 @@ async fn submit(cx: &Context, command: Command) -> Result<Response> {
     };
     let stopping = || ApiError::unavailable("this node is stopping");
     let (reply, outcome) = oneshot::channel();
-    requests
-        .send((command, reply))
-        .await
-        .map_err(|_| stopping())?;
+    requests.send((command, reply)).await.map_err(|_| stopping())?;
     outcome.await.map_err(|_| stopping())??;
     Ok(body::empty(StatusCode::OK))
 }
@@ -113,12 +110,7 @@ fn rejection_reason(phase: &Phase, command: &Command) -> Option<&'static str> {
              the cluster's state and may cost the others their majority",
         ),
         (Phase::Inactive, _) | (_, Command::Leave { .. }) => None,
-        (
-            _,
-            Command::Init {
-                force_new_cluster, ..
-            },
-        ) if *force_new_cluster && is_manager => None,
+        (_, Command::Init { force_new_cluster, .. }) if *force_new_cluster && is_manager => None,
         _ => Some("This node is already part of a swarm. Leave it first with `docker swarm leave`"),
     }
 }

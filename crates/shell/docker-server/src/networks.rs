@@ -35,20 +35,13 @@ pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
         (None, known) if known.is_empty() => return cx.forward(request).await,
         (None, known) => networks::list_of_worker(&known, &cx.query)?,
     };
-    if let Some(engine) = cx
-        .engine()
-        .filter(|_| !networks::is_cluster_only(&cx.query))
-    {
+    if let Some(engine) = cx.engine().filter(|_| !networks::is_cluster_only(&cx.query)) {
         // Omit the client's API version from the path, because the engine may not support it.
         let query = executor_docker::query_of(&request);
         match engine.get_json(uri(format!("/networks?{query}"))?).await {
             Ok(local) => {
                 let local = local.as_array().into_iter().flatten();
-                all.extend(
-                    local
-                        .filter(|n| n["Labels"][LABEL_NETWORK_ID].is_null())
-                        .cloned(),
-                );
+                all.extend(local.filter(|n| n["Labels"][LABEL_NETWORK_ID].is_null()).cloned());
             }
             Err(error) if error.status.is_client_error() => return Err(error),
             Err(error) => tracing::warn!(%error, "only the cluster's networks are listed"),
@@ -68,9 +61,7 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         _ => (None, None),
     };
     // A local network takes precedence, unless it matches only by ID prefix.
-    let is_local = local
-        .as_ref()
-        .is_some_and(|l| l["Name"] == name || !has_name(cx, name));
+    let is_local = local.as_ref().is_some_and(|l| l["Name"] == name || !has_name(cx, name));
     if (state.is_none() && !is_local && ["", "swarm"].contains(&cx.query.text("scope")))
         && let Some(network) = inspect_on_worker(cx, name, local.is_none()).await
     {
@@ -80,9 +71,7 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         && let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())?
     {
         let (local_node, verbose) = (cx.node()?.id(), cx.query.flag("verbose"));
-        return Ok(body::ok(&networks::inspect(
-            &state, &network, local_node, verbose,
-        )));
+        return Ok(body::ok(&networks::inspect(&state, &network, local_node, verbose)));
     }
     cx.forward(request).await
 }
@@ -102,18 +91,13 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
         .as_ref()
         .is_err_and(|refusal| refusal.message().contains(ATTACHABLE_UNSUPPORTED_ERROR))
     {
-        (spec.attachable, warning) = (
-            false,
-            "Attachable is left out: the leader runs swarmd 0.1.0".to_owned(),
-        );
+        (spec.attachable, warning) =
+            (false, "Attachable is left out: the leader runs swarmd 0.1.0".to_owned());
         created = control.create_network(create_request(spec)).await;
     }
     let created = created?;
     let id = created.into_inner().network.map(|network| network.id);
-    Ok(body::json(
-        StatusCode::CREATED,
-        &json!({"Id": id, "Warning": warning}),
-    ))
+    Ok(body::json(StatusCode::CREATED, &json!({"Id": id, "Warning": warning})))
 }
 
 pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result<Response> {
@@ -142,14 +126,9 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
     let unused = networks::to_prune(&state, &cx.query)?;
     let mut removed = Vec::new();
     if let Some(engine) = cx.engine() {
-        let response = engine
-            .error_for_status(engine.forward(request).await?)
-            .await?;
+        let response = engine.error_for_status(engine.forward(request).await?).await?;
         let report = engine.json(response.into_body()).await?;
-        removed = report["NetworksDeleted"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
+        removed = report["NetworksDeleted"].as_array().cloned().unwrap_or_default();
     }
     for network in unused {
         match remove_from_cluster(cx, &network).await {
@@ -179,9 +158,7 @@ fn is_on_node(cx: &Context, wanted: &str) -> bool {
 }
 
 fn has_name(cx: &Context, name: &str) -> bool {
-    attached_networks(cx)
-        .iter()
-        .any(|network| network.name() == name)
+    attached_networks(cx).iter().any(|network| network.name() == name)
 }
 
 /// Asks the managers for an attachable network, because a worker has no cluster state.
@@ -230,10 +207,8 @@ async fn reject_duplicate_name(cx: &Context, name: &str) -> Result<()> {
 }
 
 async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {
-    let request = api::RemoveNetworkRequest {
-        network_id: network.id.to_string(),
-        name: String::new(),
-    };
+    let request =
+        api::RemoveNetworkRequest { network_id: network.id.to_string(), name: String::new() };
     cx.control()?.remove_network(request).await?;
     Ok(())
 }

@@ -39,16 +39,9 @@ struct CacheKey {
 impl NodeList {
     /// Waits until one more list is within [`NODE_BYTES_PER_SEC`].
     pub(crate) async fn throttle(&self) {
-        let bytes = self
-            .last
-            .load()
-            .as_deref()
-            .map_or(0, |(_, list)| list.len());
+        let bytes = self.last.load().as_deref().map_or(0, |(_, list)| list.len());
         let start = {
-            let mut busy_until = self
-                .busy_until
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
             let start = busy_until.unwrap_or_else(Instant::now).max(Instant::now());
             *busy_until = Some(start + Duration::from_secs_f64(bytes as f64 / NODE_BYTES_PER_SEC));
             start
@@ -58,12 +51,7 @@ impl NodeList {
 
     pub(crate) async fn render(&self, view: &View) -> Result<Bytes> {
         let key = CacheKey {
-            versions: view
-                .state
-                .nodes()
-                .iter()
-                .map(|n| (n.id, n.meta.version))
-                .collect(),
+            versions: view.state.nodes().iter().map(|n| (n.id, n.meta.version)).collect(),
             managers: view.managers.clone(),
         };
         if let Some((known, bytes)) = self.last.load().as_deref()
@@ -87,12 +75,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn throttles_many_pollers_but_not_one() {
         let (list, start) = (NodeList::default(), Instant::now());
-        let key = CacheKey {
-            versions: Vec::new(),
-            managers: Arc::default(),
-        };
-        list.last
-            .store(Some(Arc::new((key, vec![0; 2_000_000].into()))));
+        let key = CacheKey { versions: Vec::new(), managers: Arc::default() };
+        list.last.store(Some(Arc::new((key, vec![0; 2_000_000].into()))));
         for _ in 0..20 {
             list.throttle().await;
             sleep(Duration::from_millis(200)).await;

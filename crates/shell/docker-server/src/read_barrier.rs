@@ -39,10 +39,7 @@ impl Barrier {
     pub(crate) async fn view(&self, manager: LocalManager) -> Result<View> {
         let stopping = || ApiError::unavailable("this node is stopping");
         let (reply, response) = oneshot::channel();
-        self.0
-            .send((manager, reply))
-            .await
-            .map_err(|_| stopping())?;
+        self.0.send((manager, reply)).await.map_err(|_| stopping())?;
         response.await.map_err(|_| stopping())?
     }
 }
@@ -76,9 +73,7 @@ async fn round(manager: &LocalManager) -> Result<View> {
         ..Default::default()
     });
     let mut control = ControlClient::new(manager.channel(DAEMON));
-    let response = control
-        .list_nodes(api::ListNodesRequest { filters })
-        .await?;
+    let response = control.list_nodes(api::ListNodesRequest { filters }).await?;
     let version = response.metadata().get(VERSION_KEY);
     let version = version.and_then(|text| text.to_str().ok()?.parse().ok());
     let old = "the leader runs a version of swarmd without the Engine API; upgrade it";
@@ -88,8 +83,5 @@ async fn round(manager: &LocalManager) -> Result<View> {
     let state = manager.reader(&DAEMON, &Masks::default()).state();
     let nodes = response.into_inner().nodes.into_iter();
     let managers = nodes.filter_map(|node| Some((node.id.parse().ok()?, node.manager_status?)));
-    Ok(View {
-        state: state.map_err(|_| unknown_user())?,
-        managers: Arc::new(managers.collect()),
-    })
+    Ok(View { state: state.map_err(|_| unknown_user())?, managers: Arc::new(managers.collect()) })
 }

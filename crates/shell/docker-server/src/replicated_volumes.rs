@@ -47,8 +47,6 @@ pub(crate) async fn reject(cx: &Context, request: &mut Request) -> Result<()> {
 /// A daemon that cannot read the engine's directory does not replicate volumes either.
 fn is_replicated(volume: &Value) -> bool {
     let data = volume["Mountpoint"].as_str().map(Path::new);
-    let home = data
-        .filter(|data| data.is_absolute())
-        .and_then(Path::parent);
+    let home = data.filter(|data| data.is_absolute()).and_then(Path::parent);
     home.is_some_and(|home| matches!(MirrorVolume::at(home), Ok(Some(_))))
 }

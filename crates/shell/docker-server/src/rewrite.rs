@@ -50,11 +50,7 @@ pub(crate) struct Rewriter {
 
 impl Rewriter {
     pub(crate) fn new(queries: mpsc::Sender<Option<LongQuery>>) -> Self {
-        Self {
-            part: Part::RequestLine,
-            line: Vec::new(),
-            queries,
-        }
+        Self { part: Part::RequestLine, line: Vec::new(), queries }
     }
 
     /// Consumes bytes from the client, and appends the rewritten bytes to `out`.

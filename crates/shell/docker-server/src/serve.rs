@@ -37,10 +37,7 @@ pub(crate) async fn serve_http(
 ) {
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     let (queries, taken) = std::sync::mpsc::channel();
-    let (input_ended, is_tcp) = (
-        CancellationToken::new(),
-        matches!(peer, PeerInfo::User { .. }),
-    );
+    let (input_ended, is_tcp) = (CancellationToken::new(), matches!(peer, PeerInfo::User { .. }));
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         if let Ok(Some(query)) = taken.try_recv() {
             request.extensions_mut().insert(query);

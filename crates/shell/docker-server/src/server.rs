@@ -53,12 +53,7 @@ impl Server {
         let (shared, mut listeners) = (Arc::new(shared), JoinSet::new());
         let (user_addresses, flagged) = watch::channel(Vec::new());
         listeners.spawn(Box::pin(user_port_setting::follow(shared.clone(), flagged)));
-        Self {
-            shared,
-            listeners,
-            user_addresses,
-            closers: Vec::new(),
-        }
+        Self { shared, listeners, user_addresses, closers: Vec::new() }
     }
 
     /// Serves one more socket.
@@ -83,8 +78,7 @@ impl Server {
         self.closers.push(incoming.closer());
         let path = socket.path.as_deref().unwrap_or("stdin".as_ref()).display();
         let (read_only, cluster) = (socket.read_only, socket.cluster);
-        self.listeners
-            .spawn(accept(incoming, self.shared.clone(), socket.access()));
+        self.listeners.spawn(accept(incoming, self.shared.clone(), socket.access()));
         tracing::info!(%path, read_only, cluster, "serving the Engine API");
         Ok(())
     }
@@ -93,9 +87,7 @@ impl Server {
     /// called.
     pub fn membership_requests(&self) -> mpsc::Receiver<MembershipRequest> {
         let (membership_requests, queue) = mpsc::channel(1);
-        self.shared
-            .membership_requests
-            .get_or_init(|| membership_requests);
+        self.shared.membership_requests.get_or_init(|| membership_requests);
         queue
     }
 

@@ -73,19 +73,12 @@ impl Socket {
         let Some(name) = &self.group else {
             return Ok(LocalListener::bind(path).await?.incoming());
         };
-        let named = Group::from_name(name)
-            .ok()
-            .flatten()
-            .map(|g| g.gid.as_raw());
-        let gid = named
-            .or(name.parse().ok())
-            .ok_or_else(|| SocketError::Group(name.clone()))?;
+        let named = Group::from_name(name).ok().flatten().map(|g| g.gid.as_raw());
+        let gid = named.or(name.parse().ok()).ok_or_else(|| SocketError::Group(name.clone()))?;
         let failed = |error| BindError::new(path.display().to_string(), error);
         // Create the directory here, because the listener would create one that the group cannot
         // enter.
-        path.parent()
-            .map_or(Ok(()), fs::create_dir_all)
-            .map_err(failed)?;
+        path.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
         let listener = LocalListener::bind(path).await?;
         std::os::unix::fs::lchown(path, None, Some(gid)).map_err(failed)?;
         fs::set_permissions(path, Permissions::from_mode(GROUP_MODE)).map_err(failed)?;
@@ -108,10 +101,7 @@ fn take_stdin() -> io::Result<tokio::net::UnixListener> {
 
 fn parse_tcp<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
     let expected = |_| "expected tcp://IP:PORT, such as tcp://0.0.0.0:2376".to_owned();
-    let mut socket = Socket {
-        tcp: Some(addr.parse().map_err(expected)?),
-        ..Socket::default()
-    };
+    let mut socket = Socket { tcp: Some(addr.parse().map_err(expected)?), ..Socket::default() };
     for option in options {
         let name = option.strip_prefix("name=");
         match name.filter(|name| rustls::pki_types::ServerName::try_from(*name).is_ok()) {
@@ -137,10 +127,7 @@ impl FromStr for Socket {
         if is_file && !path.starts_with('/') {
             return Err("expected unix:///PATH with an absolute path, stdin or none".into());
         }
-        let mut socket = Self {
-            path: is_file.then(|| path.into()),
-            ..Self::default()
-        };
+        let mut socket = Self { path: is_file.then(|| path.into()), ..Self::default() };
         for option in parts {
             match (option, option.strip_prefix("group=")) {
                 ("read-only", _) => socket.read_only = true,

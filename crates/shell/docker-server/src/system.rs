@@ -23,10 +23,7 @@ pub(crate) async fn ping(cx: &Context) -> Response {
     for (name, value) in [
         ("api-version", Some(version.as_str())),
         ("builder-version", of_engine("builder-version")),
-        (
-            "docker-experimental",
-            of_engine("docker-experimental").or(Some("false")),
-        ),
+        ("docker-experimental", of_engine("docker-experimental").or(Some("false"))),
         ("ostype", Some("linux")),
         ("swarm", Some(node_state(&cx.phase))),
         ("cache-control", Some("no-cache, no-store, must-revalidate")),
@@ -85,9 +82,5 @@ fn node_state(phase: &Phase) -> &'static str {
 }
 
 fn node_info(node: &Handle) -> NodeInfo {
-    NodeInfo {
-        id: node.id(),
-        addr: node.advertise_addr().to_owned(),
-        managers: node.managers(),
-    }
+    NodeInfo { id: node.id(), addr: node.advertise_addr().to_owned(), managers: node.managers() }
 }

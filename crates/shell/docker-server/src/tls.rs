@@ -43,10 +43,7 @@ pub(crate) struct Configs {
 impl Configs {
     /// Creates an empty cache. `names` are additional names for the certificates.
     pub(crate) fn new(names: Vec<String>) -> Self {
-        Self {
-            names,
-            cache: Mutex::default(),
-        }
+        Self { names, cache: Mutex::default() }
     }
 
     /// The configuration for a connection to a local address.
@@ -93,10 +90,7 @@ fn configure(
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
     // Send the CA certificate too, because a user's token contains only the CA's digest.
-    let chain = vec![
-        CertificateDer::from_pem_slice(own.certificate.as_bytes())?,
-        root,
-    ];
+    let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes())?, root];
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients.allow_unauthenticated().build()?)

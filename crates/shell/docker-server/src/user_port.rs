@@ -59,10 +59,7 @@ pub(crate) struct Port {
 
 /// Serves users until it is dropped. A worker closes every connection.
 pub(crate) async fn accept(listener: TcpListener, port: Port) {
-    let (port, unauthenticated) = (
-        Arc::new(port),
-        Arc::new(Semaphore::new(UNAUTHENTICATED_MAX)),
-    );
+    let (port, unauthenticated) = (Arc::new(port), Arc::new(Semaphore::new(UNAUTHENTICATED_MAX)));
     let mut open = JoinSet::new();
     loop {
         let Ok((stream, addr)) = listener.accept().await else {
@@ -93,20 +90,12 @@ async fn serve(
     let Phase::Active(node) = phase else {
         return Err(no_manager());
     };
-    let (stopped, manager) = (
-        node.manager_stopped(),
-        node.manager().ok_or_else(no_manager)?,
-    );
+    let (stopped, manager) = (node.manager_stopped(), node.manager().ok_or_else(no_manager)?);
     // Read the state as the daemon: the handshake needs the users' CA, and the peer is not known
     // yet.
-    let state = manager
-        .reader(&authorization::DAEMON, &port.shared.masks)
-        .state();
-    let config = port.configs.of(
-        &*state.map_err(io::Error::other)?,
-        &node,
-        stream.local_addr()?.ip(),
-    )?;
+    let state = manager.reader(&authorization::DAEMON, &port.shared.masks).state();
+    let config =
+        port.configs.of(&*state.map_err(io::Error::other)?, &node, stream.local_addr()?.ip())?;
     stream.set_nodelay(true)?;
     let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
     let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await??;
@@ -125,9 +114,7 @@ async fn serve(
 /// Returns the identity for a credential, and whether the credential is valid.
 fn peer(manager: &LocalManager, login: Login, addr: SocketAddr) -> (PeerInfo, bool) {
     let user = manager.authenticate(login);
-    let name = user
-        .as_ref()
-        .map(|user| user.annotations.name.as_str().into());
+    let name = user.as_ref().map(|user| user.annotations.name.as_str().into());
     (PeerInfo::User { login, name, addr }, user.is_some())
 }
 
@@ -140,14 +127,10 @@ async fn grpc(
     let authenticated = CancellationToken::new();
     let service = service_fn(|mut request: http::Request<Incoming>| {
         let header = request.headers_mut().remove(AUTHORIZATION);
-        let token = header
-            .as_ref()
-            .and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
+        let token = header.as_ref().and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
         // A missing or malformed token becomes the all-zero digest. No credential has that digest,
         // so the authorization layer rejects and audits the call.
-        let login = token
-            .and_then(pki::users::login_of)
-            .unwrap_or(Login(Sha256([0; 32])));
+        let login = token.and_then(pki::users::login_of).unwrap_or(Login(Sha256([0; 32])));
         let (peer, is_valid) = peer(manager, login, addr);
         if is_valid {
             authenticated.cancel();
@@ -190,11 +173,7 @@ async fn engine_api(
     addr: SocketAddr,
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
-    let leaf = stream
-        .get_ref()
-        .1
-        .peer_certificates()
-        .and_then(<[_]>::first);
+    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let login = Login(leaf.map_or(Sha256([0; 32]), |leaf| pki::users::digest(leaf)));
     let (peer, is_valid) = peer(manager, login, addr);
     // An unauthenticated connection stays open long enough to receive the error.

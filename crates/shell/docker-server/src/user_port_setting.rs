@@ -89,10 +89,7 @@ async fn serve(
     };
     report(Some(addr), None);
     tracing::info!(%addr, "serving users");
-    let port = Port {
-        shared: shared.clone(),
-        access: Access::Engine,
-        configs: Configs::new(Vec::new()),
-    };
+    let port =
+        Port { shared: shared.clone(), access: Access::Engine, configs: Configs::new(Vec::new()) };
     user_port::accept(listener, port).await;
 }

@@ -41,10 +41,7 @@ pub(crate) fn free_bytes(dir: &Path) -> Result<u64> {
 
 impl Backing {
     pub(crate) fn new(dir: &Path) -> Self {
-        Self {
-            data: dir.join(DATA_FILE),
-            meta: dir.join(META_FILE),
-        }
+        Self { data: dir.join(DATA_FILE), meta: dir.join(META_FILE) }
     }
 
     /// Whether both files exist.
@@ -194,10 +191,7 @@ async fn attach(programs: &Programs, file: &Path) -> Result<String> {
     let name = loop_devices(file)?.pop();
     let name = name.ok_or_else(|| format!("{} has no loop device", file.display()))?;
     // A discard, as by `fstrim`, would give the file's blocks back to the node's disk.
-    let _best_effort = fs::write(
-        format!("{BLOCK_DEVICES}/{name}/queue/discard_max_bytes"),
-        "0",
-    );
+    let _best_effort = fs::write(format!("{BLOCK_DEVICES}/{name}/queue/discard_max_bytes"), "0");
     Ok(format!("/dev/{name}"))
 }
 

@@ -49,11 +49,7 @@ fn processes() -> Result<Vec<(i32, Vec<String>)>> {
 /// includes the containers that only see the node's mounts, such as monitoring agents.
 pub(crate) fn using(device: &Path) -> Result<BTreeSet<String>> {
     let number = device.metadata().cannot("read", device)?.rdev();
-    let device = format!(
-        "{}:{}",
-        rustix::fs::major(number),
-        rustix::fs::minor(number)
-    );
+    let device = format!("{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
     let user = |(pid, ids): (i32, Vec<String>)| {
         let mounts = fs::read(format!("/proc/{pid}/mountinfo")).ok()?;
         let is_user = mounts_volume(&String::from_utf8_lossy(&mounts), &device);

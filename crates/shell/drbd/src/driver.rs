@@ -90,11 +90,7 @@ pub async fn run(config: Config) -> Infallible {
         unsupported: String::new(),
         free_bytes: 0,
     };
-    let session = Session {
-        cluster,
-        orders,
-        report: reports,
-    };
+    let session = Session { cluster, orders, report: reports };
     tokio::select! {
         never = Box::pin(driver.run()) => never,
         never = Box::pin(session.run(channels)) => never,
@@ -180,16 +176,8 @@ impl Driver {
         for id in Vec::from_iter(self.unreadable.keys().copied()) {
             self.follow(id).await;
         }
-        let Config {
-            state_dir,
-            executor,
-            plane,
-            ..
-        } = &self.config;
-        let checked = timeout(
-            CHECK_TIMEOUT,
-            support::obstacle(state_dir, &**executor, plane),
-        );
+        let Config { state_dir, executor, plane, .. } = &self.config;
+        let checked = timeout(CHECK_TIMEOUT, support::obstacle(state_dir, &**executor, plane));
         let slow = |_| Some("the check of the drbd module does not end".to_owned());
         self.unsupported = checked.await.unwrap_or_else(slow).unwrap_or_default();
         self.free_bytes = settle(self.free_bytes, self.measure());

@@ -36,9 +36,8 @@ impl FileSystem {
     pub(crate) async fn format(&self, programs: &Programs) -> Result<()> {
         let (features, options) = (format!("-O{FEATURES}"), format!("-E{FORMAT_OPTIONS}"));
         let device = &self.device;
-        let args: [Arg<'_>; 8] = [
-            &"-qF", &"-b4096", &"-I256", &"-i16384", &"-m0", &features, &options, device,
-        ];
+        let args: [Arg<'_>; 8] =
+            [&"-qF", &"-b4096", &"-I256", &"-i16384", &"-m0", &features, &options, device];
         programs.run("mkfs.ext4", &args).await.map(drop)
     }
 

@@ -199,10 +199,7 @@ impl Follower {
             }
             Err(error) => {
                 let last = self.reports.borrow().get(&self.id).cloned();
-                let unknown = Observed {
-                    record: stored.record,
-                    ..Observed::default()
-                };
+                let unknown = Observed { record: stored.record, ..Observed::default() };
                 let first = || lifecycle::report(&stored.spec, &unknown, String::new());
                 let last = last.unwrap_or_else(first);
                 (CopyReport { error, ..last }, None)

@@ -77,10 +77,7 @@ impl CopyDirs {
 
     /// Whether a marker's target is in another mirror that this node keeps for the same cluster.
     pub(crate) fn is_of_neighbor(&self, mirror_home: &Path) -> bool {
-        let run = mirror_home
-            .ancestors()
-            .nth(3)
-            .filter(|run| *run != self.run);
+        let run = mirror_home.ancestors().nth(3).filter(|run| *run != self.run);
         let id = run.and_then(Path::file_name);
         id.is_some_and(|id| self.storage.with_file_name(id).exists())
     }

@@ -43,11 +43,7 @@ pub struct StoredCopy {
 /// If their directory cannot be read.
 pub fn stored_copies(state_dir: &Path, cluster: ClusterId) -> Result<Vec<StoredCopy>> {
     let (layout, mut copies) = (Layout::new(state_dir, cluster), Vec::new());
-    for dir in layout
-        .mirrors()?
-        .into_iter()
-        .map(|id| layout.copy(id).storage)
-    {
+    for dir in layout.mirrors()?.into_iter().map(|id| layout.copy(id).storage) {
         let spec = Stored::load(&dir, cluster).ok().flatten().map(|it| it.spec);
         let volumes = spec.iter().flat_map(|spec| spec.volumes.keys().cloned());
         if files::exists(&dir.join(DATA_FILE))? {
@@ -72,12 +68,8 @@ pub async fn release_copies(
 ) -> Result<()> {
     let (layout, mut result) = (Layout::new(state_dir, cluster), Ok(()));
     for id in layout.mirrors()? {
-        let machine = Machine {
-            cluster,
-            dirs: layout.copy(id),
-            executor: executor.clone(),
-            link: None,
-        };
+        let machine =
+            Machine { cluster, dirs: layout.copy(id), executor: executor.clone(), link: None };
         let release = async {
             if let Some(stored) = Stored::load(&machine.dirs.storage, cluster)? {
                 release(&machine, machine.dirs.id, stored.spec).await?;
@@ -92,12 +84,7 @@ pub async fn release_copies(
 }
 
 pub(crate) async fn release(host: &dyn Host, id: MirrorId, spec: MirrorSpec) -> Result<()> {
-    let order = Order {
-        id,
-        spec,
-        secret: SecretBytes::default(),
-        is_obsolete: false,
-    };
+    let order = Order { id, spec, secret: SecretBytes::default(), is_obsolete: false };
     host.revoke_permits().await?;
     let (mut failures, mut are_users_killed) = (0, false);
     while let Some(action) = next(&host.observe(&order.spec).await?, are_users_killed) {

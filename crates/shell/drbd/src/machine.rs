@@ -95,10 +95,7 @@ impl Machine {
             let waiting = || "waiting for the WireGuard link to the other node".to_owned();
             return Err(plane.mirror_obstacle().unwrap_or_else(waiting));
         }
-        Ok([
-            *node,
-            spec.peer_of(*node).ok_or("the mirror has no standby")?,
-        ])
+        Ok([*node, spec.peer_of(*node).ok_or("the mirror has no standby")?])
     }
 
     async fn run_work(&self, job: &Job) -> Result<()> {

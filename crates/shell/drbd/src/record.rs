@@ -70,9 +70,7 @@ impl Stored {
         }
         files::create_private(dir)?;
         let created = write_spare().and_then(|()| fs::rename(&spare, &path));
-        created
-            .and_then(|()| write_spare())
-            .cannot("write", &path)?;
+        created.and_then(|()| write_spare()).cannot("write", &path)?;
         // The directories of the copy, of the cluster and of all copies may be new too.
         path.ancestors().take(4).try_for_each(files::sync_parent)
     }

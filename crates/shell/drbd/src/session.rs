@@ -87,10 +87,7 @@ impl Session {
         let (mut reports, mut backoff) = (self.report.clone(), RETRY);
         let mut is_first = true;
         loop {
-            let report = reports
-                .borrow_and_update()
-                .as_ref()
-                .map(wire::mirror::report);
+            let report = reports.borrow_and_update().as_ref().map(wire::mirror::report);
             let mut delay = REFRESH_PERIOD;
             if let Some(pending) = &report {
                 // Nothing can overtake the first report, so a node that takes no part stays quiet.

@@ -61,9 +61,7 @@ async fn check(state_dir: &Path, executor: &dyn Executor) -> Result<()> {
 
 fn check_package(package: &str, programs: &[&str]) -> Result<()> {
     match programs.iter().find(|name| find_program(name).is_none()) {
-        Some(missing) => Err(format!(
-            "{missing} is not installed\nhint: install {package}"
-        )),
+        Some(missing) => Err(format!("{missing} is not installed\nhint: install {package}")),
         None => Ok(()),
     }
 }

@@ -32,12 +32,7 @@ pub(crate) fn spec(term: u64, phase: MirrorPhase, stage: MemberStage) -> MirrorS
 }
 
 pub(crate) fn order(spec: MirrorSpec) -> Order {
-    Order {
-        id: MirrorId::MAX,
-        spec,
-        secret: SecretBytes::new(&b"0f"[..]),
-        is_obsolete: false,
-    }
+    Order { id: MirrorId::MAX, spec, secret: SecretBytes::new(&b"0f"[..]), is_obsolete: false }
 }
 
 pub(crate) fn dirs(root: &Path) -> CopyDirs {

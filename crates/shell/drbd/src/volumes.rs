@@ -165,10 +165,7 @@ impl MirrorVolumes<'_> {
         let users = self.engine()?.users(name).await;
         let mut users = users.map_err(|error| error.to_string())?.into_iter();
         users.find(|user| user.can_write).map_or(Ok(()), |user| {
-            Err(format!(
-                "container {:.12} uses volume {name:?}\nhint: stop the container",
-                user.id
-            ))
+            Err(format!("container {:.12} uses volume {name:?}\nhint: stop the container", user.id))
         })
     }
 
@@ -181,9 +178,7 @@ impl MirrorVolumes<'_> {
         }
         if volume.is_covered() {
             let data = data.display();
-            return Err(format!(
-                "a file system is mounted on {data}\nhint: unmount it"
-            ));
+            return Err(format!("a file system is mounted on {data}\nhint: unmount it"));
         }
         // The marker comes first, because it keeps tasks from starting.
         let (guards, link) = (self.dirs.storage.join(GUARDS), link(self.dirs, name));
@@ -213,9 +208,7 @@ impl MirrorVolumes<'_> {
                 return Ok(data);
             }
         }
-        Err(format!(
-            "volume {first:?} and its successors have data\nhint: remove one of them"
-        ))
+        Err(format!("volume {first:?} and its successors have data\nhint: remove one of them"))
     }
 
     pub(crate) async fn bind(&self, name: &str) -> Result<()> {

@@ -55,19 +55,14 @@ impl FromStr for EngineAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let refuse = |why| AddressError {
-            text: text.to_owned(),
-            why,
-        };
+        let refuse = |why| AddressError { text: text.to_owned(), why };
         if text.is_empty() {
             return Ok(Self::default());
         }
         if text.starts_with('/') {
             return Ok(Self::Unix(PathBuf::from(text)));
         }
-        let (scheme, rest) = text
-            .split_once("://")
-            .ok_or_else(|| refuse("it has no scheme"))?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| refuse("it has no scheme"))?;
         match scheme {
             "unix" if rest.is_empty() => Ok(Self::default()),
             "unix" if rest.starts_with('/') => Ok(Self::Unix(PathBuf::from(rest))),
@@ -89,11 +84,7 @@ fn tcp(authority: &str) -> Result<EngineAddress, &'static str> {
     let (host, port) = match after_bracket.rsplit_once(':') {
         Some((_, port)) => {
             let host = &authority[..authority.len() - port.len() - 1];
-            (
-                host,
-                port.parse()
-                    .map_err(|_| "its port is not a number up to 65535")?,
-            )
+            (host, port.parse().map_err(|_| "its port is not a number up to 65535")?)
         }
         None => (authority, TCP_PORT_DEFAULT),
     };
@@ -120,11 +111,7 @@ mod tests {
             ("tcp://[::1]", "tcp://[::1]:2375"),
             ("http://h:1", "tcp://h:1"),
         ] {
-            assert_eq!(
-                text.parse::<EngineAddress>().unwrap().to_string(),
-                shown,
-                "{text}"
-            );
+            assert_eq!(text.parse::<EngineAddress>().unwrap().to_string(), shown, "{text}");
         }
     }
 

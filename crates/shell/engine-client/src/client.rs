@@ -124,11 +124,7 @@ mod tests {
         engine.with(|model| assert_eq!(model.containers[0].labels["a"], "b"));
         let conflict = create(&engine.host()).unwrap();
         assert_eq!(conflict.status(), 409);
-        assert!(
-            error_message(conflict.body())
-                .unwrap()
-                .starts_with("Conflict")
-        );
+        assert!(error_message(conflict.body()).unwrap().starts_with("Conflict"));
         assert_eq!(error_message(b"not JSON"), None);
     }
 

@@ -237,10 +237,7 @@ fn name_of(row: &ContainerSummary) -> Option<&str> {
 
 /// The endpoints that a running container has on networks of the cluster.
 fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
-    let networks = row
-        .network_settings
-        .iter()
-        .flat_map(|s| s.networks.iter().flatten());
+    let networks = row.network_settings.iter().flat_map(|s| s.networks.iter().flatten());
     let ours = networks.filter(|(name, _)| read_attached_network_name(name).is_some());
     ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
 }

@@ -91,10 +91,7 @@ pub(crate) fn id_offset(info: &SystemInfo) -> IdOffset {
     let offset = || {
         let (_, name) = info.docker_root_dir.as_deref()?.rsplit_once('/')?;
         let (uid, gid) = name.split_once('.')?;
-        Some(IdOffset {
-            uid: uid.parse().ok()?,
-            gid: gid.parse().ok()?,
-        })
+        Some(IdOffset { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
     };
     let is_remapped = has_security_option(info, "name=userns");
     is_remapped.then(offset).flatten().unwrap_or_default()
@@ -142,10 +139,7 @@ fn plugins(info: PluginsInfo, managed: Vec<PluginDescription>) -> Vec<PluginDesc
     let mut plugins: Vec<_> = kinds
         .into_iter()
         .flat_map(|(kind, names)| {
-            let plugin = move |name| PluginDescription {
-                kind: kind.to_owned(),
-                name,
-            };
+            let plugin = move |name| PluginDescription { kind: kind.to_owned(), name };
             names.unwrap_or_default().into_iter().map(plugin)
         })
         .chain(managed)
@@ -165,11 +159,7 @@ mod tests {
             name: Some("n1".into()),
             ncpu: Some(2),
             mem_total: Some(1 << 30),
-            labels: Some(vec![
-                "rack=r1".into(),
-                "ssd".into(),
-                "storagedriver=mine".into(),
-            ]),
+            labels: Some(vec!["rack=r1".into(), "ssd".into(), "storagedriver=mine".into()]),
             driver: Some("overlay2".into()),
             kernel_version: Some("6.1.0".into()),
             plugins: Some(PluginsInfo {
@@ -188,12 +178,7 @@ mod tests {
         assert_eq!(described.engine.labels["kernelversion"], "6.1.0");
         assert_eq!(described.engine.labels["storagedriver"], "mine");
         assert_eq!(described.engine.labels[IMAGES_LABEL], "redis:7");
-        let names: Vec<_> = described
-            .engine
-            .plugins
-            .iter()
-            .map(|p| p.name.as_str())
-            .collect();
+        let names: Vec<_> = described.engine.plugins.iter().map(|p| p.name.as_str()).collect();
         assert_eq!(names, ["json-file", "local"]);
     }
 
@@ -203,14 +188,8 @@ mod tests {
             {"NamedResourceSpec":{"Kind":"NVIDIA-GPU","Value":"UUID1"}},
             {"DiscreteResourceSpec":{"Kind":"SSD","Value":3}}]}"#;
         let described = description(serde_json::from_str(info).unwrap(), String::new(), vec![]);
-        let gpu = GenericResource::Named {
-            kind: "NVIDIA-GPU".into(),
-            value: "UUID1".into(),
-        };
-        let ssds = GenericResource::Discrete {
-            kind: "SSD".into(),
-            value: 3,
-        };
+        let gpu = GenericResource::Named { kind: "NVIDIA-GPU".into(), value: "UUID1".into() };
+        let ssds = GenericResource::Discrete { kind: "SSD".into(), value: 3 };
         assert_eq!(described.resources.generic, [gpu, ssds]);
     }
 
@@ -223,17 +202,11 @@ mod tests {
                 ..SystemInfo::default()
             })
         };
-        let remapped = IdOffset {
-            uid: 100_000,
-            gid: 200_000,
-        };
+        let remapped = IdOffset { uid: 100_000, gid: 200_000 };
         let dir = "/var/lib/docker/100000.200000";
         assert_eq!(offset("name=userns", dir), remapped);
         assert_eq!(offset("name=rootless", dir), IdOffset::default());
-        assert_eq!(
-            offset("name=userns", "/var/lib/docker"),
-            IdOffset::default()
-        );
+        assert_eq!(offset("name=userns", "/var/lib/docker"), IdOffset::default());
     }
 
     #[test]

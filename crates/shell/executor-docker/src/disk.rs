@@ -50,10 +50,7 @@ impl DiskMonitor {
                 }
             }
         });
-        Self {
-            is_full,
-            _checks: AbortOnDropHandle::new(checks),
-        }
+        Self { is_full, _checks: AbortOnDropHandle::new(checks) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -81,11 +78,7 @@ async fn has_less(dir: String, percent: u64) -> bool {
     let stat = tokio::task::spawn_blocking(move || statvfs(dir.as_str())).await;
     let Ok(Ok(stat)) = stat else { return false };
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-    is_below(
-        bytes(stat.blocks_available()),
-        bytes(stat.blocks()),
-        percent,
-    )
+    is_below(bytes(stat.blocks_available()), bytes(stat.blocks()), percent)
 }
 
 fn is_below(free: u64, size: u64, percent: u64) -> bool {
@@ -102,9 +95,6 @@ mod tests {
         assert!(is_below(gib, 20 * gib, FULL_BELOW) && !is_below(3 * gib, 20 * gib, FULL_BELOW));
         assert!(!is_below(40 * gib, 4_000 * gib, COLLECT_UNTIL));
         assert!(is_below(9 * gib, 4_000 * gib, FULL_BELOW));
-        assert!(
-            !is_below(0, 0, FULL_BELOW),
-            "some file systems have no size"
-        );
+        assert!(!is_below(0, 0, FULL_BELOW), "some file systems have no size");
     }
 }

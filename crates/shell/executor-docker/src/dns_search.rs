@@ -46,11 +46,7 @@ mod tests {
 
     #[test]
     fn networks_are_searched_first_wherever_ndots_comes_from() {
-        let words = |text: &str| {
-            text.split_whitespace()
-                .map(str::to_owned)
-                .collect::<Vec<_>>()
-        };
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let pod = "search old\n# options x\nsearch lan\noptions edns0 ndots:5\n";
         for (own, options, of_node, expected) in [
             ("", "", "search lan\n", None),

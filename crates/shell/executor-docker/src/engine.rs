@@ -98,11 +98,7 @@ impl Client {
             });
         }
         let quirks = Quirks::of(&docker.version().await.unwrap_or_default());
-        Ok(Self {
-            docker,
-            api,
-            quirks,
-        })
+        Ok(Self { docker, api, quirks })
     }
 }
 
@@ -135,11 +131,7 @@ impl Engine {
     /// Connects and negotiates the API version.
     pub(crate) async fn connect(address: EngineAddress) -> Result<Self, ConnectError> {
         let client = Client::connect(&address).await?;
-        Ok(Self {
-            address,
-            client: Arc::new(RwLock::new(client)),
-            new_volumes: Arc::default(),
-        })
+        Ok(Self { address, client: Arc::new(RwLock::new(client)), new_volumes: Arc::default() })
     }
 
     /// Negotiates the API version again, for all clones of this value.
@@ -178,15 +170,13 @@ impl Engine {
     /// response is temporary.
     pub(crate) fn operation_error(&self, context: &str, error: &Error) -> ExecError {
         match error {
-            Error::DockerResponseServerError {
-                status_code: SERVICE_UNAVAILABLE,
-                message,
-            } => ExecError::retry(format!("{context}: {message}")),
+            Error::DockerResponseServerError { status_code: SERVICE_UNAVAILABLE, message } => {
+                ExecError::retry(format!("{context}: {message}"))
+            }
             // The engine was replaced with another version. The `events` module negotiates again.
-            Error::DockerResponseServerError {
-                status_code: BAD_REQUEST,
-                message,
-            } if message.starts_with(VERSION_REFUSED) => {
+            Error::DockerResponseServerError { status_code: BAD_REQUEST, message }
+                if message.starts_with(VERSION_REFUSED) =>
+            {
                 ExecError::retry(format!("{context}: {message}"))
             }
             Error::DockerResponseServerError { message, .. } => {
@@ -206,9 +196,7 @@ impl Engine {
     /// Converts the error of a request that got no complete response.
     pub(crate) fn no_response(&self, error: &dyn std::error::Error) -> ExecError {
         let address = &self.address;
-        ExecError::retry(format!(
-            "the Docker Engine at {address} does not answer: {error}"
-        ))
+        ExecError::retry(format!("the Docker Engine at {address} does not answer: {error}"))
     }
 
     /// Converts the error of a query. It is always temporary, because a failed query must not fail

@@ -45,14 +45,9 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
         tasks.mark_all_unwatched();
         return 0;
     }
-    let mut events = Box::pin(
-        engine.docker().events(Some(
-            EventsOptionsBuilder::default()
-                .since(&since_parameter())
-                .filters(&filters())
-                .build(),
-        )),
-    );
+    let mut events = Box::pin(engine.docker().events(Some(
+        EventsOptionsBuilder::default().since(&since_parameter()).filters(&filters()).build(),
+    )));
     tasks.notify_all();
     tasks.revived.notify_one();
     let mut count = 0;
@@ -63,10 +58,7 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
                 notify(tasks, &event);
             }
             Err(error) => {
-                tracing::debug!(
-                    error = root_cause(&error),
-                    "the engine's event stream broke"
-                );
+                tracing::debug!(error = root_cause(&error), "the engine's event stream broke");
                 break;
             }
         }
@@ -79,9 +71,7 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
 
 /// Returns the `since` parameter for a new event stream.
 pub(crate) fn since_parameter() -> String {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(OVERLAP).as_secs().to_string()
 }
 
@@ -93,10 +83,7 @@ fn filters() -> HashMap<String, Vec<String>> {
 }
 
 fn notify(tasks: &TaskTable, event: &EventMessage) {
-    let attributes = event
-        .actor
-        .as_ref()
-        .and_then(|actor| actor.attributes.as_ref());
+    let attributes = event.actor.as_ref().and_then(|actor| actor.attributes.as_ref());
     let label = attributes.and_then(|attributes| attributes.get(LABEL_TASK_ID));
     let task = label.and_then(|text| text.parse::<TaskId>().ok());
     let Some(entry) = task.and_then(|task| tasks.get(task)) else {

@@ -59,31 +59,20 @@ pub(crate) async fn run(
     };
     let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
-    let id = docker
-        .create_exec(&container, config)
-        .await
-        .map_err(refused)?
-        .id;
+    let id = docker.create_exec(&container, config).await.map_err(refused)?.id;
     let options = StartExecOptions {
         detach: !is_attached,
         // Use framing even with a terminal, whose raw output could be mistaken for a frame.
         tty: false,
         output_capacity: Some(READ_BYTES_MAX),
     };
-    let started = docker
-        .start_exec(&id, Some(options))
-        .await
-        .map_err(refused)?;
+    let started = docker.start_exec(&id, Some(options)).await.map_err(refused)?;
     let (running, channels) = RunningCommand::channel();
     let StartExecResults::Attached { output, input } = started else {
         let _queue_is_empty = channels.output.try_send(Ok(CommandOutput::Exit(0)));
         return Ok(running);
     };
-    let session = ExecSession {
-        engine,
-        container,
-        id,
-    };
+    let session = ExecSession { engine, container, id };
     tokio::spawn(async move {
         if let Some(size) = command.terminal {
             session.resize(size).await;
@@ -156,10 +145,7 @@ impl ExecSession {
     }
 
     async fn resize(&self, size: TerminalSize) {
-        let options = ResizeExecOptions {
-            h: size.rows.into(),
-            w: size.columns.into(),
-        };
+        let options = ResizeExecOptions { h: size.rows.into(), w: size.columns.into() };
         // This fails if the command has just exited.
         let _ended = self.engine.docker().resize_exec(&self.id, options).await;
     }
@@ -217,11 +203,7 @@ async fn read(
             }
             LogOutput::StdIn { .. } => continue,
         };
-        if sender
-            .send(Ok(CommandOutput::Data(output, data)))
-            .await
-            .is_err()
-        {
+        if sender.send(Ok(CommandOutput::Data(output, data))).await.is_err() {
             return Ok(());
         }
     }

@@ -140,11 +140,7 @@ async fn read(
     sender: &OutputSender,
 ) -> io::Result<()> {
     let headers = header_pairs(response.headers()).collect();
-    send_output(
-        sender,
-        CommandOutput::Response(response.status().into(), headers),
-    )
-    .await?;
+    send_output(sender, CommandOutput::Response(response.status().into(), headers)).await?;
     let mut chunks = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let connection = hyper::upgrade::on(&mut response).await.map_err(broken)?;
         let (reader, writer) = tokio::io::split(TokioIo::new(connection));

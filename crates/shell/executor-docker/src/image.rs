@@ -165,10 +165,7 @@ impl Images {
         }
         let (name, digest) = split_reference(&spec.image);
         let (reference, options) = (format!("{name}@{digest}"), None::<RemoveImageOptions>);
-        let removed = engine
-            .docker()
-            .remove_image(&reference, options, None)
-            .await;
+        let removed = engine.docker().remove_image(&reference, options, None).await;
         let error = removed.err().filter(|error| !is_not_found(error));
         let warn =
             |error: &_| tracing::warn!(reference, error = root_cause(error), "cannot untag image");
@@ -230,26 +227,17 @@ impl Images {
 
 /// The run options of a container. One whose options cannot be read was rejected before.
 fn options(spec: &ContainerSpec) -> RunOptions {
-    RunOptions::read(&spec.labels)
-        .ok()
-        .flatten()
-        .unwrap_or_default()
+    RunOptions::read(&spec.labels).ok().flatten().unwrap_or_default()
 }
 
 /// The platform that a container asks for; empty is that of the node.
 pub(crate) fn asked_platform(spec: &ContainerSpec) -> String {
-    options(spec)
-        .platform
-        .map(|it| it.to_string())
-        .unwrap_or_default()
+    options(spec).platform.map(|it| it.to_string()).unwrap_or_default()
 }
 
 /// Returns the options that must be equal for two pulls of an image to share a result.
 fn pull_key(spec: &ContainerSpec) -> (String, bool) {
-    (
-        asked_platform(spec),
-        options(spec).pull == Some(Pull::Never),
-    )
+    (asked_platform(spec), options(spec).pull == Some(Pull::Never))
 }
 
 /// Returns the error for an image that is missing and cannot be pulled.
@@ -264,11 +252,7 @@ async fn is_present(engine: &Engine, image: &str) -> bool {
         Ok(_) => true,
         Err(error) => {
             if !is_not_found(&error) {
-                tracing::debug!(
-                    image,
-                    error = root_cause(&error),
-                    "cannot inspect the image"
-                );
+                tracing::debug!(image, error = root_cause(&error), "cannot inspect the image");
             }
             false
         }
@@ -277,9 +261,7 @@ async fn is_present(engine: &Engine, image: &str) -> bool {
 
 async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
     if options(spec).pull == Some(Pull::Never) {
-        return Err(ExecError::rejected(
-            "the pull policy of the service is never",
-        ));
+        return Err(ExecError::rejected("the pull policy of the service is never"));
     }
     let (name, tag) = split_reference(&spec.image);
     let options = CreateImageOptionsBuilder::default()
@@ -291,11 +273,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         Some(login) => credentials(login, &spec.image).map_err(ExecError::rejected)?,
         None => None,
     };
-    let mut progress = Box::pin(
-        engine
-            .docker()
-            .create_image(Some(options), None, credentials),
-    );
+    let mut progress = Box::pin(engine.docker().create_image(Some(options), None, credentials));
     let mut layers = Layers::default();
     let mut deadline = tokio::time::Instant::now() + STALL_TIME_MAX;
     loop {
@@ -310,12 +288,10 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
             Err(_) => return Err(stalled(&spec.image)),
         };
         let step =
-            step.map_err(
-                |error| match engine.operation_error("pulling the image", &error) {
-                    ExecError::Rejected(_) => refused(&spec.image, root_cause(&error)),
-                    interrupted => interrupted,
-                },
-            )?;
+            step.map_err(|error| match engine.operation_error("pulling the image", &error) {
+                ExecError::Rejected(_) => refused(&spec.image, root_cause(&error)),
+                interrupted => interrupted,
+            })?;
         if let Some(detail) = step.error_detail {
             let why = detail.message;
             let why = why.unwrap_or_else(|| "the registry gave no reason".to_owned());
@@ -347,9 +323,7 @@ impl Layers {
 
 fn stalled(image: &str) -> ExecError {
     let secs = STALL_TIME_MAX.as_secs();
-    ExecError::retry(format!(
-        "the pull of image {image:?} made no progress for {secs} s; retrying"
-    ))
+    ExecError::retry(format!("the pull of image {image:?} made no progress for {secs} s; retrying"))
 }
 
 /// The engine reports the status of a registry only as text.
@@ -393,14 +367,11 @@ async fn resolve(
     let answer = docker.inspect_registry_image(image, credentials);
     let answer = tokio::time::timeout(RESOLVE_TIMEOUT, answer).await;
     let silent = || format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs());
-    let found = answer
-        .map_err(|_| silent())
-        .and_then(|answer| answer.map_err(|error| root_cause(&error)));
+    let found =
+        answer.map_err(|_| silent()).and_then(|answer| answer.map_err(|error| root_cause(&error)));
     // Clients refuse an unknown tag unless a node has it, and this node's report may be stale.
     if matches!(&found, Err(why) if why.contains(UNKNOWN_TAG)) && is_present(engine, image).await {
-        return Err(ExecError::retry(
-            "this node has it, but its registry does not",
-        ));
+        return Err(ExecError::retry("this node has it, but its registry does not"));
     }
     let found = found.map_err(ExecError::retry)?;
     let digest = found.descriptor.digest;
@@ -424,10 +395,8 @@ fn platform(found: OciPlatform) -> Option<Platform> {
     // Nodes include the ARM variant in the architecture and images do not, so accept any (SwarmKit
     // issue 2294).
     let is_arm = architecture.eq_ignore_ascii_case("arm");
-    (os != "unknown").then(|| Platform {
-        architecture: if is_arm { String::new() } else { architecture },
-        os,
-    })
+    (os != "unknown")
+        .then(|| Platform { architecture: if is_arm { String::new() } else { architecture }, os })
 }
 
 /// Decodes a login for the registry of an image. Returns `None` if it is empty or names a different
@@ -483,9 +452,7 @@ mod tests {
     }
 
     fn login(registry_auth: &str) -> PullOptions {
-        PullOptions {
-            registry_auth: registry_auth.to_owned(),
-        }
+        PullOptions { registry_auth: registry_auth.to_owned() }
     }
 
     #[test]

@@ -53,10 +53,7 @@ impl PulledImages {
             }
             _ => Vec::new(),
         };
-        Self {
-            file,
-            images: Mutex::new(images),
-        }
+        Self { file, images: Mutex::new(images) }
     }
 
     /// Runs a pull and notes the image that it adds. If the disk is too full for it, unused images
@@ -108,9 +105,7 @@ impl PulledImages {
         };
         let used: BTreeSet<_> = containers.into_iter().filter_map(|c| c.image_id).collect();
         let is_new = |image: &Image| image.pulled_at.elapsed().is_ok_and(|age| age < AGE_MIN);
-        let unused = images
-            .iter()
-            .filter(|i| !used.contains(&i.id) && !is_new(i));
+        let unused = images.iter().filter(|i| !used.contains(&i.id) && !is_new(i));
         let (unused, listed) = (unused.cloned().collect::<Vec<_>>(), images.len());
         let mut removed = 0;
         for image in unused {
@@ -123,11 +118,7 @@ impl PulledImages {
                     images.retain(|other| other.id != image.id);
                 }
                 Err(error) => {
-                    tracing::debug!(
-                        image.id,
-                        error = root_cause(&error),
-                        "cannot remove an image"
-                    );
+                    tracing::debug!(image.id, error = root_cause(&error), "cannot remove an image");
                 }
             }
         }
@@ -185,11 +176,7 @@ async fn remove(engine: &Engine, image: &Image) -> Result<bool, Error> {
     // which protects an image whose container was created in the meantime.
     for name in now.tags.iter().chain([&image.id]) {
         let options = RemoveImageOptionsBuilder::default().force(false).build();
-        match engine
-            .docker()
-            .remove_image(name, Some(options), None)
-            .await
-        {
+        match engine.docker().remove_image(name, Some(options), None).await {
             Err(error) if !is_not_found(&error) => return Err(error),
             _ => {}
         }

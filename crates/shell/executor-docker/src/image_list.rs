@@ -99,10 +99,7 @@ mod tests {
             image(3, &["new:2", "new:latest"]),
             image(2, &["<none>:<none>"]),
             image(9, &[]),
-            ImageSummary {
-                repo_digests: vec!["pinned@sha256:00".to_owned()],
-                ..image(4, &[])
-            },
+            ImageSummary { repo_digests: vec!["pinned@sha256:00".to_owned()], ..image(4, &[]) },
         ];
         assert_eq!(names(images), "pinned@sha256:00 new:2 new:latest old:1");
     }

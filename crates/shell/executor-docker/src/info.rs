@@ -66,18 +66,11 @@ impl InfoCache {
 fn fetch(engine: Engine) -> Call {
     let call = tokio::spawn(async move {
         let info = engine.docker().info().await;
-        info.map(Arc::new)
-            .map_err(|error| engine.query_error("cannot describe the node", &error))
+        info.map(Arc::new).map_err(|error| engine.query_error("cannot describe the node", &error))
     });
     let call = tokio_util::task::AbortOnDropHandle::new(call);
-    let aborted = |error| {
-        Err(ExecError::retry(format!(
-            "cannot describe the node: {error}"
-        )))
-    };
-    call.map(move |response| response.unwrap_or_else(aborted))
-        .boxed()
-        .shared()
+    let aborted = |error| Err(ExecError::retry(format!("cannot describe the node: {error}")));
+    call.map(move |response| response.unwrap_or_else(aborted)).boxed().shared()
 }
 
 async fn if_alive(engine: &Engine, last: Option<Arc<SystemInfo>>) -> Option<Arc<SystemInfo>> {

@@ -50,10 +50,7 @@ impl Phase {
         match state.status {
             Some(Status::CREATED) => Self::Created,
             Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => {
-                let started = Started {
-                    container,
-                    ports: published_ports(inspect),
-                };
+                let started = Started { container, ports: published_ports(inspect) };
                 match health {
                     Some(Health::STARTING) => Self::Starting(started),
                     Some(Health::UNHEALTHY) => Self::Unhealthy(started, grace(inspect)),
@@ -76,15 +73,9 @@ impl Phase {
         match listed.state {
             Some(Listed::CREATED) => Self::Created,
             Some(Listed::RUNNING | Listed::PAUSED | Listed::RESTARTING | Listed::STOPPING) => {
-                Self::Running(Started {
-                    container,
-                    ports: Vec::new(),
-                })
+                Self::Running(Started { container, ports: Vec::new() })
             }
-            _ => Self::Ended {
-                exit: listed_exit(listed, container),
-                has_check: false,
-            },
+            _ => Self::Ended { exit: listed_exit(listed, container), has_check: false },
         }
     }
 
@@ -110,11 +101,7 @@ fn health(inspect: &ContainerInspectResponse) -> Option<Health> {
     let health = inspect.state.as_ref()?.health.as_ref()?;
     let check = inspect.config.as_ref().and_then(|c| c.healthcheck.as_ref());
     let retries = check.and_then(|check| check.retries).unwrap_or_default();
-    let failures_min = if retries > 0 {
-        retries
-    } else {
-        RETRIES_DEFAULT
-    };
+    let failures_min = if retries > 0 { retries } else { RETRIES_DEFAULT };
     let has_failed = health.failing_streak.unwrap_or_default() >= failures_min;
     match health.status {
         Some(Health::UNHEALTHY) if !has_failed => Some(Health::STARTING),
@@ -125,15 +112,9 @@ fn health(inspect: &ContainerInspectResponse) -> Option<Health> {
 /// The end of what the last failed health check wrote, in one line.
 pub(crate) fn failed_check(state: &ContainerState) -> Option<String> {
     let mut checks = state.health.as_ref()?.log.iter().flatten();
-    let output = checks
-        .rfind(|check| check.exit_code != Some(0))?
-        .output
-        .as_ref()?;
+    let output = checks.rfind(|check| check.exit_code != Some(0))?.output.as_ref()?;
     let words = output.split(|c: char| c.is_whitespace() || c.is_control());
-    let line = words
-        .filter(|word| !word.is_empty())
-        .collect::<Vec<_>>()
-        .join(" ");
+    let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     let excess = line.chars().count().saturating_sub(OUTPUT_CHARS_MAX);
     Some(line.chars().skip(excess).collect())
 }
@@ -171,20 +152,14 @@ fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStat
             _ => state.error.clone().unwrap_or_default(),
         },
         at: time::parse(state.finished_at.as_deref().unwrap_or_default()),
-        container: ContainerStatus {
-            pid: 0,
-            exit_code: code,
-            ..container
-        },
+        container: ContainerStatus { pid: 0, exit_code: code, ..container },
     }
 }
 
 fn listed_exit(listed: &ContainerSummary, container: ContainerStatus) -> Exit {
     // The status is like `Exited (137) 2 hours ago`, or `Dead` after a partial removal.
     let words = listed.status.as_deref().unwrap_or_default();
-    let code = words
-        .strip_prefix("Exited (")
-        .and_then(|rest| rest.split_once(')')?.0.parse().ok());
+    let code = words.strip_prefix("Exited (").and_then(|rest| rest.split_once(')')?.0.parse().ok());
     let (cause, detail) = match code {
         Some(_) => (ExitCause::Ended, String::new()),
         None => (ExitCause::Lost, "its container is broken".to_owned()),
@@ -194,26 +169,18 @@ fn listed_exit(listed: &ContainerSummary, container: ContainerStatus) -> Exit {
         code: exit_code,
         cause,
         detail,
-        container: ContainerStatus {
-            exit_code,
-            ..container
-        },
+        container: ContainerStatus { exit_code, ..container },
         ..Exit::default()
     }
 }
 
 fn int32(value: Option<i64>) -> i32 {
-    value
-        .and_then(|value| i32::try_from(value).ok())
-        .unwrap_or_default()
+    value.and_then(|value| i32::try_from(value).ok()).unwrap_or_default()
 }
 
 /// Returns the ports that the engine has published, sorted.
 fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
-    let ports = inspect
-        .network_settings
-        .as_ref()
-        .and_then(|net| net.ports.as_ref());
+    let ports = inspect.network_settings.as_ref().and_then(|net| net.ports.as_ref());
     let mut list = Vec::new();
     for (key, bindings) in ports.into_iter().flatten() {
         let Some((target_port, protocol)) = parse_key(key) else {
@@ -221,10 +188,7 @@ fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
         };
         // One port shows once per address family, mostly with the same number.
         for binding in bindings.iter().flatten() {
-            let number = binding
-                .host_port
-                .as_deref()
-                .and_then(|text| text.parse().ok());
+            let number = binding.host_port.as_deref().and_then(|text| text.parse().ok());
             list.extend(number.map(|published_port| PortConfig {
                 name: String::new(),
                 protocol,
@@ -293,10 +257,7 @@ mod tests {
         };
         let ended = |health| inspect(Status::EXITED, health);
         assert_eq!(cause(&ended(None)), (7, ExitCause::Ended));
-        assert_eq!(
-            cause(&ended(Some(Health::UNHEALTHY))),
-            (7, ExitCause::Unhealthy)
-        );
+        assert_eq!(cause(&ended(Some(Health::UNHEALTHY))), (7, ExitCause::Unhealthy));
         let mut oom = ended(None);
         oom.state.as_mut().unwrap().oom_killed = Some(true);
         assert_eq!(cause(&oom), (7, ExitCause::Ended));
@@ -349,10 +310,7 @@ mod tests {
     fn an_unhealthy_container_has_the_grace_period_it_was_made_with() {
         let mut inspect = inspect(Status::RUNNING, Some(Health::UNHEALTHY));
         let mut with_timeout = |stop_timeout| {
-            inspect.config = Some(ContainerConfig {
-                stop_timeout,
-                ..ContainerConfig::default()
-            });
+            inspect.config = Some(ContainerConfig { stop_timeout, ..ContainerConfig::default() });
             match Phase::of(&inspect) {
                 Phase::Unhealthy(_, grace) => grace,
                 other => panic!("{other:?}"),
@@ -397,10 +355,8 @@ mod tests {
 
     #[test]
     fn a_port_published_for_both_address_families_shows_once() {
-        let binding = |ip: &str| PortBinding {
-            host_ip: Some(ip.into()),
-            host_port: Some("32768".into()),
-        };
+        let binding =
+            |ip: &str| PortBinding { host_ip: Some(ip.into()), host_port: Some("32768".into()) };
         let mut inspect = inspect(Status::RUNNING, None);
         let both = Some(vec![binding("0.0.0.0"), binding("::")]);
         inspect.network_settings = Some(NetworkSettings {
@@ -411,12 +367,6 @@ mod tests {
             panic!("it runs");
         };
         assert_eq!(started.ports.len(), 1);
-        assert_eq!(
-            (
-                started.ports[0].target_port,
-                started.ports[0].published_port
-            ),
-            (80, 32768)
-        );
+        assert_eq!((started.ports[0].target_port, started.ports[0].published_port), (80, 32768));
     }
 }

@@ -36,12 +36,7 @@ impl LazyDockerExecutor {
     /// Creates the executor without connecting.
     #[must_use]
     pub fn new(config: DockerConfig, plane: Arc<LazyPlane>) -> Self {
-        Self {
-            config,
-            plane,
-            connected: OnceCell::new(),
-            loader: Loader::default(),
-        }
+        Self { config, plane, connected: OnceCell::new(), loader: Loader::default() }
     }
 
     async fn get(&self) -> Result<&DockerExecutor, ExecError> {
@@ -164,11 +159,7 @@ impl Executor for LazyDockerExecutor {
                 Err(absent) => absent,
             };
             // Ports can be closed without the engine.
-            let DockerConfig {
-                address,
-                plugin_dir,
-                ..
-            } = &self.config;
+            let DockerConfig { address, plugin_dir, .. } = &self.config;
             networks::tear_down_kernel(address.is_local().then_some(plugin_dir)).await?;
             Err(absent)
         })
@@ -291,18 +282,12 @@ mod tests {
     async fn calls_may_be_repeated_until_the_engine_answers() {
         let dir = tempfile::tempdir().unwrap();
         let address = format!("unix://{}", dir.path().join("docker.sock").display());
-        let config = DockerConfig {
-            address: address.parse().unwrap(),
-            ..DockerConfig::default()
-        };
+        let config = DockerConfig { address: address.parse().unwrap(), ..DockerConfig::default() };
         let docker = LazyDockerExecutor::new(config, Arc::default());
         assert!(docker.is_local());
         let error = docker.describe().await.unwrap_err();
         assert!(error.is_temporary(), "{error}");
         let text = error.to_string();
-        assert!(
-            text.contains("waiting for Docker") && text.contains(&address),
-            "{text}"
-        );
+        assert!(text.contains("waiting for Docker") && text.contains(&address), "{text}");
     }
 }

@@ -178,15 +178,11 @@ impl Executor for DockerExecutor {
             let facts = describe::facts(&info, self.engine.api());
             let mut description = describe::description(info, images, drivers);
             self.lifecycle.offer.describe(facts, &mut description);
-            self.networks
-                .describe(&self.engine, &mut description.engine, is_rootless);
+            self.networks.describe(&self.engine, &mut description.engine, is_rootless);
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());
-                description
-                    .engine
-                    .plugins
-                    .push(types::seed::stored_plugin());
+                description.engine.plugins.push(types::seed::stored_plugin());
             }
             description.engine.plugins.push(types::image::plugin());
             description.engine.plugins.push(types::host_path::plugin());
@@ -297,12 +293,7 @@ impl Executor for DockerExecutor {
         spec: &'a types::ContainerSpec,
     ) -> BoxFuture<'a, Result<(), ExecError>> {
         let images = &self.lifecycle.images;
-        Box::pin(async {
-            images
-                .fetch_or_copy(&self.engine, spec, None)
-                .await
-                .map(drop)
-        })
+        Box::pin(async { images.fetch_or_copy(&self.engine, spec, None).await.map(drop) })
     }
 
     fn export_image<'a>(

@@ -151,13 +151,10 @@ impl Lifecycle {
         let info = Arc::unwrap_or_clone(self.info.get(&self.engine).await?);
         let has_selinux = describe::has_selinux(&info);
         self.has_selinux.store(has_selinux, Ordering::Relaxed);
-        self.nano_cpus
-            .store(describe::nano_cpus(&info), Ordering::Relaxed);
-        self.is_rootless
-            .store(describe::is_rootless(&info), Ordering::Relaxed);
+        self.nano_cpus.store(describe::nano_cpus(&info), Ordering::Relaxed);
+        self.is_rootless.store(describe::is_rootless(&info), Ordering::Relaxed);
         self.files.set_offset(describe::id_offset(&info));
-        self.images
-            .runs_on(info.architecture.as_deref().unwrap_or_default());
+        self.images.runs_on(info.architecture.as_deref().unwrap_or_default());
         Ok(info)
     }
 
@@ -181,10 +178,7 @@ impl Lifecycle {
     ) -> Option<FoundTask> {
         let id = container.id.clone()?;
         let Some(task_id) = task_of(&container) else {
-            tracing::warn!(
-                container = id,
-                "ignoring a container with an invalid task label"
-            );
+            tracing::warn!(container = id, "ignoring a container with an invalid task label");
             return None;
         };
         let phase = match timeout_at(until, self.inspect(&id)).await {
@@ -194,10 +188,7 @@ impl Lifecycle {
         let entry = self.tasks.entry(task_id);
         entry.set_container(Some(id));
         entry.observed().never_ran = phase == Phase::Created;
-        Some(FoundTask {
-            task_id,
-            state: phase.found(),
-        })
+        Some(FoundTask { task_id, state: phase.found() })
     }
 
     // === create ===
@@ -214,18 +205,13 @@ impl Lifecycle {
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
         self.check_files(run)?;
-        let pull_error = self
-            .images
-            .refresh(&self.engine, &expanded, self.pull)
-            .await;
+        let pull_error = self.images.refresh(&self.engine, &expanded, self.pull).await;
         Box::pin(self.join_owner(run, &mut body)).await?;
         match Box::pin(self.create(run, &expanded.mounts, body.clone())).await? {
             Created::Yes => return Ok(()),
             Created::ImageMissing(engine_words) => tracing::debug!(engine_words, "pulling"),
         }
-        let fetched = self
-            .images
-            .fetch_or_copy(&self.engine, &expanded, pull_error);
+        let fetched = self.images.fetch_or_copy(&self.engine, &expanded, pull_error);
         body.image = Some(Box::pin(fetched).await?);
         match Box::pin(self.create(run, &expanded.mounts, body)).await? {
             Created::Yes => Ok(()),
@@ -287,9 +273,7 @@ impl Lifecycle {
                     if has_image_volumes {
                         this.engine.new_volumes.notify_one();
                     }
-                    this.networks
-                        .connect(&this.engine, &run, &created.id)
-                        .await?;
+                    this.networks.connect(&this.engine, &run, &created.id).await?;
                     entry.set_container(Some(created.id));
                     entry.set_fresh();
                     entry.observed().never_ran = true;
@@ -303,9 +287,9 @@ impl Lifecycle {
                 {
                     Ok(Created::ImageMissing(root_cause(&error)))
                 }
-                Err(error) => Err(this
-                    .engine
-                    .operation_error("cannot create the container", &error)),
+                Err(error) => {
+                    Err(this.engine.operation_error("cannot create the container", &error))
+                }
             }
         })
         .await
@@ -331,12 +315,10 @@ impl Lifecycle {
             Some(_) => Err(ExecError::rejected(format!(
                 "a container that is not this task's has the name {name:?}"
             ))),
-            None if root_cause(conflict).contains(NAME_TAKEN) => Err(ExecError::retry(format!(
-                "the container {name:?} is being removed"
-            ))),
-            None => Err(self
-                .engine
-                .operation_error("cannot create the container", conflict)),
+            None if root_cause(conflict).contains(NAME_TAKEN) => {
+                Err(ExecError::retry(format!("the container {name:?} is being removed")))
+            }
+            None => Err(self.engine.operation_error("cannot create the container", conflict)),
         }
     }
 
@@ -358,10 +340,7 @@ impl Lifecycle {
         let mut changes = entry.subscribe();
         loop {
             changes.mark_unchanged();
-            let phase = self
-                .phase(run.id())
-                .await?
-                .ok_or(ExecError::NotFound(run.id()))?;
+            let phase = self.phase(run.id()).await?.ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
                     self.record_process(&entry, &started.container);
@@ -372,14 +351,8 @@ impl Lifecycle {
                 }
                 // The container exited right after this start. Without a health check it counts as
                 // started, and `wait` reports the exit.
-                Phase::Ended {
-                    exit,
-                    has_check: false,
-                } if started_now => {
-                    return Ok(Started {
-                        container: exit.container,
-                        ports: Vec::new(),
-                    });
+                Phase::Ended { exit, has_check: false } if started_now => {
+                    return Ok(Started { container: exit.container, ports: Vec::new() });
                 }
                 Phase::Ended { exit, .. } => {
                     let exit = self.with_exit_cause(run.id(), exit).await?;
@@ -441,10 +414,7 @@ impl Lifecycle {
         Box::pin(Gate::of(&self.engine, &mounts)).await?.check()?;
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
-        *entry.observed() = Observed {
-            is_watched: true,
-            ..Observed::default()
-        };
+        *entry.observed() = Observed { is_watched: true, ..Observed::default() };
         match self.limiter.call(start).await {
             Ok(()) => {
                 cleared.mark();
@@ -457,16 +427,12 @@ impl Lifecycle {
             // The next start finds the container missing, and creates a new one.
             Err(error) if root_cause(&error).contains(BEING_REMOVED) => {
                 entry.observed().never_ran = true;
-                Err(self
-                    .engine
-                    .query_error("cannot start the container", &error))
+                Err(self.engine.query_error("cannot start the container", &error))
             }
-            Err(error) if self.has_lost_owner(entry).await => Err(self
-                .engine
-                .query_error("cannot start the container", &error)),
-            Err(error) => Err(self
-                .engine
-                .operation_error("cannot start the container", &error)),
+            Err(error) if self.has_lost_owner(entry).await => {
+                Err(self.engine.query_error("cannot start the container", &error))
+            }
+            Err(error) => Err(self.engine.operation_error("cannot start the container", &error)),
         }
     }
 
@@ -512,12 +478,9 @@ impl Lifecycle {
                     absent_since = None;
                     entry.observed().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
-                    last_seen
-                        .iter()
-                        .for_each(|c| self.record_process(&entry, c));
+                    last_seen.iter().for_each(|c| self.record_process(&entry, c));
                     let pid = last_seen.as_ref().map(|container| container.pid);
-                    self.networks
-                        .set_process(task, pid.zip(Some(ProcessStage::Listening)));
+                    self.networks.set_process(task, pid.zip(Some(ProcessStage::Listening)));
                 }
                 Err(error) => {
                     let since = *absent_since.get_or_insert_with(Instant::now);
@@ -574,9 +537,7 @@ impl Lifecycle {
         match self.engine.docker().inspect_container(id, None).await {
             Ok(inspect) => Ok(Some(inspect)),
             Err(error) if is_not_found(&error) => Ok(None),
-            Err(error) => Err(self
-                .engine
-                .query_error("cannot inspect the container", &error)),
+            Err(error) => Err(self.engine.query_error("cannot inspect the container", &error)),
         }
     }
 
@@ -601,15 +562,9 @@ impl Lifecycle {
 
     async fn list(&self, label: String) -> Result<Vec<ContainerSummary>, ExecError> {
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&filters)
-            .build();
+        let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
         let list = self.engine.docker().list_containers(Some(options)).await;
-        list.map_err(|error| {
-            self.engine
-                .query_error("cannot list the containers", &error)
-        })
+        list.map_err(|error| self.engine.query_error("cannot list the containers", &error))
     }
 
     // === other operations ===
@@ -705,9 +660,7 @@ async fn shielded<T: Send + 'static>(
 ) -> Result<T, ExecError> {
     match tokio::spawn(future).await {
         Ok(result) => result,
-        Err(error) => Err(ExecError::retry(format!(
-            "the executor is shutting down: {error}"
-        ))),
+        Err(error) => Err(ExecError::retry(format!("the executor is shutting down: {error}"))),
     }
 }
 
@@ -730,11 +683,5 @@ fn container_of(phase: Phase) -> Option<ContainerStatus> {
 }
 
 fn lost(container: ContainerStatus, why: &str) -> Exit {
-    Exit {
-        code: -1,
-        cause: ExitCause::Lost,
-        detail: why.to_owned(),
-        container,
-        ..Exit::default()
-    }
+    Exit { code: -1, cause: ExitCause::Lost, detail: why.to_owned(), container, ..Exit::default() }
 }

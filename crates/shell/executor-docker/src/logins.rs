@@ -37,10 +37,7 @@ async fn ask(program: &str, registry: &str) -> Result<Option<String>, String> {
     let run = async {
         let mut command = Command::new(program);
         command.arg("get").kill_on_drop(true).stderr(Stdio::piped());
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // A helper for one registry need not read its name.
             let _unread = input.write_all(registry.as_bytes()).await;

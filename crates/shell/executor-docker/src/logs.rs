@@ -42,18 +42,15 @@ pub(crate) fn open(
         };
         if let Err(error) = reader {
             // The reader may have disconnected.
-            let _ = sender
-                .send(Err(engine.operation_error("cannot read the output", &error)))
-                .await;
+            let _ =
+                sender.send(Err(engine.operation_error("cannot read the output", &error))).await;
         }
     });
     stream
 }
 
 fn query(options: &LogOptions) -> LogsOptions {
-    let tail = options
-        .tail
-        .map_or_else(|| "all".to_owned(), |tail| tail.to_string());
+    let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     LogsOptionsBuilder::default()
         .follow(options.follow)
         .stdout(options.stdout)
@@ -121,16 +118,10 @@ fn chunk(output: Output, line: Bytes) -> LogChunk {
     let stamped = space.and_then(|space| {
         let text = std::str::from_utf8(&line[..space]).ok()?;
         let timestamp = time::parse(text);
-        timestamp
-            .is_set()
-            .then(|| (timestamp, line.slice(space + 1..)))
+        timestamp.is_set().then(|| (timestamp, line.slice(space + 1..)))
     });
     let (timestamp, data) = stamped.unwrap_or((Timestamp::ZERO, line));
-    LogChunk {
-        timestamp,
-        output,
-        data,
-    }
+    LogChunk { timestamp, output, data }
 }
 
 #[cfg(test)]
@@ -138,9 +129,7 @@ mod tests {
     use super::*;
 
     fn console(text: &'static str) -> Result<LogOutput, Error> {
-        Ok(LogOutput::Console {
-            message: Bytes::from_static(text.as_bytes()),
-        })
+        Ok(LogOutput::Console { message: Bytes::from_static(text.as_bytes()) })
     }
 
     #[tokio::test]
@@ -159,10 +148,7 @@ mod tests {
             let chunk = chunk.unwrap();
             lines.push((chunk.timestamp.secs() % 60, chunk.data));
         }
-        assert_eq!(
-            lines,
-            [(0, Bytes::from("hello\n")), (1, Bytes::from("world"))]
-        );
+        assert_eq!(lines, [(0, Bytes::from("hello\n")), (1, Bytes::from("world"))]);
     }
 
     #[test]

@@ -71,16 +71,17 @@ impl Networks {
     /// and still runs other tasks.
     pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
-        let plugin = match engine.address.is_local() {
-            true if engine.quirks().is_podman => Err(PODMAN.to_owned()),
-            true => DockerPlugin::start(plane, plugin_dir, attachments.clone())
-                .await
-                .map_err(|error| match error {
-                    PluginError::Machine(why) => format!("{why}, then restart swarmd"),
-                    PluginError::Socket(why) => why.to_string(),
-                }),
-            false => Err("the engine is on another machine".to_owned()),
-        };
+        let plugin =
+            match engine.address.is_local() {
+                true if engine.quirks().is_podman => Err(PODMAN.to_owned()),
+                true => DockerPlugin::start(plane, plugin_dir, attachments.clone()).await.map_err(
+                    |error| match error {
+                        PluginError::Machine(why) => format!("{why}, then restart swarmd"),
+                        PluginError::Socket(why) => why.to_string(),
+                    },
+                ),
+                false => Err("the engine is on another machine".to_owned()),
+            };
         let plugin = plugin.inspect_err(|reason| {
             tracing::warn!(reason, "tasks here cannot be on networks of the cluster");
         });
@@ -115,9 +116,7 @@ impl Networks {
                 plane.problem()
             }
         };
-        engine
-            .labels
-            .extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
+        engine.labels.extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
     }
 
     /// Removes the networks of the cluster from engine and kernel.
@@ -178,10 +177,7 @@ impl Networks {
                 container: container.to_owned(),
                 endpoint_config: Some(endpoint.settings),
             };
-            let connected = engine
-                .docker()
-                .connect_network(&endpoint.name, request)
-                .await;
+            let connected = engine.docker().connect_network(&endpoint.name, request).await;
             connected
                 .map_err(|error| engine.operation_error("cannot attach the container", &error))?;
         }
@@ -219,11 +215,7 @@ impl Networks {
                 continue;
             };
             let network = &attached.network;
-            if !plane
-                .ports()
-                .ready(run.id(), network.id, address, READY_TIMEOUT)
-                .await
-            {
+            if !plane.ports().ready(run.id(), network.id, address, READY_TIMEOUT).await {
                 return Err(ExecError::retry(format!(
                     "waiting for the managers to say who is on network {}",
                     network.spec.annotations.name
@@ -237,9 +229,7 @@ impl Networks {
 /// Removes the networks of the cluster from the kernel, if the engine is on this machine.
 pub(crate) async fn tear_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
     match plugin_dir {
-        Some(dir) => DockerPlugin::remove_leftovers(dir)
-            .await
-            .map_err(not_removed),
+        Some(dir) => DockerPlugin::remove_leftovers(dir).await.map_err(not_removed),
         None => Ok(()),
     }
 }
@@ -250,18 +240,11 @@ fn not_removed(why: impl std::fmt::Display) -> ExecError {
 
 fn address(attached: &NetworkAttachment) -> Option<std::net::Ipv4Addr> {
     attached.network.vni()?;
-    attached
-        .addresses
-        .first()
-        .and_then(|text| ipv4_without_prefix(text))
+    attached.addresses.first().and_then(|text| ipv4_without_prefix(text))
 }
 
 async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
-    match engine
-        .docker()
-        .inspect_network(name, None::<InspectNetworkOptions>)
-        .await
-    {
+    match engine.docker().inspect_network(name, None::<InspectNetworkOptions>).await {
         Ok(_) => Ok(true),
         Err(error) if is_not_found(&error) => Ok(false),
         Err(error) => Err(engine.operation_error("cannot look at the network", &error)),
@@ -271,11 +254,8 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
 /// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
 /// removes it only if swarmd created it.
 async fn create_gateway(engine: &Engine) {
-    let options = [
-        ("name", GATEWAY_BRIDGE),
-        ("enable_icc", "false"),
-        ("enable_ip_masquerade", "true"),
-    ];
+    let options =
+        [("name", GATEWAY_BRIDGE), ("enable_icc", "false"), ("enable_ip_masquerade", "true")];
     let option =
         |(key, value): (_, &str)| (format!("com.docker.network.bridge.{key}"), value.into());
     let mut options = HashMap::from(options.map(option));
@@ -307,10 +287,7 @@ async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Resul
         name: name.to_owned(),
         driver: Some(DRIVER.to_owned()),
         internal: Some(network.spec.internal),
-        ipam: Some(Ipam {
-            driver: Some("null".to_owned()),
-            ..Ipam::default()
-        }),
+        ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
         labels: Some(HashMap::from([(LABEL_NETWORK_ID.to_owned(), id)])),
         ..NetworkCreateRequest::default()
     };
@@ -364,18 +341,13 @@ fn wanted(attached: &NodeNetworks) -> HashSet<String> {
 async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>) -> bool {
     let docker = engine.docker();
     let labelled = HashMap::from([("label", vec![label])]);
-    let options = ListNetworksOptionsBuilder::default()
-        .filters(&labelled)
-        .build();
+    let options = ListNetworksOptionsBuilder::default().filters(&labelled).build();
     let Ok(listed) = docker.list_networks(Some(options)).await else {
         return false;
     };
     let mut is_clean = true;
     for network in listed {
-        let (name, id) = (
-            network.name.unwrap_or_default(),
-            network.id.unwrap_or_default(),
-        );
+        let (name, id) = (network.name.unwrap_or_default(), network.id.unwrap_or_default());
         if wanted.contains(&name) {
             continue;
         }
@@ -389,9 +361,7 @@ async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>)
 /// refer to it by name only.
 async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
     let on_it = HashMap::from([("network", name_and_id.to_vec())]);
-    let options = ListContainersOptionsBuilder::default()
-        .all(true)
-        .filters(&on_it);
+    let options = ListContainersOptionsBuilder::default().all(true).filters(&on_it);
     let listed = engine.docker().list_containers(Some(options.build())).await;
     listed.is_ok_and(|containers| containers.is_empty())
 }

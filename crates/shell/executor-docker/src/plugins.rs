@@ -44,10 +44,9 @@ fn drivers(plugins: &Value) -> Vec<PluginDescription> {
         let interfaces = plugin["Config"]["Interface"]["Types"].as_array();
         let kinds = interfaces.into_iter().flatten().filter_map(Value::as_str);
         let name = plugin["Name"].as_str().unwrap_or_default().to_owned();
-        let described = kinds.filter_map(kind).map(|kind| PluginDescription {
-            kind: kind.to_owned(),
-            name: name.clone(),
-        });
+        let described = kinds
+            .filter_map(kind)
+            .map(|kind| PluginDescription { kind: kind.to_owned(), name: name.clone() });
         described.collect::<Vec<_>>()
     };
     let plugins = plugins.as_array().into_iter().flatten();

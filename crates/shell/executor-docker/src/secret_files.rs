@@ -51,11 +51,7 @@ pub(crate) struct PlacedFile {
 
 impl FileStore {
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self {
-            root,
-            mounting: Arc::default(),
-            offset: Arc::default(),
-        }
+        Self { root, mounting: Arc::default(), offset: Arc::default() }
     }
 
     /// Sets the ID offset for the owners of files that are written from now on.
@@ -178,10 +174,7 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
 
 fn write_file(file: &TaskFile, path: &Path, offset: IdOffset) -> io::Result<()> {
     let bad = |what: &str, text: &str| {
-        io::Error::new(
-            io::ErrorKind::InvalidInput,
-            format!("{text:?} is not a {what} number"),
-        )
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{text:?} is not a {what} number"))
     };
     let number = |what: &str, text: &str, offset: u32| {
         let inside = match text {
@@ -199,11 +192,7 @@ fn write_file(file: &TaskFile, path: &Path, offset: IdOffset) -> io::Result<()> 
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut out: File = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut out: File = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     out.write_all(file.content.expose())?;
     fchown(&out, Some(uid), Some(gid))?;
     out.set_permissions(fs::Permissions::from_mode(file.target.mode & MODE_MASK))
@@ -248,15 +237,9 @@ mod tests {
         let placed = store.file_paths(&run).remove(0);
         assert!(placed.source.starts_with(root.join(run.id().to_string())));
         let meta = fs::metadata(&placed.source).unwrap();
-        assert_eq!(
-            (meta.uid(), meta.gid(), meta.mode() & 0o7777),
-            (12, 34, 0o440)
-        );
+        assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (12, 34, 0o440));
         assert_eq!(fs::read(&placed.source).unwrap(), b"hunter2");
-        store.set_offset(IdOffset {
-            uid: 1000,
-            gid: 2000,
-        });
+        store.set_offset(IdOffset { uid: 1000, gid: 2000 });
         store.write(&run).unwrap();
         let meta = fs::metadata(&placed.source).unwrap();
         assert_eq!((meta.uid(), meta.gid()), (1012, 2034));

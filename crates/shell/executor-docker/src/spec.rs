@@ -78,9 +78,7 @@ pub(crate) fn create_body(
         stop_signal: signal(stop_signal)?,
         stop_timeout: Some(stop_timeout_secs(*stop_grace_period)),
         host_config: Some(host_config),
-        networking_config: first.map(|first| NetworkingConfig {
-            endpoints_config: Some(first),
-        }),
+        networking_config: first.map(|first| NetworkingConfig { endpoints_config: Some(first) }),
         ..ContainerCreateBody::default()
     })
 }

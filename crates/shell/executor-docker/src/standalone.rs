@@ -29,10 +29,7 @@ pub(crate) async fn wait_until_created(
     let begun = Instant::now();
     while begun.elapsed() < CREATE_TIMEOUT {
         if let Some(container_id) = find(engine, task).await? {
-            let container = ContainerStatus {
-                container_id,
-                ..ContainerStatus::default()
-            };
+            let container = ContainerStatus { container_id, ..ContainerStatus::default() };
             let ports = Vec::new();
             return Ok(Started { container, ports });
         }

@@ -39,11 +39,7 @@ impl Loader {
     }
 
     pub(crate) fn source(&self) -> Result<Arc<dyn ImageSource>, ExecError> {
-        let source = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let source = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         source.ok_or_else(|| ExecError::retry("waiting for a connection to the managers"))
     }
 
@@ -94,10 +90,7 @@ async fn config(source: &dyn ImageSource, blob: Blob) -> Result<Config, ExecErro
 /// skipped layer exists there only with a different compression. Such an image runs only until the
 /// other image that provides the layer is removed.
 async fn lacks_content(engine: &Engine, name: &str) -> bool {
-    let options = ListImagesOptions {
-        manifests: true,
-        ..ListImagesOptions::default()
-    };
+    let options = ListImagesOptions { manifests: true, ..ListImagesOptions::default() };
     let listed = engine.docker().list_images(Some(options)).await;
     let mut images = listed.unwrap_or_default().into_iter();
     let found = images.find(|found| found.repo_tags.iter().any(|tag| tag == name));

@@ -123,9 +123,7 @@ impl Entry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.container
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.container.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -169,15 +167,11 @@ impl TaskTable {
         let entries = self.lock();
         let members = entries.iter();
         let members = members.filter(|(_, entry)| id.is_some() && entry.joined() == id);
-        members
-            .map(|(task, entry)| (*task, entry.clone()))
-            .collect()
+        members.map(|(task, entry)| (*task, entry.clone())).collect()
     }
 
     pub(crate) fn has_ended_tasks(&self) -> bool {
-        self.lock()
-            .values()
-            .any(|entry| entry.observed().is_terminated)
+        self.lock().values().any(|entry| entry.observed().is_terminated)
     }
 
     /// Marks all containers as unwatched, because the engine may have restarted.

@@ -27,26 +27,15 @@ mod tests {
         ] {
             assert_eq!(parse(text).to_string(), text);
         }
-        assert_eq!(
-            parse("2024-01-01T02:00:00.5+02:00"),
-            parse("2024-01-01T00:00:00.5Z")
-        );
-        assert_eq!(
-            parse("2024-01-01T00:00:00-01:30"),
-            parse("2024-01-01T01:30:00Z")
-        );
+        assert_eq!(parse("2024-01-01T02:00:00.5+02:00"), parse("2024-01-01T00:00:00.5Z"));
+        assert_eq!(parse("2024-01-01T00:00:00-01:30"), parse("2024-01-01T01:30:00Z"));
     }
 
     #[test]
     fn zero_and_invalid_timestamps_are_unset() {
-        for text in [
-            "0001-01-01T00:00:00Z",
-            "",
-            "T",
-            "yesterday",
-            "2024-01-01",
-            "2024-13-01T00:00:00Z",
-        ] {
+        for text in
+            ["0001-01-01T00:00:00Z", "", "T", "yesterday", "2024-01-01", "2024-13-01T00:00:00Z"]
+        {
             assert_eq!(parse(text), Timestamp::ZERO, "{text}");
         }
     }

@@ -23,9 +23,7 @@ pub(crate) fn description(generic: &[GenericResource]) -> Result<NodeDescription
             os: std::env::consts::OS.to_owned(),
         },
         resources: Resources {
-            nano_cpus: i64::try_from(cpus.get())
-                .unwrap_or(i64::MAX)
-                .saturating_mul(NANOS_PER_CPU),
+            nano_cpus: i64::try_from(cpus.get()).unwrap_or(i64::MAX).saturating_mul(NANOS_PER_CPU),
             memory_bytes: memory_bytes.ok_or_else(|| fail("no memory size".to_owned()))?,
             generic: generic.to_vec(),
         },
@@ -39,9 +37,7 @@ pub(crate) fn description(generic: &[GenericResource]) -> Result<NodeDescription
 }
 
 fn total_memory_bytes(meminfo: &str) -> Option<i64> {
-    let line = meminfo
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: i64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }

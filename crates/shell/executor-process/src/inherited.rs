@@ -11,13 +11,9 @@ const STANDARD: RawFd = 2;
 
 /// Closes everything but standard input, output and error.
 pub fn close() {
-    let open = fs::read_dir("/proc/self/fd")
-        .into_iter()
-        .flatten()
-        .flatten();
-    let numbers: Vec<RawFd> = open
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .collect();
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let numbers: Vec<RawFd> =
+        open.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     for number in numbers.into_iter().filter(|number| *number > STANDARD) {
         // One descriptor belonged to the listing, and is already closed.
         let _ = nix::unistd::close(number);

@@ -87,9 +87,7 @@ impl Executor for ProcessExecutor {
     }
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
-        Box::pin(std::future::ready(describe::description(
-            &self.generic_resources,
-        )))
+        Box::pin(std::future::ready(describe::description(&self.generic_resources)))
     }
 
     fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {

@@ -69,10 +69,7 @@ impl Lifecycle {
     }
 
     fn start_lock(&self, task: TaskId) -> Arc<tokio::sync::Mutex<()>> {
-        let mut start_locks = self
-            .start_locks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut start_locks = self.start_locks.lock().unwrap_or_else(PoisonError::into_inner);
         start_locks.retain(|_, start_lock| Arc::strong_count(start_lock) > 1);
         Arc::clone(start_locks.entry(task).or_default())
     }
@@ -118,9 +115,7 @@ impl Lifecycle {
         // The write blocks on the disk.
         match tokio::task::spawn_blocking(move || write_dir(&dir, &run)).await {
             Ok(result) => result,
-            Err(error) => Err(ExecError::retry(format!(
-                "the executor is shutting down: {error}"
-            ))),
+            Err(error) => Err(ExecError::retry(format!("the executor is shutting down: {error}"))),
         }
     }
 
@@ -132,9 +127,7 @@ impl Lifecycle {
         let this = Arc::clone(self);
         match tokio::spawn(async move { this.start_shim(task).await }).await {
             Ok(result) => result,
-            Err(error) => Err(ExecError::retry(format!(
-                "the executor is shutting down: {error}"
-            ))),
+            Err(error) => Err(ExecError::retry(format!("the executor is shutting down: {error}"))),
         }
     }
 
@@ -167,10 +160,8 @@ impl Lifecycle {
     /// Starts the shim, and waits for it to report whether the command started.
     async fn run_shim(&self, dir: &TaskDir) -> Result<(), ExecError> {
         let fail = |error: io::Error| ExecError::retry(format!("cannot start a shim: {error}"));
-        let (program, arguments) = self
-            .shim
-            .split_first()
-            .ok_or_else(|| ExecError::rejected("there is no shim"))?;
+        let (program, arguments) =
+            self.shim.split_first().ok_or_else(|| ExecError::rejected("there is no shim"))?;
         let mut child = Command::new(program)
             .args(arguments)
             .arg(dir.path())
@@ -196,9 +187,7 @@ impl Lifecycle {
                 return Ok(());
             }
             if let Some(reason) = line.strip_prefix(FAILED_LINE) {
-                return Err(ExecError::rejected(format!(
-                    "cannot start the command: {reason}"
-                )));
+                return Err(ExecError::rejected(format!("cannot start the command: {reason}")));
             }
         }
         Ok(())
@@ -248,9 +237,7 @@ impl Lifecycle {
             return Ok(());
         };
         let launch = dir.launch().ok().flatten();
-        let number = launch
-            .as_ref()
-            .map_or(Signal::SIGTERM as i32, |l| l.stop_signal);
+        let number = launch.as_ref().map_or(Signal::SIGTERM as i32, |l| l.stop_signal);
         let own = launch.map_or(types::defaults::STOP_GRACE_PERIOD, |launch| {
             Duration::from_millis(launch.stop_grace_ms)
         });
@@ -281,9 +268,7 @@ impl Lifecycle {
             }
         };
         if tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
-            return Err(ExecError::retry(format!(
-                "process {pid} does not die of SIGKILL"
-            )));
+            return Err(ExecError::retry(format!("process {pid} does not die of SIGKILL")));
         }
         if let Ok(Phase::Lost(child)) = dir.phase() {
             kill_leftovers(task, child.as_ref());
@@ -362,11 +347,7 @@ fn write_dir(dir: &TaskDir, run: &TaskRun) -> Result<(), ExecError> {
         let path = dir.path().display();
         ExecError::retry(format!("cannot write the task's directory {path}: {error}"))
     };
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir.path())
-        .map_err(fail)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir.path()).map_err(fail)?;
     match mkfifo(&dir.alive(), Mode::S_IRUSR | Mode::S_IWUSR) {
         Ok(()) | Err(Errno::EEXIST) => {}
         Err(error) => return Err(fail(error.into())),
@@ -410,25 +391,15 @@ fn held_by_shim(dir: &TaskDir) -> io::Result<Option<pipe::Receiver>> {
 }
 
 fn container(task: TaskId, pid: i32, exit_code: i32) -> ContainerStatus {
-    ContainerStatus {
-        container_id: format!("process-{task}"),
-        pid,
-        exit_code,
-    }
+    ContainerStatus { container_id: format!("process-{task}"), pid, exit_code }
 }
 
 fn started(task: TaskId, child: &ChildRecord) -> Started {
-    Started {
-        container: container(task, child.process.pid, 0),
-        ports: Vec::new(),
-    }
+    Started { container: container(task, child.process.pid, 0), ports: Vec::new() }
 }
 
 fn ran(task: TaskId, record: &ExitRecord) -> Started {
-    Started {
-        container: container(task, record.pid, 0),
-        ports: Vec::new(),
-    }
+    Started { container: container(task, record.pid, 0), ports: Vec::new() }
 }
 
 fn exit(task: TaskId, record: ExitRecord) -> Exit {
@@ -443,11 +414,7 @@ fn exit(task: TaskId, record: ExitRecord) -> Exit {
 
 fn lost(task: TaskId, child: Option<ChildRecord>) -> Exit {
     let pid = child.map_or(0, |child| child.process.pid);
-    without_code(
-        task,
-        pid,
-        "its shim was killed or the node was cut off".to_owned(),
-    )
+    without_code(task, pid, "its shim was killed or the node was cut off".to_owned())
 }
 
 fn unwritten(task: TaskId, dir: &TaskDir, child: &ChildRecord) -> Exit {

@@ -79,10 +79,7 @@ impl LogWriter {
         self.file = create(&self.dir, self.number)?;
         self.file_bytes = 0;
         let keep_from = (self.number + 1).saturating_sub(self.files_max);
-        for old in numbers(&self.dir)?
-            .into_iter()
-            .filter(|number| *number < keep_from)
-        {
+        for old in numbers(&self.dir)?.into_iter().filter(|number| *number < keep_from) {
             fs::remove_file(path(&self.dir, old))?;
         }
         Ok(())
@@ -156,29 +153,19 @@ fn read_whole(file: &mut File) -> io::Result<LogChunk> {
     let [a, b, c, d, output, _, _, _, stamp @ ..] = head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
     if length > RECORD_BYTES_MAX || output > 1 {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the log file is damaged",
-        ));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the log file is damaged"));
     }
     let mut data = vec![0; length];
     file.read_exact(&mut data)?;
     Ok(LogChunk {
         timestamp: Timestamp(u64::from_le_bytes(stamp)),
-        output: if output == 1 {
-            Output::Stderr
-        } else {
-            Output::Stdout
-        },
+        output: if output == 1 { Output::Stderr } else { Output::Stdout },
         data: Bytes::from(data),
     })
 }
 
 fn create(dir: &Path, number: u64) -> io::Result<File> {
-    OpenOptions::new()
-        .append(true)
-        .create_new(true)
-        .open(path(dir, number))
+    OpenOptions::new().append(true).create_new(true).open(path(dir, number))
 }
 
 fn path(dir: &Path, number: u64) -> PathBuf {
@@ -195,9 +182,7 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
-        let number = name
-            .to_str()
-            .and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok());
+        let number = name.to_str().and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok());
         numbers.extend(number);
     }
     numbers.sort_unstable();
@@ -223,24 +208,15 @@ mod tests {
         let mut reader = LogReader::new(dir.path().to_owned());
         assert!(all(&mut reader).is_empty());
         for i in 0..20 {
-            let output = if i % 2 == 0 {
-                Output::Stdout
-            } else {
-                Output::Stderr
-            };
-            writer
-                .write(output, Timestamp(i), format!("line {i}\n").as_bytes())
-                .unwrap();
+            let output = if i % 2 == 0 { Output::Stdout } else { Output::Stderr };
+            writer.write(output, Timestamp(i), format!("line {i}\n").as_bytes()).unwrap();
             assert_eq!(all(&mut reader), [format!("line {i}\n")]);
         }
         assert!(numbers(dir.path()).unwrap().len() > 2, "files were rotated");
         let mut again = LogReader::new(dir.path().to_owned());
         assert_eq!(again.next().unwrap().unwrap().output, Output::Stdout);
         let second = again.next().unwrap().unwrap();
-        assert_eq!(
-            (second.output, second.timestamp),
-            (Output::Stderr, Timestamp(1))
-        );
+        assert_eq!((second.output, second.timestamp), (Output::Stderr, Timestamp(1)));
         assert_eq!(all(&mut again).len(), 18);
     }
 
@@ -249,9 +225,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 32, 3).unwrap();
         for i in 0..50 {
-            writer
-                .write(Output::Stdout, Timestamp(i), format!("{i}").as_bytes())
-                .unwrap();
+            writer.write(Output::Stdout, Timestamp(i), format!("{i}").as_bytes()).unwrap();
         }
         assert_eq!(numbers(dir.path()).unwrap().len(), 3);
         let texts = all(&mut LogReader::new(dir.path().to_owned()));
@@ -281,9 +255,7 @@ mod tests {
     fn ignores_a_truncated_record() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 1 << 20, 1).unwrap();
-        writer
-            .write(Output::Stdout, Timestamp(1), b"whole")
-            .unwrap();
+        writer.write(Output::Stdout, Timestamp(1), b"whole").unwrap();
         writer.write(Output::Stdout, Timestamp(2), b"cut").unwrap();
         let file = path(dir.path(), 1);
         let bytes = fs::read(&file).unwrap();

@@ -76,15 +76,8 @@ fn run(task: &TaskDir) -> io::Result<()> {
     prctl::set_child_subreaper(true)?;
     task.claim(&ProcessRef::of(std::process::id().cast_signed())?)?;
     // Open for reading too: opening a FIFO for writing alone waits for a reader.
-    let alive = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(task.alive())?;
-    let log = LogWriter::create(
-        &task.logs(),
-        launch.log_file_bytes_max,
-        launch.log_files_max,
-    )?;
+    let alive = OpenOptions::new().read(true).write(true).open(task.alive())?;
+    let log = LogWriter::create(&task.logs(), launch.log_file_bytes_max, launch.log_files_max)?;
     let (child, failure) = spawn_stage(log)?;
     let pid = Pid::from_raw(child.child.id().cast_signed());
     if failure.is_empty() {
@@ -104,12 +97,7 @@ fn run(task: &TaskDir) -> io::Result<()> {
         true => code,
         false => NOT_RUN_CODE,
     };
-    let record = ExitRecord {
-        code,
-        detail: failure,
-        at_ns: clock::now().0,
-        pid: pid.as_raw(),
-    };
+    let record = ExitRecord { code, detail: failure, at_ns: clock::now().0, pid: pid.as_raw() };
     if !record.detail.is_empty() {
         // The agent has received the reason, so do not wait for disk space.
         return task.write_exit(&record);
@@ -155,10 +143,7 @@ fn retry_while_disk_full(
 }
 
 fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 struct Running {
@@ -226,6 +211,5 @@ fn leftovers(command: Pid) -> Vec<Pid> {
 }
 
 fn read_launch(task: &TaskDir) -> io::Result<Launch> {
-    task.launch()?
-        .ok_or_else(|| io::Error::other("the task is not prepared"))
+    task.launch()?.ok_or_else(|| io::Error::other("the task is not prepared"))
 }

@@ -76,11 +76,7 @@ impl Launch {
         let mut env = environment(&spec, identity.as_ref())?;
         env.retain(|(name, _)| name != TASK_ENV);
         env.push((TASK_ENV.to_owned(), run.id().to_string()));
-        let dir = if spec.dir.is_empty() {
-            "/".to_owned()
-        } else {
-            spec.dir.clone()
-        };
+        let dir = if spec.dir.is_empty() { "/".to_owned() } else { spec.dir.clone() };
         let name = argv.first().ok_or_else(|| {
             ExecError::rejected(format!(
                 "image {:?} without a command cannot run as a process: this node has no \
@@ -89,9 +85,7 @@ impl Launch {
             ))
         })?;
         let (log_file_bytes_max, log_files_max) = log_limits(run)?;
-        let grace = spec
-            .stop_grace_period
-            .unwrap_or(defaults::STOP_GRACE_PERIOD);
+        let grace = spec.stop_grace_period.unwrap_or(defaults::STOP_GRACE_PERIOD);
         let privileges = spec.privileges.as_ref();
         Ok(Self {
             node: run.node.id.map(|id| id.to_string()),
@@ -164,10 +158,7 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
         ("configs", !configs.is_empty()),
         ("a process limit", *pids_limit > 0),
         ("a host name", !hostname.is_empty()),
-        (
-            "a health check",
-            own_health.is_some_and(|kind| kind != "NONE"),
-        ),
+        ("a health check", own_health.is_some_and(|kind| kind != "NONE")),
         ("a terminal", *tty),
         ("open standard input", *open_stdin),
         ("a read-only root", *read_only),
@@ -188,11 +179,7 @@ fn reject_container_settings(run: &TaskRun, spec: &ContainerSpec) -> Result<(), 
     let has_ports = |ports: Option<&[_]>| ports.is_some_and(|ports: &[_]| !ports.is_empty());
     let declared = run.task.service_spec.endpoint.as_ref();
     let allocated = run.task.endpoint.as_deref();
-    let attached = run
-        .task
-        .networks
-        .iter()
-        .map(|n| n.network.spec.annotations.name.as_str());
+    let attached = run.task.networks.iter().map(|n| n.network.spec.annotations.name.as_str());
     let mut networks = attached.chain(task.networks.iter().map(|n| n.target.as_str()));
     let refused = [
         (
@@ -200,23 +187,14 @@ fn reject_container_settings(run: &TaskRun, spec: &ContainerSpec) -> Result<(), 
             has_ports(declared.map(|e| e.ports.as_slice()))
                 || has_ports(allocated.map(|e| e.ports.as_slice())),
         ),
-        (
-            "networks other than host",
-            networks.any(|name| name != NODE_NETWORK),
-        ),
+        ("networks other than host", networks.any(|name| name != NODE_NETWORK)),
         ("a CPU limit", limits.is_some_and(|l| l.nano_cpus > 0)),
         ("a memory limit", limits.is_some_and(|l| l.memory_bytes > 0)),
         ("a swap limit", task.resources.swap_bytes.is_some()),
-        (
-            "a swappiness",
-            task.resources.memory_swappiness.is_some_and(|s| s >= 0),
-        ),
+        ("a swappiness", task.resources.memory_swappiness.is_some_and(|s| s >= 0)),
     ];
-    let needs: Vec<_> = container_needs(spec)
-        .chain(refused)
-        .filter(|(_, is)| *is)
-        .map(|(what, _)| what)
-        .collect();
+    let needs: Vec<_> =
+        container_needs(spec).chain(refused).filter(|(_, is)| *is).map(|(what, _)| what).collect();
     if needs.is_empty() {
         return Ok(());
     }
@@ -240,9 +218,7 @@ fn environment(
             continue;
         };
         if name.is_empty() || line.contains('\0') {
-            return Err(ExecError::rejected(format!(
-                "the environment entry {line:?} is wrong"
-            )));
+            return Err(ExecError::rejected(format!("the environment entry {line:?} is wrong")));
         }
         env.retain(|(known, _)| known != name);
         env.push((name.to_owned(), value.to_owned()));
@@ -257,9 +233,7 @@ fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<Strin
             .is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
     };
     let missing = |whence: &str| {
-        ExecError::rejected(format!(
-            "the command {name:?} is not on this node ({whence})"
-        ))
+        ExecError::rejected(format!("the command {name:?} is not on this node ({whence})"))
     };
     if name.contains('/') {
         let path = Path::new(dir).join(name);
@@ -268,10 +242,7 @@ fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<Strin
             false => Err(missing("no such program")),
         };
     }
-    let path = env
-        .iter()
-        .find(|(key, _)| key == "PATH")
-        .map_or("", |(_, value)| value);
+    let path = env.iter().find(|(key, _)| key == "PATH").map_or("", |(_, value)| value);
     path.split(':')
         .map(|folder| Path::new(dir).join(folder).join(name))
         .find(|candidate| is_program(candidate))
@@ -287,9 +258,7 @@ fn stop_signal(text: &str) -> Result<i32, ExecError> {
     let number = parse_signal(text).map_err(|error| refuse(error.to_string()))?;
     match Signal::try_from(number) {
         Ok(_) => Ok(number),
-        Err(_) => Err(refuse(format!(
-            "{text:?} is a real-time signal, which is not supported"
-        ))),
+        Err(_) => Err(refuse(format!("{text:?} is a real-time signal, which is not supported"))),
     }
 }
 
@@ -350,9 +319,7 @@ fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
         };
         let number = read(text).filter(|number| *number > 0);
         number.ok_or_else(|| {
-            ExecError::rejected(format!(
-                "the log option {name}={text:?} cannot be understood"
-            ))
+            ExecError::rejected(format!("the log option {name}={text:?} cannot be understood"))
         })
     };
     Ok((
@@ -412,19 +379,12 @@ mod tests {
             spec.env = vec!["A={{.Service.Name}}".into(), "NONAME".into(), "A=2".into()];
             spec.stop_signal = "INT".into();
             spec.stop_grace_period = Some(Duration::from_millis(1500));
-            spec.ulimits = vec![Ulimit {
-                name: "nofile".into(),
-                soft: 10,
-                hard: -1,
-            }];
+            spec.ulimits = vec![Ulimit { name: "nofile".into(), soft: 10, hard: -1 }];
         })
         .unwrap();
         assert!(launch.program.ends_with("/sh"), "{}", launch.program);
         assert_eq!(launch.argv, ["sh", "-c", "true"]);
-        assert!(
-            launch.env.contains(&("A".into(), "2".into())),
-            "the last one counts"
-        );
+        assert!(launch.env.contains(&("A".into(), "2".into())), "the last one counts");
         assert!(launch.env.iter().any(|(name, _)| name == "PATH"));
         assert!(!launch.env.iter().any(|(name, _)| name == "NONAME"));
         assert_eq!((launch.stop_signal, launch.stop_grace_ms), (2, 1500));
@@ -443,10 +403,7 @@ mod tests {
             })
         };
         let sized = with("json-file", "max-size", "2m").unwrap();
-        assert_eq!(
-            (sized.log_file_bytes_max, sized.log_files_max),
-            (2 << 20, LOG_FILES_MAX)
-        );
+        assert_eq!((sized.log_file_bytes_max, sized.log_files_max), (2 << 20, LOG_FILES_MAX));
         assert_eq!(with("local", "max-file", "9").unwrap().log_files_max, 9);
         for refused in [with("syslog", "a", "b"), with("", "max-size", "lots")] {
             assert!(!refusal(refused).is_empty());
@@ -468,45 +425,19 @@ mod tests {
             }];
         };
         let memory = |spec: &mut ServiceSpec| {
-            spec.task.resources.limits = Some(Resources {
-                memory_bytes: 1,
-                ..Resources::default()
-            });
+            spec.task.resources.limits =
+                Some(Resources { memory_bytes: 1, ..Resources::default() });
         };
         for (refused, word) in [
-            (
-                refusal(of(|spec| spec.command.clear())),
-                "without a command",
-            ),
-            (
-                refusal(of(|spec| spec.mounts = vec![Mount::default()])),
-                "mounts",
-            ),
+            (refusal(of(|spec| spec.command.clear())), "without a command"),
+            (refusal(of(|spec| spec.mounts = vec![Mount::default()])), "mounts"),
             (refusal(of(|spec| spec.tty = true)), "a terminal"),
-            (
-                refusal(of(|spec| spec.read_only = true)),
-                "a read-only root",
-            ),
-            (
-                refusal(of(|spec| spec.hostname = "h".into())),
-                "a host name",
-            ),
-            (
-                refusal(of(|spec| spec.capability_add = vec!["ALL".into()])),
-                "capabilities",
-            ),
-            (
-                refusal(of(|spec| spec.user = "no-such-user".into())),
-                "no-such-user",
-            ),
-            (
-                refusal(of(|spec| spec.command = vec!["no-such-command".into()])),
-                "no-such-command",
-            ),
-            (
-                refusal(of(|spec| spec.stop_signal = "RTMIN".into())),
-                "real-time",
-            ),
+            (refusal(of(|spec| spec.read_only = true)), "a read-only root"),
+            (refusal(of(|spec| spec.hostname = "h".into())), "a host name"),
+            (refusal(of(|spec| spec.capability_add = vec!["ALL".into()])), "capabilities"),
+            (refusal(of(|spec| spec.user = "no-such-user".into())), "no-such-user"),
+            (refusal(of(|spec| spec.command = vec!["no-such-command".into()])), "no-such-command"),
+            (refusal(of(|spec| spec.stop_signal = "RTMIN".into())), "real-time"),
             (refusal(launch(port)), "published ports"),
             (refusal(launch(network)), "networks"),
             (refusal(launch(memory)), "a memory limit"),
@@ -514,14 +445,9 @@ mod tests {
             assert!(refused.contains(word), "{refused}");
         }
         let no_check = |spec: &mut ContainerSpec| {
-            spec.healthcheck = Some(Healthcheck {
-                test: vec!["NONE".into()],
-                ..Healthcheck::default()
-            });
+            spec.healthcheck =
+                Some(Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() });
         };
-        assert!(
-            of(no_check).is_ok(),
-            "no health check is what a process has"
-        );
+        assert!(of(no_check).is_ok(), "no health check is what a process has");
     }
 }

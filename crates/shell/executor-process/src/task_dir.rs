@@ -39,11 +39,7 @@ impl ProcessRef {
     /// If there is none.
     pub fn of(pid: i32) -> io::Result<Self> {
         let stat = Stat::read(pid)?;
-        Ok(Self {
-            pid,
-            start_ticks: stat.start_ticks,
-            boot_id: boot_id()?,
-        })
+        Ok(Self { pid, start_ticks: stat.start_ticks, boot_id: boot_id()? })
     }
 
     /// Whether the process is still running. A zombie is not.
@@ -95,9 +91,7 @@ pub(crate) fn processes(is_wanted: impl Fn(&Stat) -> bool) -> Vec<i32> {
         (!stat.is_dead && is_wanted(&stat)).then_some(pid)
     };
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries
-        .filter_map(|entry| wanted(entry.file_name().to_str()?.parse().ok()?))
-        .collect()
+    entries.filter_map(|entry| wanted(entry.file_name().to_str()?.parse().ok()?)).collect()
 }
 
 /// The record of a started command.
@@ -118,11 +112,7 @@ impl ChildRecord {
             env.split(|byte| *byte == 0).any(|e| e == mark.as_bytes())
         };
         let left = processes(|stat| stat.session == self.process.pid);
-        if left.iter().any(is_marked) {
-            left
-        } else {
-            Vec::new()
-        }
+        if left.iter().any(is_marked) { left } else { Vec::new() }
     }
 }
 
@@ -229,11 +219,7 @@ impl TaskDir {
         }
         let Some(shim) = self.read::<ProcessRef>("begun.json")? else {
             let is_prepared = self.path.join("launch.json").exists();
-            return Ok(if is_prepared {
-                Phase::Prepared
-            } else {
-                Phase::Absent
-            });
+            return Ok(if is_prepared { Phase::Prepared } else { Phase::Absent });
         };
         match self.read::<ChildRecord>("child.json")? {
             Some(child) if child.process.is_alive() => Ok(Phase::Running(child)),
@@ -288,15 +274,9 @@ mod tests {
     fn detects_a_reused_process_id() {
         let me = ProcessRef::of(std::process::id().cast_signed()).unwrap();
         assert!(me.is_alive());
-        let earlier = ProcessRef {
-            start_ticks: me.start_ticks - 1,
-            ..me.clone()
-        };
+        let earlier = ProcessRef { start_ticks: me.start_ticks - 1, ..me.clone() };
         assert!(!earlier.is_alive());
-        let other_boot = ProcessRef {
-            boot_id: String::new(),
-            ..me
-        };
+        let other_boot = ProcessRef { boot_id: String::new(), ..me };
         assert!(!other_boot.is_alive());
     }
 
@@ -332,10 +312,7 @@ mod tests {
         assert_eq!(task.phase().unwrap(), Phase::Absent);
         let shim = ProcessRef::of(std::process::id().cast_signed()).unwrap();
         task.claim(&shim).unwrap();
-        assert_eq!(
-            task.claim(&shim).unwrap_err().kind(),
-            io::ErrorKind::AlreadyExists
-        );
+        assert_eq!(task.claim(&shim).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(task.phase().unwrap(), Phase::Starting);
     }
 
@@ -343,11 +320,7 @@ mod tests {
     fn a_dead_shim_without_an_exit_record_means_a_lost_task() {
         let dir = tempfile::tempdir().unwrap();
         let task = TaskDir::new(dir.path());
-        let dead = ProcessRef {
-            pid: 1,
-            start_ticks: u64::MAX,
-            boot_id: String::new(),
-        };
+        let dead = ProcessRef { pid: 1, start_ticks: u64::MAX, boot_id: String::new() };
         task.claim(&dead).unwrap();
         assert_eq!(task.phase().unwrap(), Phase::Lost(None));
     }

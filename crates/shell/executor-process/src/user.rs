@@ -53,9 +53,7 @@ pub(crate) fn resolve(user: &str, groups: &[String]) -> Result<Option<Identity>,
         (Some(user), _) => user.uid,
         (None, Ok(uid)) => Uid::from_raw(uid),
         (None, Err(_)) => {
-            return Err(ExecError::rejected(format!(
-                "the user {name:?} is not on this node"
-            )));
+            return Err(ExecError::rejected(format!("the user {name:?} is not on this node")));
         }
     };
     if !geteuid().is_root() {

@@ -19,9 +19,7 @@ use types::{ContainerSpec, Driver, NodeId};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future)
-        .await
-        .expect("in time")
+    tokio::time::timeout(DEADLINE, future).await.expect("in time")
 }
 
 /// Polls until a condition holds.
@@ -40,10 +38,7 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        Self {
-            dir: tempfile::tempdir().unwrap(),
-            id: testing::node_id(),
-        }
+        Self { dir: tempfile::tempdir().unwrap(), id: testing::node_id() }
     }
 
     fn open(&self) -> Arc<ProcessExecutor> {
@@ -62,10 +57,7 @@ impl Node {
     }
 
     fn own(&self, task: types::Task) -> TaskRun {
-        let facts = NodeFacts {
-            id: Some(self.id),
-            ..NodeFacts::default()
-        };
+        let facts = NodeFacts { id: Some(self.id), ..NodeFacts::default() };
         TaskRun::new(Arc::new(task), facts)
     }
 
@@ -90,16 +82,11 @@ fn shell(script: &str) -> Vec<String> {
 
 fn is_running(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit(") ")
-        .next()
-        .is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
+    stat.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
 }
 
 async fn output(executor: &dyn Executor, run: &TaskRun) -> String {
-    let options = LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    };
+    let options = LogOptions { follow: true, ..LogOptions::default() };
     let mut stream = within(executor.logs(run.id(), options)).await.unwrap();
     let mut text = String::new();
     while let Some(chunk) = within(stream.next()).await {
@@ -150,11 +137,7 @@ async fn the_command_sees_its_own_environment_directory_and_limits() {
         spec.command = shell("env; pwd; ulimit -n; ps -o sid= -p $$ 2>/dev/null; echo $$ >&2");
         spec.env = vec!["A={{.Task.Slot}}".into()];
         spec.dir = home.path().display().to_string();
-        spec.ulimits = vec![types::container::Ulimit {
-            name: "nofile".into(),
-            soft: 33,
-            hard: 33,
-        }];
+        spec.ulimits = vec![types::container::Ulimit { name: "nofile".into(), soft: 33, hard: 33 }];
     });
     let pid = started(&*executor, &run).await;
     assert!(within(executor.wait(run.id())).await.unwrap().is_success());
@@ -162,10 +145,7 @@ async fn the_command_sees_its_own_environment_directory_and_limits() {
     let has = |line: &str| text.lines().any(|l| l.trim() == line);
     assert!(has("A=1") && has("33") && has(&pid.to_string()), "{text}");
     assert!(has(&home.path().display().to_string()), "{text}");
-    assert!(
-        !text.contains("CARGO") && !text.contains("SWARM_"),
-        "only its own: {text}"
-    );
+    assert!(!text.contains("CARGO") && !text.contains("SWARM_"), "only its own: {text}");
 }
 
 #[tokio::test]
@@ -214,10 +194,7 @@ async fn an_exit_while_no_agent_was_there_is_known_afterwards() {
     let gate = node.dir.path().join("gate");
     nix::unistd::mkfifo(&gate, nix::sys::stat::Mode::S_IRWXU).unwrap();
     let run = node.run(|spec| {
-        spec.command = shell(&format!(
-            "echo before; cat {}; echo after; exit 9",
-            gate.display()
-        ));
+        spec.command = shell(&format!("echo before; cat {}; echo after; exit 9", gate.display()));
     });
     let executor = node.open();
     let pid = started(&*executor, &run).await;
@@ -241,26 +218,13 @@ async fn a_task_survives_a_killed_shim_but_loses_its_exit_code() {
     until("the end of the shim", || !is_running(shim.as_raw())).await;
     assert!(is_running(pid), "the command runs on");
     let found = within(executor.adopt(node.id)).await.unwrap();
-    assert!(
-        matches!(found[0].state, FoundState::Running(_)),
-        "{found:?}"
-    );
-    assert_eq!(
-        within(executor.start(&run)).await.unwrap().container.pid,
-        pid,
-        "not doubled"
-    );
+    assert!(matches!(found[0].state, FoundState::Running(_)), "{found:?}");
+    assert_eq!(within(executor.start(&run)).await.unwrap().container.pid, pid, "not doubled");
     within(executor.stop(run.id())).await.unwrap();
     assert!(!is_running(pid));
-    assert_eq!(
-        within(executor.wait(run.id())).await.unwrap().cause,
-        ExitCause::Lost
-    );
+    assert_eq!(within(executor.wait(run.id())).await.unwrap().cause, ExitCause::Lost);
     let again = within(executor.start(&run)).await;
-    assert!(
-        matches!(again, Err(ExecError::Exited(_))),
-        "what was lost never runs again"
-    );
+    assert!(matches!(again, Err(ExecError::Exited(_))), "what was lost never runs again");
 }
 
 #[tokio::test]
@@ -388,10 +352,7 @@ async fn a_command_inherits_no_file_descriptors() {
     for process in [pid, node.shim_pid(&run).as_raw()] {
         let open = fs::read_dir(format!("/proc/{process}/fd")).unwrap();
         let files: Vec<_> = open.map(|e| fs::read_link(e.unwrap().path())).collect();
-        assert!(
-            !files.iter().flatten().any(|file| *file == path),
-            "{files:?}"
-        );
+        assert!(!files.iter().flatten().any(|file| *file == path), "{files:?}");
     }
     within(executor.remove(run.id())).await.unwrap();
 }
@@ -413,12 +374,7 @@ async fn output_is_kept_within_its_bounds() {
     started(&*executor, &run).await;
     within(executor.wait(run.id())).await.unwrap();
     let files = fs::read_dir(node.task_dir(&run).join("logs")).unwrap();
-    let sizes: Vec<_> = files
-        .map(|file| file.unwrap().metadata().unwrap().len())
-        .collect();
-    assert!(
-        sizes.len() <= 2 && sizes.iter().all(|size| *size <= 5000),
-        "{sizes:?}"
-    );
+    let sizes: Vec<_> = files.map(|file| file.unwrap().metadata().unwrap().len()).collect();
+    assert!(sizes.len() <= 2 && sizes.iter().all(|size| *size <= 5000), "{sizes:?}");
     assert!(output(&*executor, &run).await.ends_with("line 1999\n"));
 }

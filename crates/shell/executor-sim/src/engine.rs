@@ -78,28 +78,19 @@ impl Record {
         let Some(run) = &self.run else {
             return Phase::Prepared;
         };
-        let container = ContainerStatus {
-            container_id: format!("sim-{id}"),
-            pid: run.pid,
-            exit_code: 0,
-        };
+        let container =
+            ContainerStatus { container_id: format!("sim-{id}"), pid: run.pid, exit_code: 0 };
         match run.ends {
             Some(end) if end.at <= now => Phase::Ended(Exit {
                 code: end.code,
                 cause: end.cause,
                 detail: String::new(),
                 at: run.started_at.plus(end.at.duration_since(run.running_at)),
-                container: ContainerStatus {
-                    exit_code: end.code,
-                    ..container
-                },
+                container: ContainerStatus { exit_code: end.code, ..container },
             }),
             _ if now < run.running_at => Phase::Starting(run.running_at),
             ends => Phase::Running(
-                Started {
-                    container,
-                    ports: published(&self.host_ports, run.pid),
-                },
+                Started { container, ports: published(&self.host_ports, run.pid) },
                 ends.map(|end| end.at),
             ),
         }
@@ -131,20 +122,14 @@ fn published(ports: &[PortConfig], pid: i32) -> Vec<PortConfig> {
 }
 
 fn wall_clock() -> Timestamp {
-    let age = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let age = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp::ZERO.plus(age)
 }
 
 impl SimEngine {
     /// An engine without tasks.
     pub fn new(config: SimConfig) -> Self {
-        Self {
-            default_script: Arc::new(config.script.clone()),
-            config,
-            tasks: Mutex::default(),
-        }
+        Self { default_script: Arc::new(config.script.clone()), config, tasks: Mutex::default() }
     }
 
     /// Returns the node's configuration.
@@ -178,10 +163,7 @@ impl SimEngine {
     pub(crate) fn found(&self, node: NodeId) -> Vec<FoundTask> {
         let now = Instant::now();
         let tasks = self.lock();
-        let ours = tasks
-            .by_id
-            .iter()
-            .filter(|(_, record)| record.node == Some(node));
+        let ours = tasks.by_id.iter().filter(|(_, record)| record.node == Some(node));
         ours.map(|(id, record)| FoundTask {
             task_id: *id,
             state: match record.phase(*id, now) {
@@ -366,10 +348,8 @@ impl SimEngine {
             };
             let mut next = Some(CommandInput::Data((command.args.join(" ") + "\n").into()));
             while let Some(CommandInput::Data(data)) = next {
-                for message in [
-                    CommandOutput::Data(Output::Stdout, data),
-                    CommandOutput::InputAck,
-                ] {
+                for message in [CommandOutput::Data(Output::Stdout, data), CommandOutput::InputAck]
+                {
                     if link.output.send(Ok(message)).await.is_err() {
                         return;
                     }
@@ -414,11 +394,7 @@ impl SimEngine {
     fn log_chunks(&self, id: TaskId, options: &LogOptions) -> Result<Vec<LogChunk>, ExecError> {
         let tasks = self.lock();
         let record = tasks.by_id.get(&id).ok_or(ExecError::NotFound(id))?;
-        let Some(run) = record
-            .run
-            .as_ref()
-            .filter(|_| options.wants(Output::Stdout))
-        else {
+        let Some(run) = record.run.as_ref().filter(|_| options.wants(Output::Stdout)) else {
             return Ok(Vec::new());
         };
         let chunk = |line: &str| LogChunk {
@@ -435,12 +411,7 @@ impl SimEngine {
 }
 
 fn lost(container: ContainerStatus) -> Exit {
-    Exit {
-        code: KILLED_CODE,
-        cause: ExitCause::Lost,
-        container,
-        ..Exit::default()
-    }
+    Exit { code: KILLED_CODE, cause: ExitCause::Lost, container, ..Exit::default() }
 }
 
 /// Returns a number from 0 to 1 that is derived from the seed and the task ID.

@@ -52,10 +52,7 @@ impl Default for SimConfig {
     fn default() -> Self {
         Self {
             hostname: "sim".to_owned(),
-            platform: Platform {
-                architecture: "x86_64".to_owned(),
-                os: "linux".to_owned(),
-            },
+            platform: Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() },
             resources: Resources {
                 nano_cpus: NANO_CPUS_DEFAULT,
                 memory_bytes: MEMORY_BYTES_DEFAULT,
@@ -121,10 +118,8 @@ impl Executor for SimExecutor {
             ..NodeDescription::default()
         };
         if let Some(offer) = &config.offer {
-            let engine = EngineFacts {
-                runtimes: vec!["runc".to_owned()],
-                cdi_devices: Some(Vec::new()),
-            };
+            let engine =
+                EngineFacts { runtimes: vec!["runc".to_owned()], cdi_devices: Some(Vec::new()) };
             offer.describe(engine, &mut description);
         }
         Box::pin(std::future::ready(Ok(description)))

@@ -58,14 +58,10 @@ impl Script {
     }
 
     fn apply(&mut self, labels: &Labels) -> Result<(), ExecError> {
-        let ours = labels
-            .iter()
-            .filter_map(|(k, v)| Some((k.strip_prefix("sim.")?, v)));
+        let ours = labels.iter().filter_map(|(k, v)| Some((k.strip_prefix("sim.")?, v)));
         for (key, value) in ours {
             self.set(key, value).ok_or_else(|| {
-                ExecError::rejected(format!(
-                    "the label sim.{key}={value:?} cannot be understood"
-                ))
+                ExecError::rejected(format!("the label sim.{key}={value:?} cannot be understood"))
             })?;
         }
         Ok(())

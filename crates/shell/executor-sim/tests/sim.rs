@@ -29,11 +29,9 @@ impl Subject for Sim {
             Wanted::Run => &[("sim.start-delay-ms", "5")],
             Wanted::IgnoreStop => &[("sim.stop-delay-ms", "3600000"), ("sim.log", "deaf")],
             Wanted::Exit(0) => &[("sim.run-ms", "1"), ("sim.log", "out 1\nout 2")],
-            Wanted::Exit(_) => &[
-                ("sim.run-ms", "1"),
-                ("sim.exit-code", "3"),
-                ("sim.log", "out 1\nout 2"),
-            ],
+            Wanted::Exit(_) => {
+                &[("sim.run-ms", "1"), ("sim.exit-code", "3"), ("sim.log", "out 1\nout 2")]
+            }
             Wanted::Impossible => &[("sim.fail-prepare", "no such image")],
         };
         run(self.node, labels)
@@ -42,38 +40,28 @@ impl Subject for Sim {
 
 fn task(labels: &[(&str, &str)]) -> Task {
     testing::task_of("web", |spec| {
-        let owned = labels
-            .iter()
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+        let owned = labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
         spec.annotations.labels = owned.collect();
     })
 }
 
 fn run(node: NodeId, labels: &[(&str, &str)]) -> TaskRun {
-    let facts = NodeFacts {
-        id: Some(node),
-        ..NodeFacts::default()
-    };
+    let facts = NodeFacts { id: Some(node), ..NodeFacts::default() };
     TaskRun::new(Arc::new(task(labels)), facts)
 }
 
 #[tokio::test(start_paused = true)]
 async fn passes_the_conformance_suite() {
-    let subject = Sim {
-        engine: Arc::new(SimEngine::new(SimConfig::default())),
-        node: testing::node_id(),
-    };
+    let subject =
+        Sim { engine: Arc::new(SimEngine::new(SimConfig::default())), node: testing::node_id() };
     conformance::check(&subject).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn labels_set_the_delays_of_a_task() {
     let executor = SimExecutor::new(SimConfig::default());
-    let labels = [
-        ("sim.prepare-delay-ms", "100"),
-        ("sim.start-delay-ms", "200"),
-        ("sim.run-ms", "300"),
-    ];
+    let labels =
+        [("sim.prepare-delay-ms", "100"), ("sim.start-delay-ms", "200"), ("sim.run-ms", "300")];
     let run = run(testing::node_id(), &labels);
     let begin = tokio::time::Instant::now();
     executor.prepare(&run).await.unwrap();
@@ -90,15 +78,8 @@ async fn the_failure_rate_follows_from_the_seed() {
     let node = testing::node_id();
     let runs: Vec<_> = (0..200).map(|_| run(node, &[])).collect();
     let failures = async |seed| {
-        let script = Script {
-            fail_rate: 0.25,
-            ..Script::default()
-        };
-        let executor = SimExecutor::new(SimConfig {
-            seed,
-            script,
-            ..SimConfig::default()
-        });
+        let script = Script { fail_rate: 0.25, ..Script::default() };
+        let executor = SimExecutor::new(SimConfig { seed, script, ..SimConfig::default() });
         let mut failed = Vec::new();
         for run in &runs {
             executor.prepare(run).await.unwrap();
@@ -110,10 +91,7 @@ async fn the_failure_rate_follows_from_the_seed() {
     assert_eq!(first, failures(1).await);
     assert_ne!(first, failures(2).await);
     let count = first.iter().filter(|failed| **failed).count();
-    assert!(
-        (20..=80).contains(&count),
-        "about a quarter of 200 fail, not {count}"
-    );
+    assert!((20..=80).contains(&count), "about a quarter of 200 fail, not {count}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,15 +113,8 @@ async fn a_power_cut_loses_all_tasks() {
 #[tokio::test]
 async fn a_label_that_cannot_be_understood_is_rejected() {
     let executor = SimExecutor::new(SimConfig::default());
-    for labels in [
-        [("sim.run-ms", "soon")],
-        [("sim.fail-rate", "2")],
-        [("sim.nope", "1")],
-    ] {
-        let error = executor
-            .prepare(&run(testing::node_id(), &labels))
-            .await
-            .unwrap_err();
+    for labels in [[("sim.run-ms", "soon")], [("sim.fail-rate", "2")], [("sim.nope", "1")]] {
+        let error = executor.prepare(&run(testing::node_id(), &labels)).await.unwrap_err();
         assert!(matches!(error, ExecError::Rejected(_)), "{error}");
     }
 }

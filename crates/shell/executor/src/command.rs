@@ -93,10 +93,7 @@ impl RunningCommand {
     pub fn channel() -> (Self, CommandChannels) {
         let (input, input_rx) = mpsc::channel(QUEUE_CHUNKS_MAX);
         let (output_tx, output) = mpsc::channel(QUEUE_CHUNKS_MAX);
-        let channels = CommandChannels {
-            input: input_rx,
-            output: output_tx,
-        };
+        let channels = CommandChannels { input: input_rx, output: output_tx };
         (Self { input, output }, channels)
     }
 }

@@ -7,10 +7,7 @@ const CONTAINER_OPERATIONS: [(&str, &str); 4] = [
     ("GET", "archive changes export json logs stats top"),
     ("HEAD", "archive"),
     ("PUT", "archive"),
-    (
-        "POST",
-        "attach exec kill pause resize restart start stop unpause wait",
-    ),
+    ("POST", "attach exec kill pause resize restart start stop unpause wait"),
 ];
 
 /// The allowed operations on an exec instance.
@@ -105,21 +102,14 @@ mod tests {
             ("DELETE", "images/%2e%2e/networks/a", false),
             ("DELETE", "volumes/a?b", false),
         ] {
-            assert_eq!(
-                check_node_request(method, path).is_ok(),
-                is_allowed,
-                "{path}"
-            );
+            assert_eq!(check_node_request(method, path).is_ok(), is_allowed, "{path}");
         }
     }
 
     #[test]
     fn rejects_operations_outside_the_container() {
         assert_eq!(check_container_request("POST", "exec"), Ok(None));
-        assert_eq!(
-            check_container_request("POST", "exec/0a/start"),
-            Ok(Some("0a"))
-        );
+        assert_eq!(check_container_request("POST", "exec/0a/start"), Ok(Some("0a")));
         for (method, operation) in [
             ("DELETE", ""),
             ("POST", "rename"),
@@ -129,10 +119,7 @@ mod tests {
             ("GET", "exec//json"),
             ("POST", "exec/0a/kill"),
         ] {
-            assert!(
-                check_container_request(method, operation).is_err(),
-                "{operation}"
-            );
+            assert!(check_container_request(method, operation).is_err(), "{operation}");
         }
     }
 }

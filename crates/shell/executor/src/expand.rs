@@ -31,8 +31,7 @@ pub fn expand(run: &TaskRun) -> Result<ContainerSpec, ExecError> {
     for mount in &mut spec.mounts {
         expand_mount(mount, &expand)?;
     }
-    spec.env
-        .extend(resource_env(&run.task.assigned_generic_resources));
+    spec.env.extend(resource_env(&run.task.assigned_generic_resources));
     Ok(spec)
 }
 
@@ -48,10 +47,7 @@ fn expand_mount(
     for value in volume.labels.values_mut() {
         expand("volume label", value)?;
     }
-    let options = volume
-        .driver
-        .iter_mut()
-        .flat_map(|d| d.options.values_mut());
+    let options = volume.driver.iter_mut().flat_map(|d| d.options.values_mut());
     for value in options {
         expand("volume driver option", value)?;
     }
@@ -85,10 +81,7 @@ mod tests {
     use types::container::{MountKind, VolumeOptions};
 
     fn named(kind: &str, value: &str) -> GenericResource {
-        GenericResource::Named {
-            kind: kind.into(),
-            value: value.into(),
-        }
+        GenericResource::Named { kind: kind.into(), value: value.into() }
     }
 
     #[test]
@@ -107,10 +100,7 @@ mod tests {
                 ..Mount::default()
             }];
         });
-        let node = NodeFacts {
-            hostname: "n1".into(),
-            ..NodeFacts::default()
-        };
+        let node = NodeFacts { hostname: "n1".into(), ..NodeFacts::default() };
         let spec = expand(&TaskRun::new(task.into(), node)).unwrap();
         assert_eq!(spec.hostname, "web-1");
         assert_eq!(spec.env, ["NODE=n1", "PLAIN=1"]);
@@ -124,17 +114,11 @@ mod tests {
         let mut task = testing::task("gpu", |_| {});
         task.assigned_generic_resources = vec![
             named("gpu", "UUID1"),
-            GenericResource::Discrete {
-                kind: "fpga".into(),
-                value: 2,
-            },
+            GenericResource::Discrete { kind: "fpga".into(), value: 2 },
             named("gpu", "UUID2"),
         ];
         let spec = expand(&TaskRun::new(task.into(), NodeFacts::default())).unwrap();
-        assert_eq!(
-            spec.env,
-            ["DOCKER_RESOURCE_FPGA=2", "DOCKER_RESOURCE_GPU=UUID1,UUID2"]
-        );
+        assert_eq!(spec.env, ["DOCKER_RESOURCE_FPGA=2", "DOCKER_RESOURCE_GPU=UUID1,UUID2"]);
     }
 
     #[test]
@@ -143,9 +127,6 @@ mod tests {
         let error = expand(&TaskRun::new(task.into(), NodeFacts::default())).unwrap_err();
         let text = error.to_string();
         assert!(matches!(error, ExecError::Rejected(_)));
-        assert!(
-            text.contains("A={{.Nope}}") && text.contains(".Nope"),
-            "{text}"
-        );
+        assert!(text.contains("A={{.Nope}}") && text.contains(".Nope"), "{text}");
     }
 }

@@ -36,13 +36,7 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self {
-            follow: false,
-            tail: None,
-            since: Timestamp::ZERO,
-            stdout: true,
-            stderr: true,
-        }
+        Self { follow: false, tail: None, since: Timestamp::ZERO, stdout: true, stderr: true }
     }
 }
 

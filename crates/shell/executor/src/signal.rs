@@ -27,9 +27,7 @@ const NAMES: [&str; 31] = [
 ///
 /// [`SignalError`] when the text is none of those.
 pub fn parse_signal(text: &str) -> Result<i32, SignalError> {
-    let refuse = || SignalError {
-        text: text.to_owned(),
-    };
+    let refuse = || SignalError { text: text.to_owned() };
     if let Ok(number) = text.parse::<i32>() {
         return in_range(number).ok_or_else(refuse);
     }
@@ -83,9 +81,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_signals() {
-        for text in [
-            "", "0", "65", "-1", "SIGNOPE", "RTMIN+99", "RTMIN-1", "RTMAX+1", "RTMIN+",
-        ] {
+        for text in ["", "0", "65", "-1", "SIGNOPE", "RTMIN+99", "RTMIN-1", "RTMAX+1", "RTMIN+"] {
             assert!(parse_signal(text).is_err(), "{text}");
         }
     }

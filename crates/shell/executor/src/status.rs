@@ -52,22 +52,16 @@ impl fmt::Display for Exit {
         match self.cause {
             ExitCause::Ended => write!(f, "task: non-zero exit ({})", self.code)?,
             ExitCause::OutOfMemory => {
-                write!(
-                    f,
-                    "killed for using more memory than its limit ({})",
-                    self.code
-                )?;
+                write!(f, "killed for using more memory than its limit ({})", self.code)?;
             }
             ExitCause::Unhealthy => f.write_str("its health check failed")?,
             ExitCause::Stopped => f.write_str("its container was told to stop")?,
             ExitCause::Interrupted if self.code < 0 => {
                 f.write_str("ended by a restart of its engine or machine")?;
             }
-            ExitCause::Interrupted => write!(
-                f,
-                "ended by a restart of its engine or machine ({})",
-                self.code
-            )?,
+            ExitCause::Interrupted => {
+                write!(f, "ended by a restart of its engine or machine ({})", self.code)?
+            }
             ExitCause::OwnerEnded => {
                 f.write_str("stopped with the task whose network namespace it shared")?;
             }

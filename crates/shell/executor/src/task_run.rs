@@ -86,11 +86,7 @@ pub struct TaskRun {
 impl TaskRun {
     /// A task that has no secrets or configs.
     pub fn new(task: Arc<Task>, node: NodeFacts) -> Self {
-        Self {
-            task,
-            node,
-            files: Vec::new(),
-        }
+        Self { task, node, files: Vec::new() }
     }
 
     /// Looks up the secrets and configs of a task, and expands those that are templates.
@@ -112,9 +108,8 @@ impl TaskRun {
         let mut templated = Vec::new();
         for reference in &spec.secrets {
             let name = &reference.secret_name;
-            let secret = objects
-                .secret(reference.secret_id)
-                .ok_or_else(|| not_arrived("secret", name))?;
+            let secret =
+                objects.secret(reference.secret_id).ok_or_else(|| not_arrived("secret", name))?;
             if let Some(target) = reference.file.clone() {
                 let content = secret.spec.data.clone();
                 templated.push(is_templated(secret.spec.templating.as_ref()));
@@ -123,9 +118,8 @@ impl TaskRun {
         }
         for reference in &spec.configs {
             let name = &reference.config_name;
-            let config = objects
-                .config(reference.config_id)
-                .ok_or_else(|| not_arrived("config", name))?;
+            let config =
+                objects.config(reference.config_id).ok_or_else(|| not_arrived("config", name))?;
             if let ConfigTarget::File(target) = reference.target.clone() {
                 let content = SecretBytes::new(Arc::clone(&config.spec.data));
                 templated.push(is_templated(config.spec.templating.as_ref()));
@@ -162,12 +156,7 @@ fn is_templated(driver: Option<&types::Driver>) -> bool {
 }
 
 fn file(kind: FileKind, name: &str, target: FileTarget, content: SecretBytes) -> TaskFile {
-    TaskFile {
-        kind,
-        name: name.to_owned(),
-        target,
-        content,
-    }
+    TaskFile { kind, name: name.to_owned(), target, content }
 }
 
 fn expand_files(
@@ -179,10 +168,7 @@ fn expand_files(
         return Ok(files);
     }
     let env = crate::expand(run)?.env;
-    let source = PayloadSource {
-        files: &files,
-        env: &env,
-    };
+    let source = PayloadSource { files: &files, env: &env };
     let mut expanded = Vec::with_capacity(files.len());
     for (file, is_templated) in files.iter().zip(templated) {
         let mut file = file.clone();

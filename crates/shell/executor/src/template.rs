@@ -37,14 +37,9 @@ impl PayloadSource<'_> {
         kind_name: &'static str,
         name: &str,
     ) -> Result<String, TemplateError> {
-        let found = self
-            .files
-            .iter()
-            .find(|f| f.kind == kind && f.target.name == name);
-        let file = found.ok_or_else(|| TemplateError::Missing {
-            kind: kind_name,
-            name: name.to_owned(),
-        })?;
+        let found = self.files.iter().find(|f| f.kind == kind && f.target.name == name);
+        let file = found
+            .ok_or_else(|| TemplateError::Missing { kind: kind_name, name: name.to_owned() })?;
         String::from_utf8(file.content.expose().to_vec())
             .map_err(|_| TemplateError::NotText(name.to_owned()))
     }
@@ -54,13 +49,10 @@ impl PayloadSource<'_> {
             let (key, value) = line.split_once('=')?;
             (key == name).then(|| value.to_owned())
         };
-        self.env
-            .iter()
-            .find_map(value)
-            .ok_or_else(|| TemplateError::Missing {
-                kind: "the environment variable",
-                name: name.to_owned(),
-            })
+        self.env.iter().find_map(value).ok_or_else(|| TemplateError::Missing {
+            kind: "the environment variable",
+            name: name.to_owned(),
+        })
     }
 }
 
@@ -71,10 +63,7 @@ mod tests {
     use types::container::FileTarget;
 
     fn facts() -> TemplateContext {
-        TemplateContext {
-            node_hostname: "n1".into(),
-            ..TemplateContext::default()
-        }
+        TemplateContext { node_hostname: "n1".into(), ..TemplateContext::default() }
     }
 
     #[test]
@@ -91,20 +80,10 @@ mod tests {
             file(FileKind::Config, "binary", b"\xff"),
         ];
         let env = ["PORT=80".to_owned()];
-        let source = PayloadSource {
-            files: &files,
-            env: &env,
-        };
+        let source = PayloadSource { files: &files, env: &env };
         let text = r#"{{config "name"}}:{{secret "password"}}@{{.Node.Hostname}}:{{env "PORT"}}"#;
-        assert_eq!(
-            expand_payload(text, &facts(), &source).unwrap(),
-            "db:pw@n1:80"
-        );
-        for text in [
-            r#"{{secret "name"}}"#,
-            r#"{{env "NONE"}}"#,
-            r#"{{config "binary"}}"#,
-        ] {
+        assert_eq!(expand_payload(text, &facts(), &source).unwrap(), "db:pw@n1:80");
+        for text in [r#"{{secret "name"}}"#, r#"{{env "NONE"}}"#, r#"{{config "binary"}}"#] {
             assert!(expand_payload(text, &facts(), &source).is_err(), "{text}");
         }
     }

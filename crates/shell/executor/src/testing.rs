@@ -13,9 +13,7 @@ pub fn entropy() -> SeededEntropy {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     let nanos = SystemTime::now()
         .duration_since(UNIX_EPOCH)
-        .map_or(0, |age| {
-            age.as_secs() * 1_000_000_000 + u64::from(age.subsec_nanos())
-        });
+        .map_or(0, |age| age.as_secs() * 1_000_000_000 + u64::from(age.subsec_nanos()));
     let call = CALLS.fetch_add(1, Ordering::Relaxed);
     SeededEntropy::new(nanos ^ (u64::from(std::process::id()) << 40) ^ (call << 20))
 }
@@ -38,10 +36,7 @@ pub fn task(service: &str, fill: impl FnOnce(&mut ContainerSpec)) -> Task {
 pub fn task_of(service: &str, fill: impl FnOnce(&mut ServiceSpec)) -> Task {
     let mut spec = ServiceSpec {
         annotations: Annotations::named(service),
-        task: TaskSpec {
-            runtime: Runtime::Container(Box::default()),
-            ..TaskSpec::default()
-        },
+        task: TaskSpec { runtime: Runtime::Container(Box::default()), ..TaskSpec::default() },
         ..ServiceSpec::default()
     };
     fill(&mut spec);

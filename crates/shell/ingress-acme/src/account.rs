@@ -39,10 +39,7 @@ pub struct ExternalAccount(ExternalAccountKey);
 impl ExternalAccount {
     /// Reads an HMAC key in either alphabet of Base64. Returns `None` if it is neither.
     pub fn new(key_id: &str, key: &str) -> Option<Self> {
-        let key = key
-            .trim_end_matches('=')
-            .replace('+', "-")
-            .replace('/', "_");
+        let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
         let key = URL_SAFE_NO_PAD.decode(key).ok()?;
         Some(Self(ExternalAccountKey::new(key_id.to_owned(), &key)))
     }
@@ -123,10 +120,7 @@ impl Account {
             None => self.inner.new_order(&NewOrder::new(&names)).await,
         };
         let placed = placed.map_err(|error| self.client.with_retry_after(error))?;
-        Ok(Order {
-            url: placed.url().to_owned(),
-            key: KeyPair::generate()?.serialize_pem(),
-        })
+        Ok(Order { url: placed.url().to_owned(), key: KeyPair::generate()?.serialize_pem() })
     }
 
     /// Returns the answer to the DNS-01 challenge of an order. There is none if the CA has
@@ -225,10 +219,7 @@ async fn invalid_order_error(order: &mut instant_acme::Order) -> Error {
         }
     }
     let expired = || Error::fatal("the order has expired");
-    Error {
-        is_transient: false,
-        ..problem.as_ref().map_or_else(expired, Error::from)
-    }
+    Error { is_transient: false, ..problem.as_ref().map_or_else(expired, Error::from) }
 }
 
 fn request(host: &str, key: &str) -> Result<Vec<u8>, Error> {

@@ -54,10 +54,7 @@ impl Client {
     /// Adds the CA's `Retry-After` delay to an error.
     pub(crate) fn with_retry_after(&self, error: impl Into<Error>) -> Error {
         Error {
-            retry_after: *self
-                .retry_after
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
+            retry_after: *self.retry_after.lock().unwrap_or_else(PoisonError::into_inner),
             ..error.into()
         }
     }
@@ -69,18 +66,13 @@ impl Client {
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let uri = std::mem::take(&mut head.uri);
-        let authority = uri
-            .authority()
-            .filter(|_| uri.scheme_str() == Some("https"));
+        let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https"));
         let authority = authority.ok_or("the CA named a URL that is not HTTPS")?;
         head.uri = uri.path_and_query().map_or("/", |p| p.as_str()).parse()?;
         let request = Request::from_parts(head, body);
         let (head, body) = self.https.send(authority, request).await?.into_parts();
         let pause = https_client::retry_after(&head.headers);
-        *self
-            .retry_after
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = pause;
+        *self.retry_after.lock().unwrap_or_else(PoisonError::into_inner) = pause;
         let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
         Ok(Response::from_parts(head, Full::new(body)).into())
     }

@@ -37,10 +37,7 @@ impl Error {
 
     /// Creates an error after which the order can be resumed.
     pub fn transient(message: impl ToString) -> Self {
-        Self {
-            is_transient: true,
-            ..Self::fatal(message)
-        }
+        Self { is_transient: true, ..Self::fatal(message) }
     }
 
     /// Explains a failed DNS-01 challenge, for which advice about port 80 would mislead.

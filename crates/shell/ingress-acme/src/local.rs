@@ -29,9 +29,7 @@ fn prepare(params: &mut CertificateParams, name: &str, now: u64, days: u64) {
     params.not_before = at(now.saturating_sub(BACKDATE));
     params.not_after = at(now + days * DAY);
     params.distinguished_name = DistinguishedName::new();
-    params
-        .distinguished_name
-        .push(DnType::OrganizationName, name);
+    params.distinguished_name.push(DnType::OrganizationName, name);
 }
 
 impl Root {
@@ -53,10 +51,7 @@ impl Root {
             permitted_subtrees: domains.iter().map(subtree).collect(),
             excluded_subtrees: Vec::new(),
         });
-        Ok(Self {
-            certificate: params.self_signed(&key)?.pem(),
-            key: key.serialize_pem(),
-        })
+        Ok(Self { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
     /// Issues a certificate, and returns it with its key.
@@ -65,10 +60,7 @@ impl Root {
     /// If the CA or the host is invalid.
     pub fn issue(&self, host: &str, now: u64) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
-        let (mut params, key) = (
-            CertificateParams::new([host.to_owned()])?,
-            KeyPair::generate()?,
-        );
+        let (mut params, key) = (CertificateParams::new([host.to_owned()])?, KeyPair::generate()?);
         prepare(&mut params, "swarmd ingress", now, LEAF_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -64,11 +64,9 @@ pub async fn renewal_window(
         u64::try_from(time.timestamp()).ok()
     };
     match (time("start"), time("end")) {
-        (Some(start), Some(end)) if start <= end => Ok(Some(RenewalWindow {
-            start,
-            end,
-            retry_after,
-        })),
+        (Some(start), Some(end)) if start <= end => {
+            Ok(Some(RenewalWindow { start, end, retry_after }))
+        }
         _ => Err(Error::transient("the CA sent no valid renewal window")),
     }
 }

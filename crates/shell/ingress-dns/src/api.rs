@@ -112,11 +112,7 @@ impl Api {
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
             .body(body.map_or_else(Bytes::new, |json| json.to_string().into()))?;
-        let (head, body) = self
-            .client
-            .send(&self.authority, request)
-            .await?
-            .into_parts();
+        let (head, body) = self.client.send(&self.authority, request).await?.into_parts();
         let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
         Ok((head, body))
     }

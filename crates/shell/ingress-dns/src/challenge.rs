@@ -60,9 +60,7 @@ impl Target {
                 }
             }
         }
-        Err(Error::of_name(format!(
-            "the CNAME records of {name} form a loop"
-        )))
+        Err(Error::of_name(format!("the CNAME records of {name} form a loop")))
     }
 
     /// Adds a value beside the others, and waits until all authoritative servers have it. A

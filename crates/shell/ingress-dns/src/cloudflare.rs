@@ -51,11 +51,7 @@ pub(crate) struct Cloudflare {
 
 impl Cloudflare {
     pub(crate) fn new(api: Api, name: &str) -> Self {
-        Self {
-            api,
-            name: name.to_owned(),
-            zone: OnceCell::new(),
-        }
+        Self { api, name: name.to_owned(), zone: OnceCell::new() }
     }
 
     async fn zone(&self) -> Result<&Zone> {
@@ -64,9 +60,7 @@ impl Cloudflare {
             let page: Result<Page<Zone>> = self.api.get(&format!("/zones?name={name}")).await;
             let mut zones = page.map_err(Error::widened)?.result.into_iter();
             zones.find(|zone| zone.name == *name).ok_or_else(|| {
-                Error::of_zone(format!(
-                    "the token has access to no zone {name} at Cloudflare"
-                ))
+                Error::of_zone(format!("the token has access to no zone {name} at Cloudflare"))
             })
         };
         self.zone.get_or_try_init(find).await
@@ -119,10 +113,7 @@ impl Cloudflare {
                 json!({"deletes": Vec::from_iter(matching.map(|r| json!({"id": r.id})))})
             }
         };
-        if ["deletes", "patches", "posts"]
-            .iter()
-            .all(|list| batch[list][0].is_null())
-        {
+        if ["deletes", "patches", "posts"].iter().all(|list| batch[list][0].is_null()) {
             return Ok(());
         }
         let path = format!("/zones/{}/dns_records/batch", self.zone().await?.id);

@@ -21,25 +21,15 @@ pub struct Error {
 impl Error {
     /// Creates an error that concerns all names of a zone.
     pub fn of_zone(message: impl ToString) -> Self {
-        Self {
-            message: message.to_string(),
-            concerns_one_name: false,
-            retry_after: None,
-        }
+        Self { message: message.to_string(), concerns_one_name: false, retry_after: None }
     }
 
     pub(crate) fn of_name(message: impl ToString) -> Self {
-        Self {
-            concerns_one_name: true,
-            ..Self::of_zone(message)
-        }
+        Self { concerns_one_name: true, ..Self::of_zone(message) }
     }
 
     pub(crate) fn widened(self) -> Self {
-        Self {
-            concerns_one_name: false,
-            ..self
-        }
+        Self { concerns_one_name: false, ..self }
     }
 }
 

@@ -125,12 +125,8 @@ impl Hetzner {
         let detail = self.api.quote(error["message"].as_str().unwrap_or(&status));
         match status.as_str() {
             "success" => Ok(()),
-            "running" => Err(Error::of_zone(
-                "Hetzner has not completed a change in a minute",
-            )),
-            _ => Err(Error::of_name(format!(
-                "Hetzner did not make the change ({detail})"
-            ))),
+            "running" => Err(Error::of_zone("Hetzner has not completed a change in a minute")),
+            _ => Err(Error::of_name(format!("Hetzner did not make the change ({detail})"))),
         }
     }
 

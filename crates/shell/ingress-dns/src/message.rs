@@ -164,10 +164,7 @@ pub(crate) struct Response {
 impl Response {
     /// Returns `None` unless the bytes are a whole response to `request`.
     pub(crate) fn parse(bytes: Vec<u8>, request: &Request) -> Option<Self> {
-        let mut reader = Reader {
-            bytes: &bytes,
-            at: 0,
-        };
+        let mut reader = Reader { bytes: &bytes, at: 0 };
         let (id, flags) = (reader.take(2)?, reader.number()?);
         if id != request.id() || flags & IS_RESPONSE == 0 || flags & IS_TRUNCATED != 0 {
             return None;
@@ -198,11 +195,7 @@ impl Response {
                 });
             }
         }
-        Some(Self {
-            bytes,
-            flags,
-            records,
-        })
+        Some(Self { bytes, flags, records })
     }
 
     pub(crate) fn code(&self) -> u16 {
@@ -211,10 +204,7 @@ impl Response {
 
     /// Returns a reader at the data of a record, which cannot read beyond its end.
     pub(crate) fn data(&self, record: &Record) -> Reader<'_> {
-        Reader {
-            bytes: &self.bytes[..record.data.end],
-            at: record.data.start,
-        }
+        Reader { bytes: &self.bytes[..record.data.end], at: record.data.start }
     }
 
     /// Returns the answers for exactly this name, and so none for the target of a CNAME.

@@ -18,10 +18,9 @@ pub async fn run_pass(client: Result<Client>, pass: Pass, is_wanted: impl Fn() -
         Ok(client) => visit_all(&client, pass, is_wanted, &mut report).await,
         Err(error) => Err(error),
     };
-    report.failure = done.err().map(|error| ZoneFailure {
-        message: error.message,
-        retry_after: error.retry_after,
-    });
+    report.failure = done
+        .err()
+        .map(|error| ZoneFailure { message: error.message, retry_after: error.retry_after });
     report
 }
 

@@ -43,9 +43,9 @@ impl Rfc2136 {
             REFUSED => Err(Error::of_name(format!(
                 "the name server refuses the request for {name}; allow the key to update it"
             ))),
-            NOT_AUTHORITATIVE | NOT_IN_ZONE => Err(Error::of_zone(format!(
-                "{server} has no zone {zone} that the key may update"
-            ))),
+            NOT_AUTHORITATIVE | NOT_IN_ZONE => {
+                Err(Error::of_zone(format!("{server} has no zone {zone} that the key may update")))
+            }
             code => Err(Error::of_zone(format!(
                 "the name server {server} failed with response code {code}"
             ))),

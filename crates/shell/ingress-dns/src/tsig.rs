@@ -61,24 +61,15 @@ impl Key {
         };
         encode_name(&name).map_err(|_| FORMATS)?;
         let secret = STANDARD.decode(secret).map_err(|_| FORMATS)?;
-        Ok(Self {
-            name,
-            algorithm,
-            hmac: hmac::Key::new(digest, &secret),
-        })
+        Ok(Self { name, algorithm, hmac: hmac::Key::new(digest, &secret) })
     }
 
     /// Returns the fields of a TSIG record that its signature covers.
     fn variables(&self, time_and_fudge: &[u8], error_and_other: &[u8]) -> Result<Vec<u8>> {
         let (name, algorithm) = (encode_name(&self.name)?, encode_name(&self.algorithm)?);
         let class_and_ttl = [0, ANY as u8, 0, 0, 0, 0];
-        let parts: [&[u8]; 5] = [
-            &name,
-            &class_and_ttl,
-            &algorithm,
-            time_and_fudge,
-            error_and_other,
-        ];
+        let parts: [&[u8]; 5] =
+            [&name, &class_and_ttl, &algorithm, time_and_fudge, error_and_other];
         Ok(parts.concat())
     }
 
@@ -184,13 +175,7 @@ mod tests {
     #[test]
     fn an_unusable_key_is_refused() {
         let key = "key a { algorithm hmac-sha256; secret c2VjcmV0; };";
-        for text in [
-            "",
-            "c2VjcmV0",
-            "a:not base64!",
-            "a..b:c2VjcmV0",
-            &key.repeat(2),
-        ] {
+        for text in ["", "c2VjcmV0", "a:not base64!", "a..b:c2VjcmV0", &key.repeat(2)] {
             assert_eq!(Key::parse(text).err(), Some(FORMATS), "{text}");
         }
         let why = Key::parse("hmac-md5:a:c2VjcmV0").err().unwrap();

@@ -65,10 +65,7 @@ impl Activity {
         let mut times = lock(&self.0);
         times.open += 1;
         times.head_since = None;
-        ActiveRequest {
-            activity: self.clone(),
-            is_offered: false,
-        }
+        ActiveRequest { activity: self.clone(), is_offered: false }
     }
 
     /// Returns the timeout that expires first if the connection stays inactive.
@@ -246,10 +243,7 @@ mod tests {
         assert_eq!(passed(&activity, 2 * PAUSE_TIMEOUT, true), None);
         drop(long_poll);
         assert_eq!(passed(&activity, PAUSE_TIMEOUT / 2, true), None);
-        assert_eq!(
-            passed(&activity, PAUSE_TIMEOUT, true),
-            Some(TimeoutKind::Slow)
-        );
+        assert_eq!(passed(&activity, PAUSE_TIMEOUT, true), Some(TimeoutKind::Slow));
         download.set_offered(false);
         assert_eq!(passed(&activity, 2 * PAUSE_TIMEOUT, true), None);
     }

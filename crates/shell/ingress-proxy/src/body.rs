@@ -173,12 +173,7 @@ impl Payload {
     pub(crate) fn body(&self) -> Body {
         match self {
             Self::Whole(bytes) => whole(bytes.clone()),
-            Self::Stream {
-                unread,
-                size,
-                may_pause,
-                limit,
-            } => Body::new(Streamed {
+            Self::Stream { unread, size, may_pause, limit } => Body::new(Streamed {
                 unread: unread.clone(),
                 taken: None,
                 size: *size,
@@ -224,9 +219,7 @@ impl HttpBody for Streamed {
             }
             Poll::Pending if this.may_pause => Poll::Pending,
             Poll::Pending => {
-                let stall = this
-                    .stall
-                    .get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+                let stall = this.stall.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
                 let stalled = stall.as_mut().poll(cx);
                 stalled.map(|()| Some(Err(io::ErrorKind::TimedOut.into())))
             }

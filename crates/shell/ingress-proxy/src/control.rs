@@ -42,11 +42,7 @@ pub(crate) enum Call {
     /// Asks for the proxy's identity and its listening sockets.
     Share,
     /// Replaces the table.
-    Configure {
-        table: Box<Table>,
-        reachable: Reachable,
-        identity: KeyedChain,
-    },
+    Configure { table: Box<Table>, reachable: Reachable, identity: KeyedChain },
     /// Replaces the listening sockets with the attached ones.
     Listen(Vec<Port>),
     /// Refuses new requests for a task, and asks for the number of open ones.
@@ -77,12 +73,7 @@ pub(crate) fn send(
     if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(sockets)) {
         return Err(io::Error::other("too many sockets"));
     }
-    sendmsg(
-        stream,
-        &[IoSlice::new(&[0])],
-        &mut ancillary,
-        SendFlags::NOSIGNAL,
-    )?;
+    sendmsg(stream, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::NOSIGNAL)?;
     stream.write_all(&serde_json::to_vec(message)?)?;
     stream.shutdown(Shutdown::Write)
 }
@@ -93,12 +84,7 @@ pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<(T
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut buffers = [IoSliceMut::new(&mut first)];
     rustix::io::retry_on_intr(|| {
-        recvmsg(
-            stream,
-            &mut buffers,
-            &mut ancillary,
-            RecvFlags::CMSG_CLOEXEC,
-        )
+        recvmsg(stream, &mut buffers, &mut ancillary, RecvFlags::CMSG_CLOEXEC)
     })?;
     let mut sockets = Vec::new();
     for message in ancillary.drain() {

@@ -77,11 +77,7 @@ fn receive(
         client.has_tls || (trusts(client.address) && claimed.is_some_and(|p| p == "https"));
     let address = headers::forward(&mut head.headers, client.address, is_secure, trusts);
     Ok(Arrival {
-        visitor: Visitor {
-            host,
-            address,
-            is_secure,
-        },
+        visitor: Visitor { host, address, is_secure },
         has_tls: client.has_tls,
         upgrade: upgrade.filter(|_| head.headers.contains_key(UPGRADE)),
         head,
@@ -159,9 +155,7 @@ fn https_port(view: &View, host: &str, arrival: &Arrival) -> u16 {
     let is_own =
         host == arrival.visitor.host || (view.routes.of_host(host)).any(|route| route.host != "*");
     let entry = view.entry().filter(|_| is_own);
-    entry.map_or(443, |entry| {
-        redirect::public_https_port(entry, arrival.has_tls, &arrival.head)
-    })
+    entry.map_or(443, |entry| redirect::public_https_port(entry, arrival.has_tls, &arrival.head))
 }
 
 fn to_https(view: &View, host: &str, target: Option<String>, arrival: &Arrival) -> Response<Body> {

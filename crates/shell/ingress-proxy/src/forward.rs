@@ -92,10 +92,7 @@ impl Visitor {
 }
 
 pub(crate) fn not_found() -> Response<Body> {
-    plain(
-        StatusCode::NOT_FOUND,
-        "no route matches this host and path\n",
-    )
+    plain(StatusCode::NOT_FOUND, "no route matches this host and path\n")
 }
 
 /// Returns the path and query without the route's prefix, if the route strips it.

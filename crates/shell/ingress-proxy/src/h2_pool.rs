@@ -88,11 +88,7 @@ impl Connection {
             published.store(connection.current_max_send_streams(), Ordering::Relaxed);
             Pin::new(&mut connection).poll(cx)
         }));
-        Ok(Self {
-            sender,
-            streams_max,
-            slots: StreamSlot::default(),
-        })
+        Ok(Self { sender, streams_max, slots: StreamSlot::default() })
     }
 
     fn open_streams(&self) -> usize {

@@ -81,10 +81,7 @@ pub(crate) fn normalize_response(headers: &mut HeaderMap) {
 /// because they would let a client send requests that no route has matched.
 pub(crate) fn upgrade_protocols(headers: &HeaderMap) -> Option<HeaderValue> {
     let is_allowed = |protocol: &&str| {
-        let name = protocol
-            .split(['/', ' ', '\t', ';'])
-            .next()
-            .unwrap_or_default();
+        let name = protocol.split(['/', ' ', '\t', ';']).next().unwrap_or_default();
         let name = name.to_ascii_lowercase();
         !name.starts_with("h2") && !["", "http", "tls"].contains(&name.as_str())
     };
@@ -102,11 +99,7 @@ pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
 /// Whether a header names an authentication scheme that logs in the connection, not the request.
 pub(crate) fn has_connection_login(headers: &HeaderMap, name: HeaderName) -> bool {
     let mut schemes = tokens(headers, name).filter_map(|value| value.split_whitespace().next());
-    schemes.any(|scheme| {
-        ["ntlm", "negotiate"]
-            .iter()
-            .any(|s| scheme.eq_ignore_ascii_case(s))
-    })
+    schemes.any(|scheme| ["ntlm", "negotiate"].iter().any(|s| scheme.eq_ignore_ascii_case(s)))
 }
 
 fn authority(head: &Parts) -> Result<Authority, &'static str> {
@@ -116,10 +109,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
     };
     let header = header.map(|value| Authority::try_from(value.as_bytes()));
     let invalid = "the request has no valid host\n";
-    let authority = match (
-        head.uri.authority(),
-        header.transpose().map_err(|_| invalid)?,
-    ) {
+    let authority = match (head.uri.authority(), header.transpose().map_err(|_| invalid)?) {
         (Some(target), Some(header)) if *target != header => return Err(invalid),
         (Some(target), _) => target.clone(),
         (None, header) => header.ok_or(invalid)?,
@@ -134,10 +124,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
 /// Returns the size of a request's target and headers in bytes.
 pub(crate) fn size(head: &Parts) -> usize {
     let target = head.uri.path_and_query().map_or(0, |p| p.as_str().len());
-    let sizes = head
-        .headers
-        .iter()
-        .map(|(name, value)| name.as_str().len() + value.len());
+    let sizes = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
     target + sizes.sum::<usize>()
 }
 
@@ -169,10 +156,7 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     if headers.get_all(COOKIE).iter().nth(1).is_some() {
         join(headers, COOKIE, b"; ", None);
     }
-    if headers
-        .get(HOST)
-        .is_none_or(|host| host != authority.as_str())
-    {
+    if headers.get(HOST).is_none_or(|host| host != authority.as_str()) {
         set(headers, HOST, authority.as_str());
     }
     let target = head.uri.path_and_query().cloned();
@@ -237,11 +221,7 @@ pub(crate) fn forward(
     });
     headers.reserve(FORWARDING_HEADERS);
     let client = add_addresses(headers, peer, trusts);
-    let (scheme, port) = if is_secure {
-        ("https", "443")
-    } else {
-        ("http", "80")
-    };
+    let (scheme, port) = if is_secure { ("https", "443") } else { ("http", "80") };
     let scheme = HeaderValue::from_static(scheme);
     headers.entry(FORWARDED_PROTO).or_insert(scheme);
     let Some(host) = headers.get(HOST).cloned() else {
@@ -250,9 +230,7 @@ pub(crate) fn forward(
     // A port that a trusted proxy has left out is unknown.
     if !is_trusted {
         let given = host.to_str().ok().and_then(|host| host.rsplit_once(':'));
-        let given = given
-            .map(|(_, port)| port)
-            .filter(|port| !port.ends_with(']'));
+        let given = given.map(|(_, port)| port).filter(|port| !port.ends_with(']'));
         let given = given.and_then(|port| port.try_into().ok());
         let port = given.unwrap_or(HeaderValue::from_static(port));
         headers.insert(FORWARDED_PORT, port);
@@ -270,9 +248,7 @@ fn add_addresses(headers: &mut HeaderMap, peer: IpAddr, trusts: impl Fn(IpAddr) 
         return client;
     }
     // Some proxies name the client only in `X-Real-IP`.
-    let named: Option<IpAddr> = headers
-        .get(REAL_IP)
-        .and_then(|v| v.to_str().ok()?.parse().ok());
+    let named: Option<IpAddr> = headers.get(REAL_IP).and_then(|v| v.to_str().ok()?.parse().ok());
     if let Ok(value) = HeaderValue::try_from(peer.to_string()) {
         headers.entry(REAL_IP).or_insert_with(|| value.clone());
         headers.insert(FORWARDED_FOR, value);

@@ -135,10 +135,7 @@ impl HopClient {
         }
         let failed = CancellationToken::new();
         let checks = tokio::spawn(self.clone().check_until_lost(failed.clone()));
-        let monitor = Arc::new(LinkMonitor {
-            failed,
-            _checks: AbortOnDropHandle::new(checks),
-        });
+        let monitor = Arc::new(LinkMonitor { failed, _checks: AbortOnDropHandle::new(checks) });
         *current = Arc::downgrade(&monitor);
         monitor
     }
@@ -172,10 +169,7 @@ impl HopClient {
             let ticket = Box::pin(reserve(&mut sender, target)).await?;
             head.headers.insert(TICKET, ticket);
         }
-        Ok((
-            checked(sender.send(head, payload.body()).await)?,
-            Some(slot),
-        ))
+        Ok((checked(sender.send(head, payload.body()).await)?, Some(slot)))
     }
 }
 
@@ -187,10 +181,7 @@ async fn reserve(sender: &mut Sender, target: &HeaderValue) -> Result<HeaderValu
     }
     ask.headers.insert(TARGET, target.clone());
     match checked(sender.send(ask, body::whole("")).await) {
-        Ok(mut answer) => answer
-            .headers_mut()
-            .remove(TICKET)
-            .ok_or(Cause::NotAccepting),
+        Ok(mut answer) => answer.headers_mut().remove(TICKET).ok_or(Cause::NotAccepting),
         Err(cause) if cause.failure() == Failure::Unsent => Err(cause),
         Err(_) => Err(Cause::NodeUnreachable),
     }

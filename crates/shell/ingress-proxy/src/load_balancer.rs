@@ -28,8 +28,7 @@ fn untried<'a>(
     all: &'a [Endpoint],
     tried: &[String],
 ) -> impl Iterator<Item = &'a Endpoint> + Clone {
-    all.iter()
-        .filter(|endpoint| !tried.contains(&endpoint.task))
+    all.iter().filter(|endpoint| !tried.contains(&endpoint.task))
 }
 
 /// Chooses among the services that share a route. `None` if there are none.
@@ -40,11 +39,7 @@ pub(crate) fn choose<'a>(
 ) -> Option<Choice<'a>> {
     by_cookie(services, headers, tried).or_else(|| {
         let service = by_weight(services, tried)?;
-        Some(Choice {
-            service,
-            endpoint: by_load(&service.1.endpoints, tried),
-            has_cookie: false,
-        })
+        Some(Choice { service, endpoint: by_load(&service.1.endpoints, tried), has_cookie: false })
     })
 }
 
@@ -103,8 +98,6 @@ fn two_choices<'a>(all: impl Iterator<Item = &'a Endpoint> + Clone) -> Option<&'
     let (count, random) = (all.clone().count(), random());
     let first = random.checked_rem(count)?;
     let second = (first + 1 + (random / count) % (count - 1).max(1)) % count;
-    let pair = [first, second]
-        .into_iter()
-        .filter_map(|at| all.clone().nth(at));
+    let pair = [first, second].into_iter().filter_map(|at| all.clone().nth(at));
     pair.min_by_key(|endpoint| endpoint.load.open())
 }

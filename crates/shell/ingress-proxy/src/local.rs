@@ -164,11 +164,7 @@ impl LocalTasks {
             // Boxed, so that the future of every request is not as large as a handshake.
             Box::pin(connect_http1(task, address, to.tls)).await?
         };
-        Ok(Admission {
-            lease,
-            sender,
-            has_tls: to.tls,
-        })
+        Ok(Admission { lease, sender, has_tls: to.tls })
     }
 }
 
@@ -211,9 +207,7 @@ impl Port {
     fn reuse(&self, has_tls: bool) -> Option<http1::SendRequest<Body>> {
         let mut idle = lock(&self.idle[WorkerId::current().index()]);
         let is_usable = |one: &Reusable| one.has_tls == has_tls && one.sender.is_ready();
-        let at = idle
-            .iter()
-            .rposition(|one| is_usable(one) && one.is_fresh())?;
+        let at = idle.iter().rposition(|one| is_usable(one) && one.is_fresh())?;
         Some(idle.remove(at).sender)
     }
 }

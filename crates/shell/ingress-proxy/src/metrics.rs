@@ -65,19 +65,11 @@ pub struct RequestCounts {
 impl RequestCounts {
     /// Adds other counts.
     pub fn add(&mut self, other: &Self) {
-        let own = [
-            &mut self.begun,
-            &mut self.open_micros,
-            &mut self.wait_micros,
-        ];
-        let own = own
-            .into_iter()
-            .chain(&mut self.classes)
-            .chain(&mut self.buckets);
+        let own = [&mut self.begun, &mut self.open_micros, &mut self.wait_micros];
+        let own = own.into_iter().chain(&mut self.classes).chain(&mut self.buckets);
         let more = [other.begun, other.open_micros, other.wait_micros];
         let more = more.into_iter().chain(other.classes).chain(other.buckets);
-        own.zip(more)
-            .for_each(|(sum, n)| *sum = sum.saturating_add(n));
+        own.zip(more).for_each(|(sum, n)| *sum = sum.saturating_add(n));
     }
 
     /// Returns the number of responses.
@@ -140,11 +132,7 @@ impl Meter {
             }))
         };
         let reading = before.map_or_else(fresh, |before| before.reading.clone());
-        Arc::new(Self {
-            route,
-            owner,
-            reading,
-        })
+        Arc::new(Self { route, owner, reading })
     }
 
     pub(crate) fn open(&self) -> MeterGuard {

@@ -87,10 +87,7 @@ impl<'a> Passage<'a> {
 }
 
 pub(crate) fn too_long() -> Response<Body> {
-    plain(
-        StatusCode::URI_TOO_LONG,
-        "the URL or a header is too long\n",
-    )
+    plain(StatusCode::URI_TOO_LONG, "the URL or a header is too long\n")
 }
 
 pub(crate) fn too_large() -> Response<Body> {
@@ -155,9 +152,7 @@ impl Step {
     async fn enter(&self, passage: &mut Passage<'_>, head: &mut Parts) -> Option<Response<Body>> {
         match self {
             Self::Allow(networks) => {
-                let is_allowed = networks
-                    .iter()
-                    .any(|n| network::contains(*n, passage.client));
+                let is_allowed = networks.iter().any(|n| network::contains(*n, passage.client));
                 return (!is_allowed).then(|| plain(StatusCode::FORBIDDEN, "access is denied\n"));
             }
             Self::BasicAuth(auth) => return auth.check(passage.proxy, head).await,

@@ -17,11 +17,7 @@ fn listener(line: &str) -> Option<(SocketAddr, String)> {
     let (ip, port) = local.split_once(':')?;
     let mut bytes = Vec::new();
     for at in (0..ip.len()).step_by(8) {
-        bytes.extend(
-            u32::from_str_radix(ip.get(at..at + 8)?, 16)
-                .ok()?
-                .to_ne_bytes(),
-        );
+        bytes.extend(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
     }
     let ip = match <[u8; 4]>::try_from(&bytes[..]) {
         Ok(four) => IpAddr::from(four),

@@ -44,9 +44,7 @@ pub fn main() -> io::Result<()> {
     drop_privileges()?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = Workers::start(cores)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run(control, pid_file, workers));
     runtime.shutdown_background();
     Ok(())
@@ -126,11 +124,7 @@ impl Controller {
                 let open = open.filter_map(|(port, (fd, _))| Some((*port, fd.upgrade()?)));
                 (reply.ports, shared) = open.unzip();
             }
-            Call::Configure {
-                table,
-                reachable,
-                identity,
-            } => {
+            Call::Configure { table, reachable, identity } => {
                 self.proxy.local_tasks.set(&reachable, &table.tasks);
                 let configured = self.proxy.configure(*table, identity);
                 reply.problems = configured.map_err(io::Error::other)?;
@@ -160,8 +154,7 @@ impl Controller {
             let _held = socket;
             server::listen(proxy, &workers, port, listener).await;
         });
-        self.listeners
-            .insert(port, (shared, AbortOnDropHandle::new(task)));
+        self.listeners.insert(port, (shared, AbortOnDropHandle::new(task)));
         Ok(())
     }
 }

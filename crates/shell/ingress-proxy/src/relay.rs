@@ -128,11 +128,7 @@ struct EventStream {
 impl EventStream {
     fn new(events: Incoming, end: StreamEnd) -> Self {
         let progress = Progress::default();
-        Self {
-            events,
-            end: Some(Box::pin(end.reached(progress.clone()))),
-            progress,
-        }
+        Self { events, end: Some(Box::pin(end.reached(progress.clone()))), progress }
     }
 }
 

@@ -64,11 +64,7 @@ impl RequestFields {
             String::from_utf8_lossy(&bytes[..bytes.len().min(LOG_FIELD_BYTES_MAX)]).into_owned()
         };
         let header = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
-        let host = request
-            .uri()
-            .host()
-            .map(str::as_bytes)
-            .or(header(HOST.as_str()));
+        let host = request.uri().host().map(str::as_bytes).or(header(HOST.as_str()));
         let forwarded_for = header("x-forwarded-for").filter(|_| is_trusted);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
@@ -104,11 +100,7 @@ impl<'a> RequestRecord<'a> {
     }
 
     pub(crate) fn set_meter(&mut self, meter: &Arc<Meter>) {
-        if !self
-            .meter
-            .as_ref()
-            .is_some_and(|own| Arc::ptr_eq(own, meter))
-        {
+        if !self.meter.as_ref().is_some_and(|own| Arc::ptr_eq(own, meter)) {
             self.meter = Some(meter.clone());
         }
     }

@@ -95,10 +95,7 @@ pub(crate) async fn listen(
 /// send its header, and no other peer may.
 async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io::Result<IpAddr> {
     let speaks = |entry: &ingress_routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
-    if !proxy
-        .view()
-        .is_some_and(|view| view.entry().is_some_and(speaks))
-    {
+    if !proxy.view().is_some_and(|view| view.entry().is_some_and(speaks)) {
         return Ok(peer);
     }
     let mut bytes = Vec::new();
@@ -139,11 +136,7 @@ async fn connection(
         Box::pin(serve_http1(io, handler)).await;
         return Ok(());
     }
-    let mut io = timeout(
-        HEADER_TIMEOUT,
-        Box::pin(handshake(&handler.proxy, port, io)),
-    )
-    .await??;
+    let mut io = timeout(HEADER_TIMEOUT, Box::pin(handshake(&handler.proxy, port, io))).await??;
     let session = io.get_ref().1;
     let is_h2 = session.alpn_protocol() == Some(tls::H2);
     if port == Port::Hop {
@@ -236,11 +229,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let (busy, proxy, caller) = (
-            self.activity.begin(),
-            self.proxy.clone(),
-            self.caller.clone(),
-        );
+        let (busy, proxy, caller) =
+            (self.activity.begin(), self.proxy.clone(), self.caller.clone());
         let is_http1 = request.version() < Version::HTTP_2;
         let has_body = !request.body().is_end_stream();
         let is_shared = matches!(caller, Caller::Proxy(_));

@@ -198,22 +198,13 @@ impl Proxy {
             let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
             links.insert(node.clone(), link);
         }
-        let mut pools = PoolBuilder {
-            node: &table.node,
-            links: &links,
-            loads: HashMap::new(),
-            old,
-        };
+        let mut pools =
+            PoolBuilder { node: &table.node, links: &links, loads: HashMap::new(), old };
         let routes = table.entry.iter().flat_map(|entry| &entry.routes);
         let mut auth_services = HashMap::new();
-        for service in routes
-            .clone()
-            .flat_map(|r| r.options.auth_services.values())
-        {
+        for service in routes.clone().flat_map(|r| r.options.auth_services.values()) {
             let endpoints = || pools.endpoints(&service.backends, Upstream::default());
-            auth_services
-                .entry(service.id.clone())
-                .or_insert_with(endpoints);
+            auth_services.entry(service.id.clone()).or_insert_with(endpoints);
         }
         let routes = Matcher::new(routes.map(|route| (route.clone(), pools.pool(route))));
         let loads = pools.loads;
@@ -297,11 +288,7 @@ impl PoolBuilder<'_> {
 
     fn pool(&mut self, route: &Route) -> Pool {
         let mut endpoints = match route.target {
-            Target::Tasks {
-                port,
-                h2c,
-                ref backends,
-            } => {
+            Target::Tasks { port, h2c, ref backends } => {
                 let tls = route.options.tls;
                 self.endpoints(backends, Upstream { port, h2c, tls })
             }

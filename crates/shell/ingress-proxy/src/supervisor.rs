@@ -123,10 +123,7 @@ pub fn take_metrics(dir: &Path) -> Vec<ProxyMetrics> {
 }
 
 fn has_ended(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
-    )
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
 }
 
 impl Supervisor {
@@ -192,9 +189,7 @@ impl Supervisor {
     pub fn reconcile(&mut self, desired: &ProxyConfig) -> io::Result<ProxyStatus> {
         let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
-        let own = others
-            .iter()
-            .position(|name| name.starts_with(&self.build) && is_serving(name));
+        let own = others.iter().position(|name| name.starts_with(&self.build) && is_serving(name));
         let identity = match &self.identity {
             Some(identity) => identity.clone(),
             None => tls::generate_identity().map_err(io::Error::other)?,
@@ -219,11 +214,8 @@ impl Supervisor {
             }
         };
         if must_listen {
-            let (ports, sockets): (_, Vec<_>) = self
-                .listeners
-                .iter()
-                .map(|(port, socket)| (*port, socket.as_fd()))
-                .unzip();
+            let (ports, sockets): (_, Vec<_>) =
+                self.listeners.iter().map(|(port, socket)| (*port, socket.as_fd())).unzip();
             call(&self.dir, &name, &Call::Listen(ports), &sockets)?;
         }
         for other in others {
@@ -237,10 +229,7 @@ impl Supervisor {
             problems.push("the proxy crashes repeatedly; see the daemon's log".to_owned());
         }
         self.applied = Some((name, desired.clone(), proxy_problems));
-        Ok(ProxyStatus {
-            fingerprint,
-            problems,
-        })
+        Ok(ProxyStatus { fingerprint, problems })
     }
 
     /// Opens and closes ports. Returns whether any changed, and why some are not open.
@@ -281,20 +270,11 @@ impl Supervisor {
     }
 
     fn start(&self) -> io::Result<String> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.dir)?;
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let name = format!("{}{:x}", self.build, now.as_micros());
         let control = with_socket_path(&self.dir, &name, UnixListener::bind)?;
-        (self.launch)(
-            &self.dir,
-            control,
-            File::create(pid_file(&self.dir, &name))?,
-        )?;
+        (self.launch)(&self.dir, control, File::create(pid_file(&self.dir, &name))?)?;
         tracing::info!("started the ingress proxy");
         Ok(name)
     }
@@ -302,10 +282,7 @@ impl Supervisor {
 
 fn configuration(desired: &ProxyConfig, identity: KeyedChain) -> Call {
     let reachable = desired.table.tasks.iter().filter_map(|(id, task)| {
-        Some((
-            id.clone(),
-            (*desired.addresses.get(id)?, task.ports.clone()),
-        ))
+        Some((id.clone(), (*desired.addresses.get(id)?, task.ports.clone())))
     });
     Call::Configure {
         table: Box::new(Table::clone(&desired.table)),

@@ -18,11 +18,7 @@ pub(crate) struct TaskStream<T> {
 
 impl<T> TaskStream<T> {
     pub(crate) fn new(inner: T) -> Self {
-        Self {
-            inner,
-            was_reset: false,
-            is_read_closed: false,
-        }
+        Self { inner, was_reset: false, is_read_closed: false }
     }
 
     fn defer_error(&mut self, error: io::Error) -> io::Result<()> {

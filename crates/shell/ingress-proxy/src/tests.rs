@@ -52,14 +52,8 @@ async fn describe(mut request: Request<Incoming>) -> Result<Response<Body>, Infa
         return Ok(Response::new(body::whole(vec![0; 64 << 20])));
     }
     let (head, incoming) = request.into_parts();
-    let size = incoming
-        .collect()
-        .await
-        .map_or(0, |all| all.to_bytes().len());
-    let text = format!(
-        "{} {:?} size={size} {:?}",
-        head.uri, head.version, head.headers
-    );
+    let size = incoming.collect().await.map_or(0, |all| all.to_bytes().len());
+    let text = format!("{} {:?} size={size} {:?}", head.uri, head.version, head.headers);
     if head.version != http::Version::HTTP_2 {
         return Ok(Response::new(body::whole(text)));
     }
@@ -81,11 +75,7 @@ async fn task(h2c: bool) -> u16 {
                     http2::Builder::new(TokioExecutor::new()).serve_connection(io, service),
                 );
             } else {
-                tokio::spawn(
-                    http1::Builder::new()
-                        .serve_connection(io, service)
-                        .with_upgrades(),
-                );
+                tokio::spawn(http1::Builder::new().serve_connection(io, service).with_upgrades());
             }
         }
     });
@@ -102,9 +92,7 @@ struct Node {
 fn supervisor(dir: &tempfile::TempDir, addresses: Addresses) -> Supervisor {
     let mut supervisor = Supervisor::new(dir.path().to_owned(), addresses);
     supervisor.launch = |_, control, pid_file| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let workers = crate::workers::Workers::start(2).unwrap();
         std::thread::spawn(move || runtime.block_on(process::run(control, pid_file, workers)));
         Ok(())
@@ -117,31 +105,20 @@ impl Node {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let [.., high, low] = std::process::id().to_be_bytes();
         let public = IpAddr::from([127, high | 128, low, NEXT.fetch_add(1, Ordering::Relaxed)]);
-        let (dir, hop) = (
-            tempfile::tempdir().unwrap(),
-            SocketAddr::new(public, 12_378),
-        );
+        let (dir, hop) = (tempfile::tempdir().unwrap(), SocketAddr::new(public, 12_378));
         let addresses = Addresses { public, hop };
         Self {
             supervisor: supervisor(&dir, addresses),
             dir,
             addresses,
-            table: Table {
-                node: name.to_owned(),
-                ..Table::default()
-            },
+            table: Table { node: name.to_owned(), ..Table::default() },
         }
     }
 
     fn apply(&mut self) -> Peer {
         let wanted = ProxyConfig {
             table: Arc::new(self.table.clone()),
-            addresses: self
-                .table
-                .tasks
-                .keys()
-                .map(|id| (id.clone(), LOCALHOST))
-                .collect(),
+            addresses: self.table.tasks.keys().map(|id| (id.clone(), LOCALHOST)).collect(),
         };
         let report = self.supervisor.reconcile(&wanted).unwrap();
         assert_eq!(report.problems, [""; 0]);
@@ -189,29 +166,20 @@ impl Pair {
             certificates: [("proxy".to_owned(), certificate.clone())].into(),
             ..Entry::default()
         });
-        let local = LocalTask {
-            ports: [port, grpc].into(),
-            ..LocalTask::default()
-        };
+        let local = LocalTask { ports: [port, grpc].into(), ..LocalTask::default() };
         worker.table.tasks = ["a", "b"].map(|id| (id.to_owned(), local.clone())).into();
         let peers = [&mut entry, &mut worker].map(|node| (node.table.node.clone(), node.apply()));
         for node in [&mut entry, &mut worker] {
             node.table.peers = BTreeMap::from(peers.clone());
             node.apply();
         }
-        Self {
-            entry,
-            worker,
-            certificate,
-        }
+        Self { entry, worker, certificate }
     }
 
     async fn connect(&self, protocol: &[u8]) -> TlsStream<TcpStream> {
         let pin = tls::fingerprint_of(&self.certificate);
         let config = tls::hop_client(&self.certificate, &pin, protocol).unwrap();
-        let stream = TcpStream::connect((self.entry.addresses.public, HTTPS))
-            .await
-            .unwrap();
+        let stream = TcpStream::connect((self.entry.addresses.public, HTTPS)).await.unwrap();
         let connected = TlsConnector::from(config).connect("proxy".try_into().unwrap(), stream);
         connected.await.unwrap()
     }
@@ -267,10 +235,7 @@ async fn clients_cannot_forge_forwarding_headers() {
     assert_contains(&seen, r#""x-forwarded-for": "127."#);
     assert_contains(&seen, r#""x-forwarded-proto": "https""#);
     assert_contains(&seen, "a=1; b=2");
-    assert!(
-        !seen.contains("forged") && !seen.contains("swarm-hop"),
-        "{seen}"
-    );
+    assert!(!seen.contains("forged") && !seen.contains("swarm-hop"), "{seen}");
 }
 
 #[tokio::test]
@@ -282,35 +247,23 @@ async fn malformed_and_oversized_requests_are_refused() {
     assert_contains(&pair.ask("GET /grpc/%2e%2e/x", "").await, " 400 ");
     assert_contains(&pair.ask("GET https://other/", "").await, " 400 ");
     assert_contains(
-        &pair
-            .ask("POST /", "Content-Length: 1\r\nContent-Length: 2\r\n")
-            .await,
+        &pair.ask("POST /", "Content-Length: 1\r\nContent-Length: 2\r\n").await,
         " 400 ",
     );
     assert_contains(&pair.ask("GET /", &"A: b\r\n".repeat(101)).await, " 431 ");
-    assert_contains(
-        &pair
-            .ask("GET /", &format!("A: {}\r\n", "b".repeat(60_000)))
-            .await,
-        " 200 ",
-    );
+    assert_contains(&pair.ask("GET /", &format!("A: {}\r\n", "b".repeat(60_000))).await, " 200 ");
 }
 
 #[tokio::test]
 async fn plain_http_redirects_and_answers_challenges_of_routed_hosts() {
     let pair = Pair::new().await;
     let ask = async |host: &str, path: &str| {
-        let stream = TcpStream::connect((pair.entry.addresses.public, HTTP))
-            .await
-            .unwrap();
+        let stream = TcpStream::connect((pair.entry.addresses.public, HTTP)).await.unwrap();
         let head =
             format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nX-Forwarded-Proto: https\r\n\r\n");
         finish(stream, head.as_bytes()).await
     };
-    assert_contains(
-        &ask("PROXY.:80", "/grpc/a?b").await,
-        "location: https://proxy:18443/grpc/a?b",
-    );
+    assert_contains(&ask("PROXY.:80", "/grpc/a?b").await, "location: https://proxy:18443/grpc/a?b");
     let challenge = format!("/.well-known/acme-challenge/{}", "t".repeat(43));
     assert_contains(&ask("proxy", &challenge).await, "ttt.print");
     assert_contains(&ask("other", &challenge).await, " 404 ");
@@ -340,14 +293,9 @@ async fn a_drain_waits_for_an_upload_and_new_uploads_go_to_another_task() {
     let open = |task| drain_task(pair.worker.dir.path(), task);
     assert_eq!(open("a"), 0);
     for _ in 0..8 {
-        assert_contains(
-            &finish(pair.begin("POST /", length).await, &body).await,
-            "size=200000",
-        );
+        assert_contains(&finish(pair.begin("POST /", length).await, &body).await, "size=200000");
     }
-    let mut upload = pair
-        .begin("POST /", &format!("{length}Expect: 100-continue\r\n"))
-        .await;
+    let mut upload = pair.begin("POST /", &format!("{length}Expect: 100-continue\r\n")).await;
     // The proxy asks for the body only when the task's node has accepted the request.
     upload.read_exact(&mut [0; 25]).await.unwrap();
     assert!(open("b") > 0);

@@ -33,9 +33,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 /// Generates a key and a self-signed certificate for the hop.
 pub(crate) fn generate_identity() -> Result<KeyedChain, rcgen::Error> {
     let generated = rcgen::generate_simple_self_signed(["proxy".to_owned()])?;
-    Ok(KeyedChain(
-        generated.cert.pem() + &generated.signing_key.serialize_pem(),
-    ))
+    Ok(KeyedChain(generated.cert.pem() + &generated.signing_key.serialize_pem()))
 }
 
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
@@ -119,9 +117,7 @@ struct Pinned(Vec<String>, Arc<CryptoProvider>);
 impl Pinned {
     fn check(&self, certificate: &[u8]) -> Result<(), Error> {
         let is_known = self.0.contains(&fingerprint(certificate));
-        is_known
-            .then_some(())
-            .ok_or(CertificateError::UnknownIssuer.into())
+        is_known.then_some(()).ok_or(CertificateError::UnknownIssuer.into())
     }
 }
 
@@ -162,8 +158,7 @@ impl ServerCertVerifier for Pinned {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate)
-            .map(|()| ServerCertVerified::assertion())
+        self.check(certificate).map(|()| ServerCertVerified::assertion())
     }
 
     verify_signatures!();
@@ -180,8 +175,7 @@ impl ClientCertVerifier for Pinned {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(certificate)
-            .map(|()| ClientCertVerified::assertion())
+        self.check(certificate).map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

@@ -63,15 +63,11 @@ impl Sender {
                     let chunked = HeaderValue::from_static("chunked");
                     head.headers.insert(TRANSFER_ENCODING, chunked);
                 }
-                sender
-                    .try_send_request(Request::from_parts(head, body))
-                    .await
+                sender.try_send_request(Request::from_parts(head, body)).await
             }
             Self::Http2(sender) => {
                 headers::to_h2(&mut head);
-                sender
-                    .try_send_request(Request::from_parts(head, body))
-                    .await
+                sender.try_send_request(Request::from_parts(head, body)).await
             }
         };
         sent.map_err(classify)
@@ -83,9 +79,7 @@ fn classify(mut error: TrySendError<Request<Body>>) -> Cause {
         return Cause::NotAccepting;
     }
     let error = error.into_error();
-    let cause = error
-        .source()
-        .and_then(|cause| cause.downcast_ref::<h2::Error>());
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
     // A graceful `GOAWAY` and `REFUSED_STREAM` both mean that the server has not processed the
     // request (RFC 9113, section 8.7).
     let is_unprocessed = cause.is_some_and(|cause| {

@@ -75,10 +75,7 @@ pub struct Environment {
 
 impl Default for Environment {
     fn default() -> Self {
-        Self {
-            threads: Arc::new(SystemThreads),
-            wall: Arc::new(clock::now),
-        }
+        Self { threads: Arc::new(SystemThreads), wall: Arc::new(clock::now) }
     }
 }
 

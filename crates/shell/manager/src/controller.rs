@@ -62,11 +62,7 @@ impl Next {
     pub(crate) const RETRY: Self = Self::with(Timer::Retry);
 
     const fn with(timer: Timer) -> Self {
-        Self {
-            timer,
-            matters: None,
-            debounce: Duration::ZERO,
-        }
+        Self { timer, matters: None, debounce: Duration::ZERO }
     }
 
     pub(crate) const fn after(pause: Duration) -> Self {

@@ -37,9 +37,8 @@ impl FromStr for Url {
         let expected =
             || "expected http://HOST/PATH or https://HOST/PATH, without a user".to_owned();
         let uri: Uri = text.parse().map_err(|_| expected())?;
-        let authority = uri
-            .authority()
-            .filter(|a| !a.as_str().contains('@') && !a.host().is_empty());
+        let authority =
+            uri.authority().filter(|a| !a.as_str().contains('@') && !a.host().is_empty());
         let query = uri.query().map(|query| format!("?{query}"));
         match (uri.scheme_str(), authority) {
             (Some(scheme @ ("http" | "https")), Some(authority)) => Ok(Self {
@@ -139,10 +138,7 @@ impl Url {
 
 /// The error of a delivery that got no response.
 pub(crate) fn unanswered(message: String) -> DeliveryError {
-    DeliveryError {
-        message,
-        ..DeliveryError::default()
-    }
+    DeliveryError { message, ..DeliveryError::default() }
 }
 
 #[cfg(test)]

@@ -19,9 +19,7 @@ pub(crate) fn request_with_level<T>(message: T) -> tonic::Request<T> {
 /// Returns the newest level that a caller supports.
 pub(crate) fn caller_level<T>(request: &tonic::Request<T>) -> u32 {
     let value = request.metadata().get(LEVEL_MAX);
-    value
-        .and_then(|value| value.to_str().ok()?.parse().ok())
-        .unwrap_or(OLDEST)
+    value.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(OLDEST)
 }
 
 /// Returns the newest level that each manager supports.

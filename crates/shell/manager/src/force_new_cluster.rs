@@ -35,11 +35,7 @@ pub async fn objection(
     own: NodeId,
 ) -> Option<ClusterAlive> {
     let round = || join_all(addrs.iter().map(|addr| probe(dialer, addr, own)));
-    if round()
-        .await
-        .iter()
-        .all(|answer| *answer == ProbeResult::NoResponse)
-    {
+    if round().await.iter().all(|answer| *answer == ProbeResult::NoResponse) {
         return None;
     }
     // This manager may have only just stopped, so wait for the others to notice.
@@ -108,16 +104,11 @@ pub(crate) async fn prepare(
     former_managers::save(&config.raft_dir, &addrs)?;
     let mut forks = forks(&config.raft_dir);
     forks.extend(membership.members.keys().map(|id| (*id, end)));
-    Ok(disk_storage::write_atomic(
-        &config.raft_dir.join(FORKS_FILE),
-        &encode(&forks),
-    )?)
+    Ok(disk_storage::write_atomic(&config.raft_dir.join(FORKS_FILE), &encode(&forks))?)
 }
 
 fn encode(forks: &Forks) -> Vec<u8> {
-    let numbers = forks
-        .iter()
-        .flat_map(|(id, at)| [id.get(), at.term, at.index]);
+    let numbers = forks.iter().flat_map(|(id, at)| [id.get(), at.term, at.index]);
     numbers.flat_map(u64::to_be_bytes).collect()
 }
 
@@ -134,10 +125,7 @@ pub(crate) fn save_from_join_response(
     answer: &MetadataMap,
     raft_dir: &Path,
 ) -> std::io::Result<()> {
-    match answer
-        .get_bin(FORKS_METADATA)
-        .and_then(|encoded| encoded.to_bytes().ok())
-    {
+    match answer.get_bin(FORKS_METADATA).and_then(|encoded| encoded.to_bytes().ok()) {
         Some(encoded) => disk_storage::write_atomic(&raft_dir.join(FORKS_FILE), &encoded),
         None => Ok(()),
     }
@@ -150,13 +138,7 @@ pub(crate) fn forks(raft_dir: &Path) -> Forks {
     let read =
         read.inspect_err(|error| tracing::warn!(%error, "a note of forced removals is lost"));
     let bytes = read.ok().flatten().unwrap_or_default();
-    let numbers: Vec<_> = bytes
-        .as_chunks()
-        .0
-        .iter()
-        .copied()
-        .map(u64::from_be_bytes)
-        .collect();
+    let numbers: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
     let fork =
         |&[id, term, index]: &[u64; 3]| Some((RaftId::new(id)?, LogPosition { term, index }));
     numbers.as_chunks().0.iter().filter_map(fork).collect()

@@ -181,10 +181,7 @@ impl Leader {
     }
 
     fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {
-        let roles = RoleManager {
-            quorum: self.quorum.clone(),
-            own: self.own,
-        };
+        let roles = RoleManager { quorum: self.quorum.clone(), own: self.own };
         self.spawn(components, roles);
         let addresses = AddressRecorder {
             handle: self.handle.clone(),
@@ -205,10 +202,7 @@ impl Leader {
         self.spawn(components, self.one_offs.clone());
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));
-        self.spawn(
-            components,
-            Autoscaler::new(self.scaling.clone(), self.usage.clone()),
-        );
+        self.spawn(components, Autoscaler::new(self.scaling.clone(), self.usage.clone()));
     }
 
     fn spawn(&self, components: &mut JoinSet<&'static str>, controller: impl Controller) {

@@ -60,10 +60,7 @@ mod tests {
     #[test]
     fn always_keeps_one_older_snapshot() {
         for (old, files) in [(0, 2), (1, 2), (5, 6), (u64::MAX, usize::MAX)] {
-            let raft = RaftConfig {
-                keep_old_snapshots: old,
-                ..defaults::RAFT
-            };
+            let raft = RaftConfig { keep_old_snapshots: old, ..defaults::RAFT };
             assert_eq!(retention(&raft).keep_snapshots, files);
         }
         let unset = retention(&RaftConfig::default());

@@ -111,27 +111,17 @@ impl Services {
         let forks = force_new_cluster::forks(&config.raft_dir);
         let mut control = ControlApi::new(store.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
-        let (dir, dialer) = (
-            config.image_dir.clone(),
-            Dialer::member(config.credentials.clone()),
-        );
+        let (dir, dialer) = (config.image_dir.clone(), Dialer::member(config.credentials.clone()));
         let images = ImageStore::new(dir, store.clone(), quorum.clone(), dialer, own);
         control.images = Some(images.peers.clone());
-        let authority = Authority::new(
-            Arc::new(StoreHost(store.clone())),
-            config.credentials.clone(),
-        );
+        let authority =
+            Authority::new(Arc::new(StoreHost(store.clone())), config.credentials.clone());
         let root_pem = config.root_pem.clone().into();
         let scaling = Arc::<crate::services::scaling::Scaling>::default();
         let observed = Arc::new(Observations::new(store.clone(), scaling.clone(), own));
         Self {
             alerts: Alerts::new(store.clone(), quorum.clone(), observed.clone(), own),
-            ca: CaApi::new(
-                authority,
-                root_pem,
-                control.clone(),
-                config.key_store.clone(),
-            ),
+            ca: CaApi::new(authority, root_pem, control.clone(), config.key_store.clone()),
             networks: NetworksApi::new(registry, store.clone(), control.clone()),
             control,
             cluster: ClusterApi::new(store.clone(), quorum.clone(), observed, own),
@@ -150,11 +140,7 @@ impl Services {
 }
 
 /// The raft node, its membership, and the new addresses of members that have moved.
-type ReplicatedLog = (
-    Handle,
-    watch::Receiver<Arc<Membership>>,
-    watch::Receiver<Addresses>,
-);
+type ReplicatedLog = (Handle, watch::Receiver<Arc<Membership>>, watch::Receiver<Addresses>);
 
 /// Returns the ID of the calling node, as set by the authorization layer.
 fn node_of(call: &tonic::Extensions) -> Option<String> {
@@ -174,16 +160,10 @@ impl Dial for MemberDial {
 /// Returns the saved raft ID, if any.
 fn saved_raft_id(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     let path = config.raft_dir.join("member");
-    let damaged = || StartError::MemberFile {
-        path: path.display().to_string(),
-    };
+    let damaged = || StartError::MemberFile { path: path.display().to_string() };
     let read = disk_storage::read_small_file(&path).map_err(raft_node::StartError::from)?;
     let Some(bytes) = read else { return Ok(None) };
-    let id = bytes
-        .try_into()
-        .ok()
-        .map(u64::from_be_bytes)
-        .and_then(RaftId::new);
+    let id = bytes.try_into().ok().map(u64::from_be_bytes).and_then(RaftId::new);
     id.map(Some).ok_or_else(damaged)
 }
 
@@ -207,14 +187,10 @@ async fn join_through(
 ) -> Result<RaftId, String> {
     let channel = dialer.connect(addr).await.map_err(|e| e.to_string())?;
     let mut client = rpc::api::raft_membership_client::RaftMembershipClient::new(channel);
-    let request = api::JoinRequest {
-        addr: config.advertise_addr.clone(),
-    };
-    let reply = tokio::time::timeout(
-        JOIN_TIMEOUT,
-        client.join(feature_level::request_with_level(request)),
-    )
-    .await;
+    let request = api::JoinRequest { addr: config.advertise_addr.clone() };
+    let reply =
+        tokio::time::timeout(JOIN_TIMEOUT, client.join(feature_level::request_with_level(request)))
+            .await;
     let reply = reply.map_err(|_| format!("{addr}: no answer in time"))?;
     let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
     force_new_cluster::save_from_join_response(reply.metadata(), &config.raft_dir)
@@ -226,9 +202,7 @@ async fn join_through(
 }
 
 async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
-    let no_log = || StartError::NoLog {
-        path: config.raft_dir.display().to_string(),
-    };
+    let no_log = || StartError::NoLog { path: config.raft_dir.display().to_string() };
     match (&config.origin, saved_raft_id(config)?) {
         (_, Some(id)) => Ok(id),
         (Origin::Init(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
@@ -249,10 +223,9 @@ fn require_free_space(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
     let needed_bytes = disk_storage::DiskBudget::default().reserve_bytes;
     match needed_bytes.saturating_sub(free_bytes).div_ceil(1 << 20) {
         0 => Ok(()),
-        missing_mib => Err(StartError::InsufficientSpace {
-            path: dir.display().to_string(),
-            missing_mib,
-        }),
+        missing_mib => {
+            Err(StartError::InsufficientSpace { path: dir.display().to_string(), missing_mib })
+        }
     }
 }
 
@@ -307,10 +280,7 @@ impl Manager {
         let id = obtain_raft_id(&config).await?;
         let raft = Arc::new(Raft::default());
         let log = Box::new(raft.clone());
-        let (encode, wall) = (
-            wire::log::encode_transaction,
-            config.environment.wall.clone(),
-        );
+        let (encode, wall) = (wire::log::encode_transaction, config.environment.wall.clone());
         let store = ReplicatedStore::with_clock(State::default(), log, encode, wall);
         let (machine, membership) = StoreStateMachine::new(store.clone());
         let identity = Identity {
@@ -327,11 +297,8 @@ impl Manager {
         let cluster = config.cluster_id.to_string();
         let moved = peers.moved();
         let raft_service = RaftService::new(handle.clone(), &cluster, peers, node_of);
-        let survey = peer_status::run(
-            raft.clone(),
-            Dialer::member(config.credentials.clone()),
-            id.get(),
-        );
+        let survey =
+            peer_status::run(raft.clone(), Dialer::member(config.credentials.clone()), id.get());
         let dialer = Dialer::member(config.credentials.clone());
         let former_managers = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
         let log = (handle, membership, moved);
@@ -339,10 +306,9 @@ impl Manager {
         manager.spawn(survey);
         manager.spawn(former_managers);
         let (store, replica) = (manager.store.clone(), manager.handle.clone());
-        manager.spawn(replicated_store::compaction::evict_mass_removals(
-            store,
-            move || replica.shrunk(),
-        ));
+        manager.spawn(replicated_store::compaction::evict_mass_removals(store, move || {
+            replica.shrunk()
+        }));
         let events = manager.services.events.clone();
         manager.spawn(events.record());
         manager.spawn(manager.alerts().notify());
@@ -446,15 +412,10 @@ impl Manager {
         let users = crate::services::users::UsersApi(s.control.clone());
         let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
         let (control, store) = (s.control.clone(), self.store.clone());
-        let mirrors = crate::volumes::mirrors::MirrorsApi {
-            control: control.clone(),
-            store: store.clone(),
-        };
-        let backups = crate::volumes::backup::BackupsApi {
-            control,
-            store,
-            transfers: <_>::default(),
-        };
+        let mirrors =
+            crate::volumes::mirrors::MirrorsApi { control: control.clone(), store: store.clone() };
+        let backups =
+            crate::volumes::backup::BackupsApi { control, store, transfers: <_>::default() };
         let ingress = crate::ingress::service::IngressApi::new(&s.control, &self.store, &s.scaling);
         let scaling = ingress.scaling_api();
         let authority =
@@ -471,11 +432,7 @@ impl Manager {
             .with(server!(node_ca::NodeCaServer, s.ca, small))
             .with(server!(log_broker::LogBrokerServer, s.logs.clone(), usual))
             .with(server!(logs::LogsServer, s.logs, usual))
-            .with(server!(
-                raft_membership::RaftMembershipServer,
-                membership,
-                usual
-            ))
+            .with(server!(raft_membership::RaftMembershipServer, membership, usual))
             .with(server!(health::HealthServer, s.membership, usual))
             .with(server!(watch::WatchServer, s.watch, usual))
             .with(server!(users_server::UsersServer, users, usual))
@@ -488,11 +445,7 @@ impl Manager {
             .with(server!(mirrors_server::MirrorsServer, mirrors, usual))
             .with(server!(ingress_server::IngressServer, ingress, usual))
             .with(server!(scaling_server::ScalingServer, scaling, usual))
-            .with(server!(
-                raft_transport::RaftTransportServer,
-                s.raft,
-                BULK_BYTES_MAX
-            ))
+            .with(server!(raft_transport::RaftTransportServer, s.raft, BULK_BYTES_MAX))
     }
 
     fn monitoring_routes(&self) -> Routes {

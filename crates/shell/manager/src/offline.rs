@@ -37,12 +37,9 @@ pub fn member_of(raft_dir: &Path) -> Option<RaftId> {
 /// If the directory holds no log that a manager could start from.
 pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> {
     let raft_dir = &dir.raft();
-    let id = member_of(raft_dir).ok_or_else(|| StartError::NoLog {
-        path: raft_dir.display().to_string(),
-    })?;
-    Ok(Storage::open(raft_dir, id, dir.key_store().keys())?
-        .end()?
-        .0)
+    let id = member_of(raft_dir)
+        .ok_or_else(|| StartError::NoLog { path: raft_dir.display().to_string() })?;
+    Ok(Storage::open(raft_dir, id, dir.key_store().keys())?.end()?.0)
 }
 
 impl ReplayedLog {
@@ -55,18 +52,12 @@ impl ReplayedLog {
         let store = ReplicatedStore::new(State::default(), log, wire::log::encode_transaction);
         let (mut machine, _) = StoreStateMachine::new(store.clone());
         let membership = Storage::replay(&dir.raft(), dir.key_store().keys(), &mut machine)?;
-        Ok(Self {
-            state: store.state(),
-            membership,
-        })
+        Ok(Self { state: store.state(), membership })
     }
 
     /// Returns the node IDs and addresses of the managers.
     pub fn managers(&self) -> impl Iterator<Item = (String, String)> {
-        self.membership
-            .members
-            .values()
-            .map(|member| (member.node_id.clone(), member.addr.clone()))
+        self.membership.members.values().map(|member| (member.node_id.clone(), member.addr.clone()))
     }
 
     /// Returns the node that has the raft ID in `raft_dir`.

@@ -55,10 +55,7 @@ pub async fn bootstrap(
         if draft.state().cluster().is_none() {
             crud::create(draft, cluster(seed), State::clusters)?;
         }
-        let of_seed = draft
-            .state()
-            .cluster()
-            .is_some_and(|c| c.id == seed.cluster_id);
+        let of_seed = draft.state().cluster().is_some_and(|c| c.id == seed.cluster_id);
         if of_seed && draft.state().nodes().is_empty() {
             let mut node = first_manager(own, &seed.own_chain, seed.availability);
             node.data_path.must_encrypt = seed.encrypts_traffic;

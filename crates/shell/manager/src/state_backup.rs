@@ -67,17 +67,10 @@ pub(crate) fn chunks(
         taken_at: clock::now(),
         term: quorum.raft_status().term,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        managers: quorum
-            .members()
-            .into_iter()
-            .map(|member| member.addr)
-            .collect(),
+        managers: quorum.members().into_iter().map(|member| member.addr).collect(),
     };
     let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
-    let mut throttle = Throttle {
-        version: state.version(),
-        changed_at: None,
-    };
+    let mut throttle = Throttle { version: state.version(), changed_at: None };
     // Weak, so that a stalled reader does not keep a stopped manager's log open.
     let (store, mut began) = (Arc::downgrade(store), Instant::now());
     // This fails only if the reader or the manager is gone.
@@ -90,14 +83,12 @@ pub(crate) fn chunks(
     };
     tokio::task::spawn_blocking(move || wire::state_backup::write(&header, &state, send));
     // The queue is short, so sleeping here also throttles the writer.
-    Box::pin(
-        ReceiverStream::new(chunks).then(|(data, delay)| async move {
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
-            }
-            Ok(BackupChunk { data })
-        }),
-    )
+    Box::pin(ReceiverStream::new(chunks).then(|(data, delay)| async move {
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        Ok(BackupChunk { data })
+    }))
 }
 
 /// Returns the state of a backup with the node `own` as a manager. For a drill, `seed` replaces the
@@ -128,17 +119,10 @@ pub fn write_log(
     own: NodeId,
     addr: String,
 ) -> Result<(), StartError> {
-    let first_member = consensus::Member {
-        raft_id: raft::random_raft_id(),
-        node_id: own.to_string(),
-        addr,
-    };
+    let first_member =
+        consensus::Member { raft_id: raft::random_raft_id(), node_id: own.to_string(), addr };
     let storage = Storage::open(&dir.raft(), first_member.raft_id, dir.key_store().keys())?;
-    Ok(storage.import(
-        first_member,
-        header.term.max(1),
-        &StateSnapshot(Arc::new(state)),
-    )?)
+    Ok(storage.import(first_member, header.term.max(1), &StateSnapshot(Arc::new(state)))?)
 }
 
 #[cfg(test)]
@@ -149,10 +133,7 @@ mod tests {
     fn throttles_only_during_writes() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
-        let mut throttle = Throttle {
-            version: 7,
-            changed_at: None,
-        };
+        let mut throttle = Throttle { version: 7, changed_at: None };
         let mut delay =
             |began, now, version| throttle.delay(at(began), at(now), version).as_millis();
         assert_eq!(delay(0, 2, 7), 0);

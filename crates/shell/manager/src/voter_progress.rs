@@ -75,11 +75,7 @@ mod tests {
     fn status(voter: bool, leader: bool, applied: u64, committed: u64) -> Arc<Status> {
         let id = RaftId::new(7).unwrap();
         let mut membership = Membership::default();
-        let member = Member {
-            raft_id: id,
-            node_id: "n".into(),
-            addr: "m:1".into(),
-        };
+        let member = Member { raft_id: id, node_id: "n".into(), addr: "m:1".into() };
         membership.members.insert(id, member);
         let seats = match voter {
             true => &mut membership.voters,

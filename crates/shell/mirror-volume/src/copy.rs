@@ -60,8 +60,6 @@ impl Programs {
             return Ok(());
         }
         let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
-        Err(format!(
-            "the data needs {needed} MiB, and only {free} MiB are free\nhint: {hint}"
-        ))
+        Err(format!("the data needs {needed} MiB, and only {free} MiB are free\nhint: {hint}"))
     }
 }

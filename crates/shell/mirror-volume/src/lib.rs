@@ -47,10 +47,7 @@ impl MirrorVolume {
     /// If it is unknown whether the marker exists.
     pub fn at(home: &Path) -> io::Result<Option<Self>> {
         match fs::read_link(home.join(MARKER)) {
-            Ok(mirror_home) => Ok(Some(Self {
-                home: home.to_owned(),
-                mirror_home,
-            })),
+            Ok(mirror_home) => Ok(Some(Self { home: home.to_owned(), mirror_home })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }

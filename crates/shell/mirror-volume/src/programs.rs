@@ -73,9 +73,7 @@ impl Programs {
             }
         }
         let hint = "hint: if that lasts, the command hangs in the kernel; reboot the node";
-        Err(format!(
-            "the command of an earlier step is still running\n{hint}"
-        ))
+        Err(format!("the command of an earlier step is still running\n{hint}"))
     }
 
     /// Sets the token that makes [`Self::copy`] fail early.

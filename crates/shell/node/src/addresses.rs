@@ -147,11 +147,7 @@ fn listen_addr_for(listen: SocketAddr, own: &str) -> SocketAddr {
 }
 
 fn bad_address(addr: &str, why: &str) -> NodeError {
-    NodeError::Address {
-        flag: "--advertise-addr",
-        value: addr.to_owned(),
-        why: why.to_owned(),
-    }
+    NodeError::Address { flag: "--advertise-addr", value: addr.to_owned(), why: why.to_owned() }
 }
 
 /// Resolves `NAME:PORT` to the first address of that interface, preferring IPv4.
@@ -159,9 +155,7 @@ fn of_interface(named: &str) -> Option<String> {
     let (name, port) = named.rsplit_once(':')?;
     let all = fixed_addresses().into_iter();
     let own = all.filter(|interface| interface.name == name && !interface.is_link_local());
-    let ip = own
-        .map(|interface| interface.ip())
-        .min_by_key(IpAddr::is_ipv6)?;
+    let ip = own.map(|interface| interface.ip()).min_by_key(IpAddr::is_ipv6)?;
     Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
 }
 
@@ -169,16 +163,12 @@ fn of_interface(named: &str) -> Option<String> {
 fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
     let bad = |why: &str| bad_address(addr, why);
     if addr.contains('/') {
-        return Err(bad(
-            "expected HOST or HOST:PORT, without a prefix length or a scheme",
-        ));
+        return Err(bad("expected HOST or HOST:PORT, without a prefix length or a scheme"));
     }
     let ip = addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
     if let Ok(numeric) = ip.or_else(|_| addr.parse::<SocketAddr>()) {
         return match numeric.ip().is_unspecified() {
-            true => Err(bad(
-                "others cannot reach an unspecified address; give the machine's own",
-            )),
+            true => Err(bad("others cannot reach an unspecified address; give the machine's own")),
             false => Ok(numeric.to_string()),
         };
     }
@@ -206,9 +196,7 @@ fn detect_address(
     let is_other =
         |addr: &&String| **addr != saved.advertise_addr && addr.parse::<SocketAddr>().is_ok();
     let mut other = saved.managers.values().filter(is_other);
-    let towards = given
-        .or(other.next().map(String::as_str))
-        .unwrap_or(EXTERNAL_ADDR);
+    let towards = given.or(other.next().map(String::as_str)).unwrap_or(EXTERNAL_ADDR);
     let local = match source_address(towards) {
         None if !saved.advertise_addr.is_empty() => return Ok(saved.advertise_addr.clone()),
         None => source_address(EXTERNAL_ADDR).map_or_else(only_address, Ok)?,
@@ -239,9 +227,7 @@ fn only_address() -> Result<IpAddr, NodeError> {
         .collect();
     match found.first() {
         Some(only) if found.len() == 1 => Ok(*only),
-        _ => Err(NodeError::NoAddress {
-            found: found.iter().map(IpAddr::to_string).collect(),
-        }),
+        _ => Err(NodeError::NoAddress { found: found.iter().map(IpAddr::to_string).collect() }),
     }
 }
 

@@ -71,9 +71,7 @@ impl Connect for MemberConnect {
             return None;
         }
         let own = self.own.to_string();
-        self.dialer
-            .connect_lazily(&own, Some(identity.node_id))
-            .ok()
+        self.dialer.connect_lazily(&own, Some(identity.node_id)).ok()
     }
 }
 

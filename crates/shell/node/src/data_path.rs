@@ -38,9 +38,7 @@ fn local_address(given: &str) -> Option<IpAddr> {
     let all = fixed_addresses().into_iter();
     let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
     let found = usable.filter(|it| it.name == given || given.parse() == Ok(it.ip()));
-    found
-        .map(|interface| interface.ip())
-        .min_by_key(IpAddr::is_ipv6)
+    found.map(|interface| interface.ip()).min_by_key(IpAddr::is_ipv6)
 }
 
 /// The machine's own interfaces that have an address, and those addresses.
@@ -50,10 +48,7 @@ fn links() -> Links {
     let names: BTreeSet<_> = own.iter().map(|it| it.name.clone()).collect();
     let addresses = own.iter().filter(|it| !it.is_loopback());
     let addresses: BTreeSet<_> = addresses.map(if_addrs::Interface::ip).collect();
-    Links {
-        interfaces: names.into_iter().collect(),
-        addresses: addresses.into_iter().collect(),
-    }
+    Links { interfaces: names.into_iter().collect(), addresses: addresses.into_iter().collect() }
 }
 
 /// Returns the MTU of the link that carries the traffic of tasks. `addr` is the data path address
@@ -78,10 +73,7 @@ pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
 /// Returns the other addresses that the node could advertise, if its address was detected.
 pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
     let is_free = addresses.is_detected && addresses.listen.ip().is_unspecified();
-    let chosen = addresses
-        .advertise
-        .parse()
-        .map(|addr: SocketAddr| addr.ip());
+    let chosen = addresses.advertise.parse().map(|addr: SocketAddr| addr.ip());
     let is_other = |it: &if_addrs::Interface| {
         let is_of_containers = ["docker", "br-"].iter().any(|of| it.name.starts_with(of));
         let is_usable = it.ip().is_ipv4() && !it.is_loopback() && !it.is_link_local();
@@ -125,10 +117,7 @@ pub(crate) fn resolve(
 
 /// Whether the data path address was the advertised one, and the node now advertises another.
 fn has_moved(addresses: &Addresses, saved: &SavedState) -> bool {
-    let before = [
-        Some(&saved.advertise_addr),
-        saved.advertise_interface.as_ref(),
-    ];
+    let before = [Some(&saved.advertise_addr), saved.advertise_interface.as_ref()];
     let mut before = before.into_iter().flatten();
     let is_saved = |addr: &String| {
         let host = addr.parse().map(|addr: SocketAddr| addr.ip().to_string());
@@ -199,19 +188,12 @@ async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Re
         match client.report_data_path(request).await {
             Ok(_) => {}
             Err(status) if status.code() == Code::FailedPrecondition => {
-                tracing::warn!(
-                    reason = status.message(),
-                    "the data path address is not in use"
-                );
+                tracing::warn!(reason = status.message(), "the data path address is not in use");
             }
             Err(status) => return Err(status),
         }
         let is_pending = report.is_some_and(|report| report.is_pending);
-        let period = if is_pending {
-            PENDING_PERIOD
-        } else {
-            IDLE_PERIOD
-        };
+        let period = if is_pending { PENDING_PERIOD } else { IDLE_PERIOD };
         if let Ok(Err(_ended)) = timeout(period, tunnel.changed()).await {
             return Ok(());
         }

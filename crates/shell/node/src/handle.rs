@@ -47,10 +47,8 @@ pub struct LocalManager {
 
 impl LocalManager {
     pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>, images: Images) -> Self {
-        let authorization = (
-            AuditLayer::default(),
-            AuthorizationLayer::new(credentials, manager.view()),
-        );
+        let authorization =
+            (AuditLayer::default(), AuthorizationLayer::new(credentials, manager.view()));
         Self {
             store: manager.store().clone(),
             alerts: manager.alerts(),
@@ -76,11 +74,7 @@ impl LocalManager {
             PeerInfo::User { login, .. } => Some(*login),
             _ => None,
         };
-        Reader {
-            store: self.store.clone(),
-            login,
-            masks: masks.clone(),
-        }
+        Reader { store: self.store.clone(), login, masks: masks.clone() }
     }
 
     /// Waits until this manager's cluster state has reached `version`.
@@ -201,9 +195,7 @@ impl Handle {
     pub fn managers(&self) -> Vec<(Option<NodeId>, String)> {
         let facts = self.facts.borrow();
         let peers = facts.iter().flat_map(|facts| &facts.managers);
-        peers
-            .map(|(peer, _)| (peer.node, peer.addr.clone()))
-            .collect()
+        peers.map(|(peer, _)| (peer.node, peer.addr.clone())).collect()
     }
 
     /// Returns the local manager, if one is running.
@@ -219,10 +211,7 @@ impl Handle {
         let found = running_manager.wait_for(Option::is_some).await.ok()?;
         let manager = found.as_ref()?.local.clone();
         drop(found);
-        Some((
-            manager,
-            async move { drop(running_manager.changed().await) },
-        ))
+        Some((manager, async move { drop(running_manager.changed().await) }))
     }
 
     /// Listens for web console requests from the ingress proxy.

@@ -130,26 +130,16 @@ async fn supervise(
         let current = config.borrow_and_update().clone();
         let IngressState::Table(table) = &current else {
             if matches!(current, IngressState::Disabled) {
-                supervisor
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .stop();
+                supervisor.lock().unwrap_or_else(PoisonError::into_inner).stop();
                 report.send_replace(None);
             }
             let _the_sender_outlives_this = config.changed().await;
             continue;
         };
-        let wanted = ProxyConfig {
-            table: table.clone(),
-            addresses: tasks.addresses(table).await,
-        };
+        let wanted = ProxyConfig { table: table.clone(), addresses: tasks.addresses(table).await };
         let shared = supervisor.clone();
-        let reconcile = move || {
-            shared
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .reconcile(&wanted)
-        };
+        let reconcile =
+            move || shared.lock().unwrap_or_else(PoisonError::into_inner).reconcile(&wanted);
         let outcome = tokio::task::spawn_blocking(reconcile).await;
         let outcome = outcome.unwrap_or_else(|panic| Err(panic.into()));
         let has_failed = outcome.is_err();

@@ -84,9 +84,7 @@ impl Handover {
         let attached = plane.attached();
         let directories = attached.iter().flat_map(|all| all.networks.values());
         let news = directories.flat_map(|directory| NetworkUpdate::of(directory));
-        let networks: Vec<_> = news
-            .map(|news| NetworkNews::from(&news).encode_to_vec())
-            .collect();
+        let networks: Vec<_> = news.map(|news| NetworkNews::from(&news).encode_to_vec()).collect();
         let own = Some(credentials.identity().node_id);
         let has_other_managers = managers.iter().any(|(node, _)| *node != own);
         if !has_other_managers && networks.is_empty() {
@@ -163,11 +161,7 @@ impl KeepAlive {
             let dialer = Dialer::member(credentials.clone());
             calls.spawn(heartbeat_loop(dialer, addr, shared.clone()));
         }
-        Ok(Self {
-            shared,
-            calls,
-            _names: SnapshotResolver::start(attached).await,
-        })
+        Ok(Self { shared, calls, _names: SnapshotResolver::start(attached).await })
     }
 
     /// Tells the managers to stop waiting for the node.
@@ -214,11 +208,7 @@ async fn send_heartbeat(
     };
     let has_successor = shared.has_successor.load(Ordering::Relaxed);
     let session_id = marker.to_owned();
-    let answer = timeout(
-        CALL_TIMEOUT,
-        client.heartbeat(HeartbeatRequest { session_id }),
-    )
-    .await;
+    let answer = timeout(CALL_TIMEOUT, client.heartbeat(HeartbeatRequest { session_id })).await;
     let has_session = match answer.map(|answer| answer.map_err(|status| status.code())) {
         Ok(Ok(_) | Err(Code::NotFound)) => false,
         Ok(Err(Code::InvalidArgument)) => has_successor,

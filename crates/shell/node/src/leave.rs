@@ -102,10 +102,9 @@ fn copies(dir: &StateDir, cluster: &str, force: bool) -> Result<Vec<drbd::Stored
     let own = (copies.iter()).filter(|copy| node.is_none() || copy.primary == node);
     let volume = own.flat_map(|copy| &copy.volumes).next().cloned();
     match volume {
-        Some(volume) if !force => Err(NodeError::LeavesPrimary {
-            cluster: cluster.to_owned(),
-            volume,
-        }),
+        Some(volume) if !force => {
+            Err(NodeError::LeavesPrimary { cluster: cluster.to_owned(), volume })
+        }
         _ => Ok(copies),
     }
 }
@@ -157,31 +156,20 @@ async fn stop_and_remove(executor: &dyn Executor, task: TaskId) -> Result<(), St
 /// Removes the cluster's files. If tasks could not be stopped, their records are kept so that they
 /// can be found later.
 fn remove_cluster_files(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeError> {
-    let names = [
-        ROOT_FILE,
-        CHAIN_FILE,
-        STAGED_CHAIN_FILE,
-        KEY_FILE,
-        ROOT_KEY_FILE,
-    ];
+    let names = [ROOT_FILE, CHAIN_FILE, STAGED_CHAIN_FILE, KEY_FILE, ROOT_KEY_FILE];
     for name in names {
         let path = dir.certificates().join(name);
         if let Err(source) = std::fs::remove_file(&path)
             && source.kind() != std::io::ErrorKind::NotFound
         {
-            return Err(NodeError::File {
-                file: path.display().to_string(),
-                source,
-            });
+            return Err(NodeError::File { file: path.display().to_string(), source });
         }
     }
     key_files::discard(dir.key_store())?;
     if tasks_ended {
         let path = dir.worker();
-        std::fs::remove_dir_all(&path).map_err(|source| NodeError::File {
-            file: path.display().to_string(),
-            source,
-        })?;
+        std::fs::remove_dir_all(&path)
+            .map_err(|source| NodeError::File { file: path.display().to_string(), source })?;
     }
     dir.remove_small("state.json")?;
     Ok(dir.unbind_cluster()?)

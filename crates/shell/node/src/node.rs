@@ -111,19 +111,14 @@ fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeEr
     match repair::cluster(dir)? {
         // An interrupted `init` or `join` may have left its keys.
         None => key_files::discard(dir.key_store()),
-        Some(cluster) => Err(NodeError::AlreadyMember {
-            action,
-            dir: dir.root().display().to_string(),
-            cluster,
-        }),
+        Some(cluster) => {
+            Err(NodeError::AlreadyMember { action, dir: dir.root().display().to_string(), cluster })
+        }
     }
 }
 
 fn peer(addr: &str) -> Peer {
-    Peer {
-        node: None,
-        addr: addr.to_owned(),
-    }
+    Peer { node: None, addr: addr.to_owned() }
 }
 
 /// Creates, joins, resumes or restores a cluster. The configuration is saved before the directory
@@ -139,10 +134,7 @@ async fn prepare_startup(
             require_no_cluster(dir, "init")?;
             let port = Some(addresses.bind()?);
             saved.store(dir)?;
-            let protection = KeyProtection {
-                unlock_key: config.unlock_key.clone(),
-                version: 0,
-            };
+            let protection = KeyProtection { unlock_key: config.unlock_key.clone(), version: 0 };
             let adopted = dir.key_store().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.key_store(), e))?;
             let new_cluster = bootstrap::create_cluster(dir, config.availability)?;
@@ -180,15 +172,10 @@ async fn prepare_startup(
         }
         // The supervisor saves the configuration later, so that a full disk does not prevent the
         // start.
-        &Start::Run {
-            force_new_cluster,
-            allow_second_cluster,
-        } => {
+        &Start::Run { force_new_cluster, allow_second_cluster } => {
             let managers = config.managers.clone();
-            let force = force_new_cluster.then_some(ForceOptions {
-                managers,
-                allow_second_cluster,
-            });
+            let force =
+                force_new_cluster.then_some(ForceOptions { managers, allow_second_cluster });
             resume(dir, config, addresses, saved, force).await
         }
         Start::Restore { file, options } => {
@@ -268,13 +255,7 @@ async fn resume(
         }
     }
     let origin = force.map(Origin::ForceNewCluster);
-    Ok(Startup {
-        credentials,
-        origin,
-        managers,
-        port: None,
-        restored: None,
-    })
+    Ok(Startup { credentials, origin, managers, port: None, restored: None })
 }
 
 /// Opens the agent's database. If that fails, most likely on a full disk, the agent runs without
@@ -326,10 +307,7 @@ fn open(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
 
 /// Merges this start's configuration into the saved state.
 fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Addresses) {
-    if let Some(addr) = config
-        .given_managers()
-        .find(|addr| *addr != addresses.advertise)
-    {
+    if let Some(addr) = config.given_managers().find(|addr| *addr != addresses.advertise) {
         saved.joined_through = addr.to_owned();
     }
     if config.address_pool.is_some() {
@@ -366,16 +344,13 @@ fn amend(
         if config.plane.get().is_some()
             && let Some(mtu) = data_path::link_mtu(data_path.as_deref(), &addresses)
         {
-            labels.insert(
-                types::network_status::LINK_MTU_LABEL.into(),
-                mtu.to_string(),
-            );
+            labels.insert(types::network_status::LINK_MTU_LABEL.into(), mtu.to_string());
         }
         if config.executor.is_local() {
-            description.engine.plugins.extend([
-                types::ingress::plugin(),
-                types::ingress::middleware_plugin(),
-            ]);
+            description
+                .engine
+                .plugins
+                .extend([types::ingress::plugin(), types::ingress::middleware_plugin()]);
         }
         description.tls_info = stored_tls.borrow().clone();
     })
@@ -402,10 +377,7 @@ fn serve_metrics(
     traffic: Arc<ingress::Traffic>,
 ) -> impl Future<Output = Infallible> + use<> {
     let identity = supervisor.credentials.identity();
-    let subject = metrics::Subject {
-        cluster: identity.cluster_id,
-        node: identity.node_id,
-    };
+    let subject = metrics::Subject { cluster: identity.cluster_id, node: identity.node_id };
     let (store, manager) = (supervisor.store_watch(), supervisor.running_manager());
     metrics::serve(listener, subject, store, manager, traffic)
 }
@@ -532,11 +504,7 @@ impl Node {
     }
 
     fn join_tokens(&self) -> Option<(String, String)> {
-        let store_watch = self
-            .store_watch
-            .borrow()
-            .clone()
-            .filter(|_| self.is_new_cluster)?;
+        let store_watch = self.store_watch.borrow().clone().filter(|_| self.is_new_cluster)?;
         let state = store_watch.state();
         let tokens = &state.cluster()?.root_ca.join_tokens;
         Some((tokens.worker.clone(), tokens.manager.clone()))
@@ -559,13 +527,7 @@ impl Node {
             ));
         }
         let running_manager = self.running_manager.borrow().clone();
-        if let Some(RunningManager {
-            leader,
-            voter_progress,
-            other_root,
-            ..
-        }) = &running_manager
-        {
+        if let Some(RunningManager { leader, voter_progress, other_root, .. }) = &running_manager {
             if let Some(why) = voter_progress.waits_for(&self.addresses.advertise) {
                 return Some(why);
             }
@@ -576,9 +538,7 @@ impl Node {
         }
         let is_manager = self.credentials.identity().role == NodeRole::Manager;
         Some(match &*self.state.borrow() {
-            AgentState::WaitingForExecutor {
-                reason: Some(reason),
-            } => reason.clone(),
+            AgentState::WaitingForExecutor { reason: Some(reason) } => reason.clone(),
             AgentState::Connecting { last: Some(why) } => no_session(why),
             AgentState::Connected { .. } if is_manager == running_manager.is_some() => return None,
             AgentState::Connected { .. } => {
@@ -627,10 +587,7 @@ impl Node {
     /// # Errors
     /// If no manager is known, or the tasks should restart here with their data.
     pub async fn announce_shutdown(&self) -> Result<(), crate::AnnounceError> {
-        let (own, tasks) = (
-            self.credentials.identity().node_id,
-            self.processes.list().await,
-        );
+        let (own, tasks) = (self.credentials.identity().node_id, self.processes.list().await);
         crate::departure::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
             .await
     }
@@ -692,12 +649,7 @@ async fn until_ready(
 /// Completes when the agent and the manager, if any, are ready.
 async fn components_ready(manager: Option<RunningManager>, mut state: watch::Receiver<AgentState>) {
     let mut known = true;
-    if let Some(RunningManager {
-        mut leader,
-        mut voter_progress,
-        ..
-    }) = manager
-    {
+    if let Some(RunningManager { mut leader, mut voter_progress, .. }) = manager {
         voter_progress.wait_until_voter().await;
         // `wait_for` returns a lock guard, which must not be held across the next await.
         known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
@@ -719,11 +671,7 @@ struct ReadyTimer {
 impl ReadyTimer {
     fn new() -> Self {
         let now = Instant::now();
-        Self {
-            next: now + NOTICE_AFTER,
-            deadline: now + READY_TIMEOUT,
-            applied: 0,
-        }
+        Self { next: now + NOTICE_AFTER, deadline: now + READY_TIMEOUT, applied: 0 }
     }
 
     /// Schedules the next report, and extends the deadline if the log has made progress.
@@ -742,11 +690,7 @@ impl ReadyTimer {
 }
 
 fn flatten(ended: Result<Result<(), NodeError>, tokio::task::JoinError>) -> Result<(), NodeError> {
-    ended.unwrap_or_else(|e| {
-        Err(NodeError::ManagerFailed(format!(
-            "its supervisor failed: {e}"
-        )))
-    })
+    ended.unwrap_or_else(|e| Err(NodeError::ManagerFailed(format!("its supervisor failed: {e}"))))
 }
 
 #[cfg(test)]

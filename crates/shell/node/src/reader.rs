@@ -81,13 +81,7 @@ impl Reader {
         let (state, cursor) = self.store.subscribe();
         let past = wants_past.then(|| history(&self.store, cursor.seen()));
         let past = self.visible(past.unwrap_or_default(), state)?;
-        Ok((
-            past,
-            Feed {
-                reader: self,
-                cursor,
-            },
-        ))
+        Ok((past, Feed { reader: self, cursor }))
     }
 
     fn visible(&self, mut commits: Vec<Arc<Commit>>, state: Arc<State>) -> Result<Commits> {

@@ -64,9 +64,7 @@ impl SavedState {
             Err(StateDirError::Damaged { .. }) => None,
             read => read?,
         };
-        Ok(stored
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .unwrap_or_default())
+        Ok(stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
     }
 
     /// Reads the saved executor settings without locking the directory. The executor is chosen
@@ -79,16 +77,13 @@ impl SavedState {
 
     /// Returns the managers' addresses, with their node IDs if known.
     pub fn peers(&self) -> impl Iterator<Item = Peer> {
-        let known = self.managers.iter().map(|(node, addr)| Peer {
-            node: node.parse().ok(),
-            addr: addr.clone(),
-        });
+        let known = self
+            .managers
+            .iter()
+            .map(|(node, addr)| Peer { node: node.parse().ok(), addr: addr.clone() });
         let first = Some(&self.joined_through).filter(|a| !a.is_empty());
         let first = first.filter(|_| self.managers.is_empty());
-        known.chain(first.map(|addr| Peer {
-            node: None,
-            addr: addr.clone(),
-        }))
+        known.chain(first.map(|addr| Peer { node: None, addr: addr.clone() }))
     }
 
     /// Returns the addresses of the managers other than `own`.

@@ -86,17 +86,10 @@ pub(crate) fn manager(
     port: std::net::TcpListener,
 ) -> Result<ServerHandle, NodeError> {
     let listener = Listener::over(port, credentials.clone())?.of_cluster(manager.view());
-    let authorization = (
-        AuditLayer::default(),
-        AuthorizationLayer::new(credentials, manager.view()),
-    );
+    let authorization =
+        (AuditLayer::default(), AuthorizationLayer::new(credentials, manager.view()));
     let server = transport::server_builder();
-    Ok(ServerHandle::start(
-        server,
-        listener.incoming(),
-        authorization,
-        manager.routes(),
-    ))
+    Ok(ServerHandle::start(server, listener.incoming(), authorization, manager.routes()))
 }
 
 /// Serves the manager and the node's local services on the control socket.
@@ -112,10 +105,8 @@ pub(crate) async fn control(
     doctor: Doctor,
 ) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
-    let authorization = (
-        AuditLayer::default(),
-        AuthorizationLayer::new(credentials, manager.view()),
-    );
+    let authorization =
+        (AuditLayer::default(), AuthorizationLayer::new(credentials, manager.view()));
     let routes = manager.routes().with(ImagesServer::new(images));
     let routes = routes.with(LockServer::new(LockApi::Running(key_store)));
     let routes = routes.with(DoctorServer::new(doctor));
@@ -155,12 +146,7 @@ pub(crate) async fn worker_control(
         text: Arc::new(text),
         except: "/swarm.v1.Doctor/",
     };
-    Ok(ServerHandle::start(
-        transport::local_server_builder(),
-        listener.incoming(),
-        layer,
-        routes,
-    ))
+    Ok(ServerHandle::start(transport::local_server_builder(), listener.incoming(), layer, routes))
 }
 
 /// Serves a locked manager's control socket, which rejects every call except `Unlock`.

@@ -27,20 +27,10 @@ pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
             let Some(channel) = channel else {
                 return std::future::pending().await;
             };
-            let code = Box::pin(work(channel))
-                .await
-                .err()
-                .map(|status| status.code());
-            let is_old = matches!(
-                code,
-                Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied)
-            );
-            sleep(if is_old {
-                OLD_MANAGER_PAUSE
-            } else {
-                RETRY_PAUSE
-            })
-            .await;
+            let code = Box::pin(work(channel)).await.err().map(|status| status.code());
+            let is_old =
+                matches!(code, Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied));
+            sleep(if is_old { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;
         };
         tokio::select! {
             Ok(()) = session.changed() => {}

@@ -187,9 +187,9 @@ impl Supervisor {
                 }
                 Event::Discovery(found) => {
                     match (found, &self.managing) {
-                        (Some((node, addr)), Some(own)) => own
-                            .manager
-                            .update_peer_addresses([(&node, &addr)].into_iter()),
+                        (Some((node, addr)), Some(own)) => {
+                            own.manager.update_peer_addresses([(&node, &addr)].into_iter())
+                        }
                         _ => self.discover_managers(),
                     }
                     continue;
@@ -240,10 +240,7 @@ impl Supervisor {
         let Some((expected, found)) = self.clock.detect() else {
             return;
         };
-        let (expected, found) = (
-            clock_skew::format_time(expected),
-            clock_skew::format_time(found),
-        );
+        let (expected, found) = (clock_skew::format_time(expected), clock_skew::format_time(found));
         tracing::warn!("the clock of this machine was turned from {expected} to {found}");
         self.renewal.clock_jumped(&self.credentials.identity());
         if self.managing.is_some()
@@ -307,9 +304,7 @@ impl Supervisor {
             manager::blocking(|| bootstrap::finish(&self.dir))?;
             self.save_managers(facts);
             if let Some(managing) = &self.managing {
-                managing
-                    .manager
-                    .update_peer_addresses(self.saved.managers.iter());
+                managing.manager.update_peer_addresses(self.saved.managers.iter());
             }
             self.update_roots(facts, agent)?;
         }
@@ -351,8 +346,7 @@ impl Supervisor {
         let node = current.node();
         let stored = manager::blocking(|| files::store(&self.dir, node));
         if stored.is_ok() {
-            self.stored_tls
-                .send_replace(node.chain.tls_info(&node.roots).ok());
+            self.stored_tls.send_replace(node.chain.tls_info(&node.roots).ok());
         }
         let stored = stored.and(manager::blocking(|| self.saved.store(&self.dir)));
         let was_saved = std::mem::replace(&mut self.is_saved, stored.is_ok());
@@ -364,16 +358,11 @@ impl Supervisor {
     }
 
     fn save_managers(&mut self, facts: &SessionFacts) {
-        let named = facts
-            .managers
-            .iter()
-            .filter_map(|(peer, _)| Some((peer.node?, peer)));
-        let managers: BTreeMap<_, _> = named
-            .map(|(node, peer)| (node.to_string(), peer.addr.clone()))
-            .collect();
+        let named = facts.managers.iter().filter_map(|(peer, _)| Some((peer.node?, peer)));
+        let managers: BTreeMap<_, _> =
+            named.map(|(node, peer)| (node.to_string(), peer.addr.clone())).collect();
         if managers != self.saved.managers && !managers.is_empty() {
-            self.managers_tx
-                .send_replace(managers.values().cloned().collect());
+            self.managers_tx.send_replace(managers.values().cloned().collect());
             self.saved.managers = managers;
             self.save();
         }
@@ -554,9 +543,7 @@ impl Supervisor {
         Ok(match seed {
             None if !known => match self.other_managers() {
                 none if none.is_empty() => {
-                    return Err(NodeError::LostLog {
-                        dir: self.dir.raft().display().to_string(),
-                    });
+                    return Err(NodeError::LostLog { dir: self.dir.raft().display().to_string() });
                 }
                 others => Origin::Join(others),
             },
@@ -582,10 +569,7 @@ impl Supervisor {
             // The node was demoted while it was down, or its peers are unavailable. The agent's
             // session will report the node's role, and the join is retried if needed.
             Err(NodeError::Manager(manager::StartError::Join(why))) => {
-                tracing::warn!(
-                    why,
-                    "the managers did not let this node's in; it asks again"
-                );
+                tracing::warn!(why, "the managers did not let this node's in; it asks again");
                 Ok(())
             }
             started => started.map_err(|error| {

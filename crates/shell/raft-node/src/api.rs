@@ -97,11 +97,7 @@ pub struct Retention {
 impl Default for Retention {
     /// Returns SwarmKit's defaults, except that one more snapshot is kept.
     fn default() -> Self {
-        Self {
-            snapshot_entries: 10_000,
-            keep_entries: 500,
-            keep_snapshots: 2,
-        }
+        Self { snapshot_entries: 10_000, keep_entries: 500, keep_snapshots: 2 }
     }
 }
 

@@ -54,10 +54,7 @@ impl<S: StateMachine> ApplyThread<S> {
             }
             ApplyTask::Capture => {
                 let source = self.machine.capture();
-                self.events.send(Event::Captured {
-                    index: self.applied,
-                    source,
-                });
+                self.events.send(Event::Captured { index: self.applied, source });
             }
         }
         true
@@ -69,17 +66,8 @@ impl<S: StateMachine> ApplyThread<S> {
         let mut answers = Vec::new();
         for (apply, done) in work {
             match apply {
-                Apply::Entry(Committed {
-                    index,
-                    term,
-                    payload,
-                    ..
-                }) => {
-                    assert_eq!(
-                        index,
-                        self.applied + 1,
-                        "committed entries come without gaps"
-                    );
+                Apply::Entry(Committed { index, term, payload, .. }) => {
+                    assert_eq!(index, self.applied + 1, "committed entries come without gaps");
                     self.applied = index;
                     entries += 1;
                     answers.extend(done.map(|done| (done, index)));
@@ -105,11 +93,7 @@ impl<S: StateMachine> ApplyThread<S> {
         for (done, index) in answers {
             done(index);
         }
-        self.events.send(Event::Applied {
-            index: self.applied,
-            entries,
-            bytes,
-        });
+        self.events.send(Event::Applied { index: self.applied, entries, bytes });
         Ok(())
     }
 
@@ -122,9 +106,7 @@ impl<S: StateMachine> ApplyThread<S> {
 
     fn restore(&mut self, meta: SnapshotMeta) -> Result<(), RestoreError> {
         let found = self.snapshots.list()?.into_iter();
-        let info = found
-            .rev()
-            .find(|i| (i.id.term, i.id.index) == (meta.term, meta.index));
+        let info = found.rev().find(|i| (i.id.term, i.id.index) == (meta.term, meta.index));
         let info = info.ok_or_else(|| format!("snapshot {} is missing", meta.index))?;
         restore(&mut self.machine, &self.snapshots, &info)?;
         self.applied = meta.index;

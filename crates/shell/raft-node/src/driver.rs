@@ -192,8 +192,7 @@ impl Driver {
         {
             // The result is ignored. Without a successor, this member remains the leader.
             let id = self.requests.anonymous();
-            self.consensus
-                .handle(Input::TransferLeader { id, to: None });
+            self.consensus.handle(Input::TransferLeader { id, to: None });
         }
         self.maybe_snapshot();
     }
@@ -206,12 +205,7 @@ impl Driver {
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let Proposal {
-            term,
-            chain,
-            data,
-            reply,
-        } = proposal;
+        let Proposal { term, chain, data, reply } = proposal;
         let refused = if self.chains.is_broken(chain) {
             Some(ProposeError::ChainBroken)
         } else if self.gauge.is_full() {
@@ -228,8 +222,7 @@ impl Driver {
             return;
         }
         let id = self.requests.add(Waiter::Proposal(reply));
-        self.chains
-            .propose(&mut self.consensus, chain, (id, term, data));
+        self.chains.propose(&mut self.consensus, chain, (id, term, data));
     }
 
     fn control(&mut self, control: Control) -> ControlFlow<()> {
@@ -262,11 +255,7 @@ impl Driver {
     fn event(&mut self, event: Event) -> Ended {
         match event {
             Event::Persisted { number } => self.consensus.handle(Input::Persisted { number }),
-            Event::Applied {
-                index,
-                entries,
-                bytes,
-            } => {
+            Event::Applied { index, entries, bytes } => {
                 self.applied = index;
                 self.policy.applied(entries, bytes);
                 self.consensus.handle(Input::Applied { index });
@@ -353,14 +342,8 @@ impl Driver {
             keep_entries = keep_entries.min(self.consensus.entries_within(meta.index, bytes));
         }
         self.newest = Some(info);
-        let mark = SnapshotMark {
-            index: meta.index,
-            term: meta.term,
-        };
-        self.consensus.handle(Input::Compact {
-            snapshot: meta,
-            keep_entries,
-        });
+        let mark = SnapshotMark { index: meta.index, term: meta.term };
+        self.consensus.handle(Input::Compact { snapshot: meta, keep_entries });
         // If the log thread has exited, its failure event follows.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
     }
@@ -385,10 +368,7 @@ impl Driver {
         let Some(SnapshotInfo { id, .. }) = newest else {
             return;
         };
-        let mark = SnapshotMark {
-            index: id.index,
-            term: id.term,
-        };
+        let mark = SnapshotMark { index: id.index, term: id.term };
         let keep_from = id.index.saturating_sub(self.config.retention.keep_entries) + 1;
         // If the log thread has exited, its failure event follows.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
@@ -444,10 +424,7 @@ impl Driver {
 
     fn refused(&mut self, peer: RaftId, why: MessageRefused) -> Ended {
         if let MessageRefused::LogLost(index) = why {
-            return Err(Failure::OldCopy {
-                leader: peer,
-                index,
-            });
+            return Err(Failure::OldCopy { leader: peer, index });
         }
         // Log only changes, because a leader resends with every heartbeat.
         if self.refusals.insert(peer, discriminant(&why)) != Some(discriminant(&why)) {
@@ -472,9 +449,7 @@ impl Driver {
             let done = match &apply {
                 Apply::Entry(entry) => {
                     self.delivered = entry.index;
-                    entry
-                        .id
-                        .and_then(|id| self.requests.delivered(id, entry.index))
+                    entry.id.and_then(|id| self.requests.delivered(id, entry.index))
                 }
                 Apply::Snapshot(meta) => {
                     self.delivered = meta.index;
@@ -514,10 +489,7 @@ impl Driver {
 
     fn snapshot_file(&self, message: &Message) -> Option<disk_storage::SnapshotFile> {
         let meta = message.snapshot.as_ref()?;
-        let info = self
-            .newest
-            .as_ref()
-            .filter(|info| info.id.index == meta.index)?;
+        let info = self.newest.as_ref().filter(|info| info.id.index == meta.index)?;
         match self.snapshots.file(info) {
             Ok(file) => Some(file),
             Err(e) => {
@@ -540,18 +512,9 @@ impl Driver {
 
     fn status_now(&self) -> Status {
         let raft = self.consensus.status();
-        let others = raft
-            .membership
-            .members
-            .keys()
-            .filter(|id| **id != self.config.id);
-        let progress = others
-            .filter_map(|id| Some((*id, self.consensus.progress(*id)?)))
-            .collect();
-        let leader = raft
-            .leader
-            .and_then(|id| raft.membership.members.get(&id))
-            .cloned();
+        let others = raft.membership.members.keys().filter(|id| **id != self.config.id);
+        let progress = others.filter_map(|id| Some((*id, self.consensus.progress(*id)?))).collect();
+        let leader = raft.leader.and_then(|id| raft.membership.members.get(&id)).cloned();
         Status {
             id: self.config.id,
             role: raft.role,
@@ -565,11 +528,7 @@ impl Driver {
             progress,
             removal: raft.removal,
             health: raft.health,
-            disk: if self.gauge.is_full() {
-                Disk::Full
-            } else {
-                Disk::Ok
-            },
+            disk: if self.gauge.is_full() { Disk::Full } else { Disk::Ok },
             stopped: None,
             membership: raft.membership,
         }

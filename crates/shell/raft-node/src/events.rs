@@ -14,23 +14,13 @@ pub(crate) enum Event {
     /// Everything up to this write is durable.
     Persisted { number: u64 },
     /// Entries up to `index`, `bytes` in all, are applied.
-    Applied {
-        index: u64,
-        entries: u64,
-        bytes: u64,
-    },
+    Applied { index: u64, entries: u64, bytes: u64 },
     /// A received snapshot has been restored.
     Restored(SnapshotInfo),
     /// The state as of `index` is captured.
-    Captured {
-        index: u64,
-        source: Box<dyn SnapshotSource>,
-    },
+    Captured { index: u64, source: Box<dyn SnapshotSource> },
     /// Writing a snapshot has succeeded or failed.
-    Written {
-        meta: SnapshotMeta,
-        result: Result<SnapshotInfo, SnapshotError>,
-    },
+    Written { meta: SnapshotMeta, result: Result<SnapshotInfo, SnapshotError> },
     /// The disk has become full, or has free space again.
     DiskChanged,
     /// A thread has failed.
@@ -40,10 +30,7 @@ pub(crate) enum Event {
     /// A snapshot transfer is over.
     SnapshotSent { to: RaftId, ok: bool },
     /// A peer reports that this member was removed.
-    RemovalNotice {
-        by: RaftId,
-        fork: Option<consensus::LogPosition>,
-    },
+    RemovalNotice { by: RaftId, fork: Option<consensus::LogPosition> },
     /// A peer's process has exited.
     PeerExited(RaftId),
     /// A peer reports that this member is already running at another address.

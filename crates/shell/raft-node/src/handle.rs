@@ -136,12 +136,7 @@ impl Handle {
         data: Bytes,
     ) -> impl Future<Output = Result<u64, ProposeError>> + Send + use<> {
         let (reply, answer) = oneshot::channel();
-        let queued = self.proposals.try_send(Proposal {
-            term,
-            chain,
-            data,
-            reply,
-        });
+        let queued = self.proposals.try_send(Proposal { term, chain, data, reply });
         async move {
             match queued {
                 Ok(()) => answer.await.unwrap_or(Err(ProposeError::Stopped)),
@@ -208,9 +203,7 @@ impl Handle {
                 other => return other,
             };
             if Instant::now() >= deadline {
-                return Err(ChangeError::Timeout {
-                    waiting_for: refused.to_string(),
-                });
+                return Err(ChangeError::Timeout { waiting_for: refused.to_string() });
             }
             tokio::time::sleep(PROMOTE_RETRY).await;
         }
@@ -225,10 +218,7 @@ impl Handle {
     ) -> Result<(), ChangeError> {
         let now = self.status_now();
         if now.role != Role::Leader {
-            return Err(Rejected::NotLeader {
-                leader: now.leader_id,
-            }
-            .into());
+            return Err(Rejected::NotLeader { leader: now.leader_id }.into());
         }
         let mut status = self.status();
         let led = async {
@@ -253,12 +243,7 @@ impl Handle {
         let mut first = true;
         loop {
             let (reply, rejection) = oneshot::channel();
-            if self
-                .controls
-                .send(Control::Transfer(to, reply))
-                .await
-                .is_err()
-            {
+            if self.controls.send(Control::Transfer(to, reply)).await.is_err() {
                 return ChangeError::Stopped;
             }
             let answer = tokio::time::timeout(TRANSFER_RETRY, rejection).await;
@@ -309,11 +294,9 @@ impl Handle {
             let _sent = self.controls.send(Control::Shutdown).await;
             let _closed = status.wait_for(|s| s.stopped.is_some()).await;
         };
-        tokio::time::timeout(deadline, stopped)
-            .await
-            .map_err(|_| ChangeError::Timeout {
-                waiting_for: "the replica is still writing".to_owned(),
-            })
+        tokio::time::timeout(deadline, stopped).await.map_err(|_| ChangeError::Timeout {
+            waiting_for: "the replica is still writing".to_owned(),
+        })
     }
 
     /// Returns the snapshot store, for receiving snapshots.
@@ -324,10 +307,7 @@ impl Handle {
     async fn change(&self, change: MemberChange) -> Result<u64, ChangeError> {
         let (reply, answer) = oneshot::channel();
         let control = Control::Change(change, reply);
-        self.controls
-            .send(control)
-            .await
-            .map_err(|_| ChangeError::Stopped)?;
+        self.controls.send(control).await.map_err(|_| ChangeError::Stopped)?;
         answer.await.unwrap_or(Err(ChangeError::Stopped))
     }
 }

@@ -126,21 +126,9 @@ impl LogThread {
     }
 
     fn persist(&mut self, persist: Persist) -> Result<(), End> {
-        let Persist {
-            number,
-            snapshot,
-            entries,
-            hard_state,
-        } = persist;
-        let installed = snapshot.map(|s| SnapshotMark {
-            index: s.index,
-            term: s.term,
-        });
-        let batch = LogBatch {
-            installed,
-            entries: &entries,
-            hard_state,
-        };
+        let Persist { number, snapshot, entries, hard_state } = persist;
+        let installed = snapshot.map(|s| SnapshotMark { index: s.index, term: s.term });
+        let batch = LogBatch { installed, entries: &entries, hard_state };
         self.retry_while_full(|log| log.append(batch))?;
         self.events.send(Event::Persisted { number });
         Ok(())

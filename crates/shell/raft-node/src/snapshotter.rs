@@ -142,15 +142,8 @@ pub(crate) fn write(
         events.send(Event::Written { meta, result });
     };
     if let Err(source) = run(threads, work) {
-        let error = SnapshotError::Io {
-            action: "write",
-            path: "thread".into(),
-            source,
-        };
-        events.send(Event::Written {
-            meta,
-            result: Err(error),
-        });
+        let error = SnapshotError::Io { action: "write", path: "thread".into(), source };
+        events.send(Event::Written { meta, result: Err(error) });
     }
 }
 
@@ -180,14 +173,8 @@ pub(crate) fn write_file(
     let writer = store.create(meta)?;
     let failed = |e| SnapshotError::from_io("write", store.dir(), e);
     let mut buffered = BufWriter::with_capacity(BUFFER_BYTES, writer);
-    source
-        .write_to(&mut buffered)
-        .and_then(|()| buffered.flush())
-        .map_err(failed)?;
-    buffered
-        .into_inner()
-        .map_err(|e| failed(e.into_error()))?
-        .finish()
+    source.write_to(&mut buffered).and_then(|()| buffered.flush()).map_err(failed)?;
+    buffered.into_inner().map_err(|e| failed(e.into_error()))?.finish()
 }
 
 #[cfg(test)]
@@ -203,10 +190,7 @@ mod tests {
     fn policy() -> SnapshotPolicy {
         let config = Config::new(RaftId::new(1).unwrap(), 0);
         SnapshotPolicy::new(&Config {
-            retention: Retention {
-                snapshot_entries: 10,
-                ..config.retention
-            },
+            retention: Retention { snapshot_entries: 10, ..config.retention },
             snapshot_bytes: 1000,
             ..config
         })

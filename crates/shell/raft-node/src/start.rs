@@ -125,11 +125,7 @@ impl Storage {
         let known = disk_storage::read_small_file(&marker)?.and_then(|b| b.try_into().ok());
         let found = known.map(u64::from_be_bytes).and_then(RaftId::new);
         if let Some(found) = found.filter(|found| *found != id) {
-            return Err(StartError::OtherMember {
-                path: dir.to_owned(),
-                found,
-                wanted: id,
-            });
+            return Err(StartError::OtherMember { path: dir.to_owned(), found, wanted: id });
         }
         let (reserve_bytes, keys) = (log.budget.reserve_bytes, log.keys.clone());
         let (mut log, loaded) = EngineLog::open(log)?;
@@ -139,10 +135,7 @@ impl Storage {
         if found.is_none() {
             // Write to the log before creating the marker. Once the marker exists, an empty log
             // means data loss, and the member must not vote.
-            log.append(LogBatch {
-                hard_state: Some(loaded.hard_state),
-                ..LogBatch::default()
-            })?;
+            log.append(LogBatch { hard_state: Some(loaded.hard_state), ..LogBatch::default() })?;
             disk_storage::write_atomic(&marker, &id.get().to_be_bytes())?;
         }
         let snapshots = SnapshotStore::open(&dir.join("snapshots"))?;
@@ -153,12 +146,7 @@ impl Storage {
     /// Wraps a log that is already open, such as a test's.
     pub fn from_parts(log: Box<dyn LogStore>, loaded: LoadedLog, snapshots: SnapshotStore) -> Self {
         let is_new = loaded == LoadedLog::default();
-        Self {
-            log,
-            loaded,
-            snapshots,
-            is_new,
-        }
+        Self { log, loaded, snapshots, is_new }
     }
 
     /// Returns whether no entry, vote or snapshot was ever stored. The member may still have run:
@@ -198,26 +186,14 @@ impl Storage {
     }
 
     fn write(&mut self, persist: &Persist) -> Result<(), AppendError> {
-        let Persist {
-            entries,
-            hard_state,
-            ..
-        } = persist;
-        self.log.append(LogBatch {
-            installed: None,
-            entries,
-            hard_state: *hard_state,
-        })
+        let Persist { entries, hard_state, .. } = persist;
+        self.log.append(LogBatch { installed: None, entries, hard_state: *hard_state })
     }
 
     /// Chooses the snapshot to start from. A file newer than what is known to be committed is left
     /// alone: it was received and not yet accepted.
     fn recover(&mut self) -> Result<Recovered, StartError> {
-        let LoadedLog {
-            hard_state,
-            snapshot: mark,
-            entries,
-        } = std::mem::take(&mut self.loaded);
+        let LoadedLog { hard_state, snapshot: mark, entries } = std::mem::take(&mut self.loaded);
         let usable = hard_state.commit.max(mark.index);
         let (newest, damaged) = self.snapshots.newest_valid(usable)?;
         for DamagedSnapshot { kept, detail } in &damaged {
@@ -226,20 +202,10 @@ impl Storage {
         let covered = newest.as_ref().map_or(0, |info| info.id.index);
         let first = entries.first().map_or(mark.index + 1, |e| e.index);
         if first > covered + 1 {
-            return Err(StartError::SnapshotMissing {
-                index: first - 1,
-                damaged: damaged.len(),
-            });
+            return Err(StartError::SnapshotMissing { index: first - 1, damaged: damaged.len() });
         }
         let snapshot = newest.as_ref().map(|info| info.meta.clone());
-        Ok(Recovered {
-            restored: Restored {
-                hard_state,
-                snapshot,
-                entries,
-            },
-            newest,
-        })
+        Ok(Recovered { restored: Restored { hard_state, snapshot, entries }, newest })
     }
 }
 
@@ -270,16 +236,7 @@ impl RaftNode {
         }
         let (restored, persist) = consensus::bootstrap(first_member);
         storage.write(&persist)?;
-        run(
-            config,
-            machine,
-            storage,
-            Recovered {
-                restored,
-                newest: None,
-            },
-            peers,
-        )
+        run(config, machine, storage, Recovered { restored, newest: None }, peers)
     }
 
     /// Rebuilds a cluster from this member alone, which keeps everything in its log and removes all
@@ -294,13 +251,7 @@ impl RaftNode {
         let Recovered { restored, newest } = storage.recover()?;
         let (restored, persist) = consensus::force_new_cluster(config.id, addr, restored)?;
         storage.write(&persist)?;
-        run(
-            config,
-            machine,
-            storage,
-            Recovered { restored, newest },
-            peers,
-        )
+        run(config, machine, storage, Recovered { restored, newest }, peers)
     }
 }
 
@@ -314,12 +265,8 @@ fn run<S: StateMachine>(
     let Storage { log, snapshots, .. } = storage;
     let Recovered { restored, newest } = recovered;
     if let Some(info) = &newest {
-        apply_thread::restore(&mut machine, &snapshots, info).map_err(|source| {
-            StartError::Restore {
-                index: info.id.index,
-                source,
-            }
-        })?;
+        apply_thread::restore(&mut machine, &snapshots, info)
+            .map_err(|source| StartError::Restore { index: info.id.index, source })?;
     }
     let mut consensus_config = consensus::Config::new(config.id, config.seed);
     consensus_config.log = Some(Arc::new(forward_log_line));
@@ -328,24 +275,13 @@ fn run<S: StateMachine>(
 
     let (events, event_queue) = events::channel();
     let status = watch::Sender::new(Arc::new(first_status(&config, &consensus, applied)));
-    let (handle, inbox) = create_queues(
-        config.id,
-        status.subscribe(),
-        snapshots.clone(),
-        event_queue,
-    );
-    peers.attach(PeerReports {
-        events: events.clone(),
-    });
+    let (handle, inbox) =
+        create_queues(config.id, status.subscribe(), snapshots.clone(), event_queue);
+    peers.attach(PeerReports { events: events.clone() });
 
     let gauge = DiskGauge::default();
     let (log_tasks, tasks) = mpsc::unbounded_channel();
-    let log_thread = LogThread {
-        log,
-        tasks,
-        events: events.clone(),
-        gauge: gauge.clone(),
-    };
+    let log_thread = LogThread { log, tasks, events: events.clone(), gauge: gauge.clone() };
     let (apply_tasks, tasks) = mpsc::unbounded_channel();
     let apply_thread = ApplyThread {
         machine,
@@ -389,15 +325,7 @@ fn create_queues(
     let (reads, read_queue) = mpsc::channel(READS);
     let (controls, control_queue) = mpsc::channel(CONTROLS);
     let (messages, message_queue) = mpsc::channel(MESSAGES);
-    let handle = Handle {
-        id,
-        proposals,
-        reads,
-        controls,
-        messages,
-        status,
-        snapshots,
-    };
+    let handle = Handle { id, proposals, reads, controls, messages, status, snapshots };
     let inbox = Inbox {
         events,
         messages: message_queue,
@@ -416,10 +344,8 @@ fn spawn_threads<S: StateMachine>(
 ) -> io::Result<()> {
     let threads = driver.config.threads.clone();
     let (alive, helpers) = mpsc::channel(1);
-    let work: [(_, ThreadWork); 2] = [
-        ("raft-log", Box::pin(log.run())),
-        ("raft-apply", Box::pin(apply.run())),
-    ];
+    let work: [(_, ThreadWork); 2] =
+        [("raft-log", Box::pin(log.run())), ("raft-apply", Box::pin(apply.run()))];
     for (name, work) in work {
         let (events, alive) = (driver.events.clone(), alive.clone());
         let helper = async move {
@@ -478,21 +404,10 @@ mod tests {
     #[test]
     fn received_snapshots_leave_the_reserve_of_the_log_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let budget = DiskBudget {
-            reserve_bytes: u64::MAX,
-            floor_bytes: 0,
-        };
-        let log = EngineLogConfig {
-            budget,
-            ..EngineLogConfig::new(dir.path().join("log"))
-        };
+        let budget = DiskBudget { reserve_bytes: u64::MAX, floor_bytes: 0 };
+        let log = EngineLogConfig { budget, ..EngineLogConfig::new(dir.path().join("log")) };
         let storage = Storage::open_with(dir.path(), RaftId::new(1).unwrap(), log).unwrap();
-        let id = SnapshotId {
-            term: 1,
-            index: 1,
-            file_bytes: 1,
-            checksum: 1,
-        };
+        let id = SnapshotId { term: 1, index: 1, file_bytes: 1, checksum: 1 };
         let refused = storage.snapshots.receive(id).unwrap_err();
         assert!(matches!(refused, SnapshotError::Full { .. }), "{refused}");
     }

@@ -30,9 +30,7 @@ impl Threads for SystemThreads {
     fn spawn(&self, name: &str, work: ThreadWork) -> io::Result<()> {
         let thread = std::thread::Builder::new().name(name.to_owned());
         let body = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_time()
-                .build();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             // A runtime without an I/O driver needs no system resources, so this cannot fail.
             runtime.expect("a runtime of timers alone").block_on(work);
         };
@@ -46,12 +44,10 @@ pub(crate) async fn catch_panic<T>(
     work: impl Future<Output = T>,
 ) -> Result<T, Failure> {
     let mut work = pin!(work);
-    let outcome = poll_fn(
-        |cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
-            Ok(polled) => polled.map(Ok),
-            Err(panic) => Poll::Ready(Err(panic)),
-        },
-    );
+    let outcome = poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
+        Ok(polled) => polled.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    });
     outcome.await.map_err(|panic| {
         let text = panic.downcast_ref::<&str>().copied();
         let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

@@ -30,9 +30,8 @@ async fn a_thousand_concurrent_proposals_are_applied_everywhere_in_the_order_of_
     let cluster = Cluster::of(3, plain).await;
     let leader = cluster.leader().await;
     let term = leader.status_now().term;
-    let calls: Vec<_> = (0..1000u32)
-        .map(|n| leader.propose(term, n.to_be_bytes().to_vec().into()))
-        .collect();
+    let calls: Vec<_> =
+        (0..1000u32).map(|n| leader.propose(term, n.to_be_bytes().to_vec().into())).collect();
     let mut indexes = Vec::new();
     for call in calls {
         indexes.push(call.await.unwrap());
@@ -50,20 +49,10 @@ async fn a_proposal_of_another_term_or_at_a_follower_is_refused() {
     let leader = cluster.leader().await;
     let term = leader.status_now().term;
     let error = leader.propose(term - 1, "x".into()).await.unwrap_err();
-    assert_eq!(
-        error,
-        ProposeError::Rejected(Rejected::StaleTerm { current: term })
-    );
-    let follower = cluster
-        .nodes
-        .values()
-        .find(|n| n.handle.id() != leader.id())
-        .unwrap();
+    assert_eq!(error, ProposeError::Rejected(Rejected::StaleTerm { current: term }));
+    let follower = cluster.nodes.values().find(|n| n.handle.id() != leader.id()).unwrap();
     let error = follower.handle.propose(term, "x".into()).await.unwrap_err();
-    assert!(
-        matches!(error, ProposeError::Rejected(Rejected::NotLeader { .. })),
-        "{error}"
-    );
+    assert!(matches!(error, ProposeError::Rejected(Rejected::NotLeader { .. })), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,10 +84,7 @@ async fn entries_survive_a_restart_of_all_members() {
     }
     let last = cluster.propose("after").await;
     assert_eq!(cluster.agree_on(last).await.len(), 121);
-    assert!(
-        cluster.nodes.values().any(|n| n.recorded.restored() > 0),
-        "no snapshot was used"
-    );
+    assert!(cluster.nodes.values().any(|n| n.recorded.restored() > 0), "no snapshot was used");
 }
 
 async fn until(is_so: impl Fn() -> bool) {
@@ -237,11 +223,7 @@ async fn ignores_a_local_snapshot_that_a_received_one_supersedes() {
     };
     let peers = cluster.net.peers(3);
     let handle = RaftNode::start(cluster.config(3), machine, storage, peers).unwrap();
-    cluster.adopt(Node {
-        handle: handle.clone(),
-        recorded,
-        faults,
-    });
+    cluster.adopt(Node { handle: handle.clone(), recorded, faults });
     cluster.join(3).await;
     for n in 0..60 {
         cluster.propose(format!("{n}")).await;
@@ -270,22 +252,12 @@ async fn ignores_a_local_snapshot_that_a_received_one_supersedes() {
 async fn leadership_is_handed_over() {
     let cluster = Cluster::of(3, plain).await;
     let leader = cluster.leader().await;
-    let successor = cluster
-        .nodes
-        .values()
-        .map(|n| n.handle.id())
-        .find(|id| *id != leader.id());
-    leader
-        .transfer_leadership(successor, TIMEOUT)
-        .await
-        .unwrap();
+    let successor = cluster.nodes.values().map(|n| n.handle.id()).find(|id| *id != leader.id());
+    leader.transfer_leadership(successor, TIMEOUT).await.unwrap();
     let status = wait(&leader, |s| s.leader_id.is_some()).await;
     assert_eq!(status.leader_id, successor);
     let error = leader.transfer_leadership(None, TIMEOUT).await.unwrap_err();
-    assert!(
-        matches!(error, ChangeError::Rejected(Rejected::NotLeader { .. })),
-        "{error}"
-    );
+    assert!(matches!(error, ChangeError::Rejected(Rejected::NotLeader { .. })), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -294,16 +266,10 @@ async fn members_are_added_promoted_and_removed() {
     let leader = cluster.leader().await;
     // A learner that does not answer never becomes a voter.
     leader.add_learner(member(4, "memory")).await.unwrap();
-    let error = leader
-        .promote_when_caught_up(raft_id(4), 5 * TICK)
-        .await
-        .unwrap_err();
+    let error = leader.promote_when_caught_up(raft_id(4), 5 * TICK).await.unwrap_err();
     assert!(matches!(error, ChangeError::Timeout { .. }), "{error}");
     cluster.begin(4, Begin::Start);
-    leader
-        .promote_when_caught_up(raft_id(4), TIMEOUT)
-        .await
-        .unwrap();
+    leader.promote_when_caught_up(raft_id(4), TIMEOUT).await.unwrap();
     leader.update_addr(member(4, "elsewhere")).await.unwrap();
     let status = wait(&leader, |s| s.membership.voters.len() == 4).await;
     assert_eq!(status.membership.members[&raft_id(4)].addr, "elsewhere");
@@ -331,16 +297,9 @@ async fn a_read_barrier_sees_every_acknowledged_write_and_only_the_leader_answer
         assert!(barrier.await.unwrap() >= written);
     }
     assert!(leader.status_now().applied >= written);
-    let follower = cluster
-        .nodes
-        .values()
-        .find(|n| n.handle.id() != leader.id())
-        .unwrap();
+    let follower = cluster.nodes.values().find(|n| n.handle.id() != leader.id()).unwrap();
     let error = follower.handle.read_barrier().await.unwrap_err();
-    assert!(
-        matches!(error, ReadError::Rejected(Rejected::NotLeader { .. })),
-        "{error}"
-    );
+    assert!(matches!(error, ReadError::Rejected(Rejected::NotLeader { .. })), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -354,20 +313,14 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_write() {
     let wait_both = async { (read.await, write.await) };
     let (read, write) = tokio::time::timeout(TIMEOUT, wait_both).await.unwrap();
     assert!(read.is_err());
-    let unknown = matches!(
-        write,
-        Err(ProposeError::Rejected(Rejected::LostLeadership { .. }))
-    );
+    let unknown = matches!(write, Err(ProposeError::Rejected(Rejected::LostLeadership { .. })));
     assert!(unknown, "{write:?}");
     // Until the others elect a leader, it could be re-elected and commit its entry.
     wait(&cluster.leader().await, |s| s.ready_term > Some(term)).await;
     cluster.net.set_cut(leader.id().get(), false);
     let last = cluster.propose("y").await;
     let entries = cluster.agree_on(last).await;
-    assert_eq!(
-        entries.iter().map(|(_, d)| &d[..]).collect::<Vec<_>>(),
-        [b"x", b"y"]
-    );
+    assert_eq!(entries.iter().map(|(_, d)| &d[..]).collect::<Vec<_>>(), [b"x", b"y"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -401,11 +354,7 @@ fn begin_in_memory(cluster: &mut Cluster, disk: &MemoryDisk) {
     let machine = Recorder(recorded.clone());
     let handle = RaftNode::start(cluster.config(3), machine, storage, peers).unwrap();
     let faults = disk.faults().clone();
-    cluster.adopt(Node {
-        handle,
-        recorded,
-        faults,
-    });
+    cluster.adopt(Node { handle, recorded, faults });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -482,10 +431,7 @@ async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
     cluster.nodes[&1].faults.set_full(true);
     let waiting = leader.propose(term, "waiting".into());
     wait(&leader, |s| s.disk == Disk::Full).await;
-    assert_eq!(
-        leader.propose(term, "x".into()).await.unwrap_err(),
-        ProposeError::DiskFull
-    );
+    assert_eq!(leader.propose(term, "x".into()).await.unwrap_err(), ProposeError::DiskFull);
     cluster.nodes[&1].faults.set_full(false);
     wait(&leader, |s| s.disk == Disk::Ok).await;
     // The proposal was either accepted before the full disk was noticed, or rejected.
@@ -526,10 +472,7 @@ async fn a_failed_sync_stops_the_replica_and_nothing_is_acknowledged() {
     let status = wait(&leader, |s| s.stopped.is_some()).await;
     assert!(matches!(&status.disk, Disk::Failed(text) if text.contains("cannot sync")));
     assert!(cluster.nodes[&1].recorded.entries().is_empty());
-    assert_eq!(
-        leader.propose(term, "x".into()).await.unwrap_err(),
-        ProposeError::Stopped
-    );
+    assert_eq!(leader.propose(term, "x".into()).await.unwrap_err(), ProposeError::Stopped);
     assert_eq!(leader.read_barrier().await.unwrap_err(), ReadError::Stopped);
 }
 
@@ -570,9 +513,7 @@ async fn the_wrong_or_emptied_directory_is_refused() {
     cluster.propose("x").await;
     cluster.stop(1).await;
     let dir = cluster.raft_dir(1);
-    let error = Storage::open(&dir, raft_id(9), &Default::default())
-        .err()
-        .unwrap();
+    let error = Storage::open(&dir, raft_id(9), &Default::default()).err().unwrap();
     assert!(matches!(error, StartError::OtherMember { .. }), "{error}");
 
     let (storage, _) = cluster.storage(1);
@@ -583,9 +524,7 @@ async fn the_wrong_or_emptied_directory_is_refused() {
     assert!(matches!(error.err().unwrap(), StartError::NotEmpty));
 
     std::fs::remove_dir_all(dir.join("log")).unwrap();
-    let error = Storage::open(&dir, raft_id(1), &Default::default())
-        .err()
-        .unwrap();
+    let error = Storage::open(&dir, raft_id(1), &Default::default()).err().unwrap();
     assert!(matches!(error, StartError::LogMissing(_)), "{error}");
 }
 
@@ -608,10 +547,7 @@ async fn a_member_restored_from_an_old_copy_stops() {
 
     cluster.begin(member, Begin::Start);
     let status = wait(&cluster.handle(member), |s| s.stopped.is_some()).await;
-    let is_stale_copy = matches!(
-        &status.stopped,
-        Some(Stopped::Failed(Failure::OldCopy { .. }))
-    );
+    let is_stale_copy = matches!(&status.stopped, Some(Stopped::Failed(Failure::OldCopy { .. })));
     assert!(is_stale_copy, "{status:?}");
     cluster.propose("the others go on").await;
 }
@@ -638,13 +574,8 @@ async fn a_log_without_its_snapshot_is_refused() {
     std::fs::remove_dir_all(&snapshots).unwrap();
     let (storage, _) = cluster.storage(1);
     let (machine, peers) = (Recorder(Recorded::default()), cluster.net.peers(1));
-    let error = RaftNode::start(cluster.config(1), machine, storage, peers)
-        .err()
-        .unwrap();
-    assert!(
-        matches!(error, StartError::SnapshotMissing { .. }),
-        "{error}"
-    );
+    let error = RaftNode::start(cluster.config(1), machine, storage, peers).err().unwrap();
+    assert!(matches!(error, StartError::SnapshotMissing { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,23 +87,16 @@ fn own_address() -> SocketAddr {
 
 /// Starts a member, or restarts it at the address it had.
 async fn start(dir: &TempDir, id: u64, addr: Option<&str>, bootstrap: bool) -> Node {
-    let storage = Storage::open(
-        &dir.path().join(format!("{id}")),
-        raft_id(id),
-        &Default::default(),
-    )
-    .unwrap();
+    let storage =
+        Storage::open(&dir.path().join(format!("{id}")), raft_id(id), &Default::default()).unwrap();
     start_on(storage, id, addr, bootstrap).await
 }
 
 async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool) -> Node {
     let addr = addr.map_or_else(|| own_address().to_string(), str::to_owned);
     let listener = TcpListener::bind(addr.as_str()).await.unwrap();
-    let identity = Identity {
-        cluster_id: CLUSTER.to_owned(),
-        raft_id: raft_id(id),
-        addr: addr.clone(),
-    };
+    let identity =
+        Identity { cluster_id: CLUSTER.to_owned(), raft_id: raft_id(id), addr: addr.clone() };
     let peers = Arc::new(GrpcPeers::new(identity, Arc::new(PlainDial)).unwrap());
     let recorded = Recorded::default();
     let mut config = Config::new(raft_id(id), 7 * id);
@@ -125,13 +118,7 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
         let serving = Server::builder().serve_with_incoming(service, incoming);
         serving.await.unwrap();
     });
-    Node {
-        handle,
-        peers,
-        recorded,
-        addr,
-        server,
-    }
+    Node { handle, peers, recorded, addr, server }
 }
 
 async fn leader(nodes: &[&Node]) -> Handle {
@@ -147,9 +134,7 @@ async fn leader(nodes: &[&Node]) -> Handle {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, found)
-        .await
-        .expect("nobody leads")
+    tokio::time::timeout(TIMEOUT, found).await.expect("nobody leads")
 }
 
 async fn propose(nodes: &[&Node], data: Vec<u8>) -> u64 {
@@ -162,9 +147,7 @@ async fn propose(nodes: &[&Node], data: Vec<u8>) -> u64 {
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, proposed)
-        .await
-        .expect("nobody takes a proposal")
+    tokio::time::timeout(TIMEOUT, proposed).await.expect("nobody takes a proposal")
 }
 
 async fn three(dir: &TempDir) -> [Node; 3] {
@@ -181,10 +164,7 @@ async fn three(dir: &TempDir) -> [Node; 3] {
 async fn join(leader: &Node, id: u64, node: &Node) {
     let learner = member(id, &node.addr);
     leader.handle.add_learner(learner).await.unwrap();
-    let promoted = leader
-        .handle
-        .promote_when_caught_up(raft_id(id), TIMEOUT)
-        .await;
+    let promoted = leader.handle.promote_when_caught_up(raft_id(id), TIMEOUT).await;
     promoted.unwrap();
 }
 
@@ -224,10 +204,7 @@ fn propose_now(
     node: &Node,
     n: u32,
 ) -> impl Future<Output = Result<u64, raft_node::ProposeError>> + use<> {
-    node.handle.propose(
-        node.handle.status_now().term,
-        n.to_be_bytes().to_vec().into(),
-    )
+    node.handle.propose(node.handle.status_now().term, n.to_be_bytes().to_vec().into())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -279,26 +256,13 @@ async fn calls_of_another_cluster_to_another_member_or_of_a_removed_one_are_refu
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir, 1, None, true).await;
     let call = |cluster: &'static str, from: &'static str, to: &'static str| {
-        let answer = call(
-            &node,
-            cluster,
-            [("swarm-raft-id", from), ("swarm-raft-to", to)],
-        );
+        let answer = call(&node, cluster, [("swarm-raft-id", from), ("swarm-raft-to", to)]);
         async move { answer.await.map_err(|status| status.code()) }
     };
     assert!(call(CLUSTER, "2", "1").await.is_ok());
-    assert_eq!(
-        call("other", "2", "1").await.unwrap_err(),
-        Code::FailedPrecondition
-    );
-    assert_eq!(
-        call(CLUSTER, "2", "5").await.unwrap_err(),
-        Code::FailedPrecondition
-    );
-    assert_eq!(
-        call(CLUSTER, "0", "1").await.unwrap_err(),
-        Code::InvalidArgument
-    );
+    assert_eq!(call("other", "2", "1").await.unwrap_err(), Code::FailedPrecondition);
+    assert_eq!(call(CLUSTER, "2", "5").await.unwrap_err(), Code::FailedPrecondition);
+    assert_eq!(call(CLUSTER, "0", "1").await.unwrap_err(), Code::InvalidArgument);
 
     wait(&node.handle, |s| s.ready_term == Some(s.term)).await;
     node.handle.add_learner(member(2, "nowhere")).await.unwrap();
@@ -408,15 +372,10 @@ impl LogStore for HeldLog {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_notice_waits_until_the_removal_is_durable() {
     let dir = tempfile::tempdir().unwrap();
-    let commits = Arc::new(Commits {
-        written_below: Mutex::new(u64::MAX),
-        released: Condvar::new(),
-    });
+    let commits =
+        Arc::new(Commits { written_below: Mutex::new(u64::MAX), released: Condvar::new() });
     let (log, loaded) = MemoryLog::open(&MemoryDisk::default()).unwrap();
-    let held = HeldLog {
-        log,
-        commits: commits.clone(),
-    };
+    let held = HeldLog { log, commits: commits.clone() };
     let snapshots = SnapshotStore::open(&dir.path().join("1")).unwrap();
     let storage = Storage::from_parts(Box::new(held), loaded, snapshots);
     let first = start_on(storage, 1, None, true).await;

@@ -16,9 +16,7 @@ pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns the wall-clock time.
 pub fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
 }
 
@@ -40,10 +38,7 @@ pub struct MonotonicClock {
 impl MonotonicClock {
     /// Creates a clock that starts at `start`, regardless of the wall clock.
     pub fn at(start: Timestamp) -> Self {
-        Self {
-            start,
-            since: Instant::now(),
-        }
+        Self { start, since: Instant::now() }
     }
 
     /// Returns the current time.

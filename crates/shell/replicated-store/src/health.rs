@@ -85,10 +85,7 @@ impl Problem {
 
 impl From<&Problem> for pb::ManagerProblem {
     fn from(problem: &Problem) -> Self {
-        Self {
-            kind: problem.kind().to_owned(),
-            message: problem.to_string(),
-        }
+        Self { kind: problem.kind().to_owned(), message: problem.to_string() }
     }
 }
 
@@ -108,9 +105,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
         Stall::Disk => Problem::DiskStalled { leads },
         Stall::Apply => Problem::ApplyStalled { leads },
     });
-    let rival = health
-        .rival
-        .and_then(|id| status.membership.members.get(&id));
+    let rival = health.rival.and_then(|id| status.membership.members.get(&id));
     let all = [
         // A stall that is caused by a full disk is not reported separately.
         disk_problem(&status.disk).or(stall),
@@ -132,15 +127,9 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
         };
         Some((state, problem.to_string()))
     };
-    let (state, message) = problems
-        .iter()
-        .find_map(disk_problem)
-        .unwrap_or((State::Ok, String::new()));
-    pb::DiskStatus {
-        state: state.into(),
-        message,
-        ..Default::default()
-    }
+    let (state, message) =
+        problems.iter().find_map(disk_problem).unwrap_or((State::Ok, String::new()));
+    pb::DiskStatus { state: state.into(), message, ..Default::default() }
 }
 
 /// Logs the start and the end of each problem, until the raft node stops.
@@ -161,10 +150,7 @@ pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
             }
         }
         for problem in before.iter().filter(|problem| lacks(&now, problem)) {
-            tracing::info!(
-                problem = problem.kind(),
-                "a problem of this manager is over"
-            );
+            tracing::info!(problem = problem.kind(), "a problem of this manager is over");
         }
         before = now;
     }

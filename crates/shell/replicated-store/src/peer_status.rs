@@ -43,10 +43,7 @@ pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
             let channel = kept.remove(&key).or_else(dial)?;
             Some((key, channel))
         };
-        let others = raft
-            .members()
-            .into_iter()
-            .filter(|member| member.raft_id != own);
+        let others = raft.members().into_iter().filter(|member| member.raft_id != own);
         channels.extend(others.filter_map(connected));
         let answers = join_all(channels.values().cloned().map(fetch_status)).await;
         let answers = channels.keys().zip(answers);
@@ -62,11 +59,7 @@ pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
 
 /// Returns a node's host name, or else its ID.
 pub fn name(state: &cluster_state::State, node: types::NodeId) -> String {
-    let name = state
-        .nodes()
-        .get(node)
-        .map(|node| node.hostname())
-        .filter(|name| !name.is_empty());
+    let name = state.nodes().get(node).map(|node| node.hostname()).filter(|name| !name.is_empty());
     name.map_or_else(|| node.to_string(), str::to_owned)
 }
 
@@ -75,11 +68,7 @@ pub fn problems(state: &cluster_state::State, quorum: &dyn Quorum) -> Option<Str
     let reports = quorum.reports();
     let describe = |member: &Member| {
         let problem = reports.get(&member.raft_id)?.problems.first()?;
-        Some(format!(
-            "{}: {}",
-            name(state, member.node_id),
-            problem.message
-        ))
+        Some(format!("{}: {}", name(state, member.node_id), problem.message))
     };
     let all: Vec<_> = quorum.members().iter().filter_map(describe).collect();
     (!all.is_empty()).then(|| all.join("; "))

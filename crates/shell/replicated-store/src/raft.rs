@@ -52,9 +52,7 @@ impl Raft {
     }
 
     fn handle(&self) -> Result<&Handle, String> {
-        self.handle
-            .get()
-            .ok_or_else(|| "this manager is starting; try again".to_owned())
+        self.handle.get().ok_or_else(|| "this manager is starting; try again".to_owned())
     }
 }
 
@@ -145,20 +143,14 @@ where
 impl Raft {
     async fn add_member(&self, node: NodeId, addr: String) -> Result<u64, String> {
         let handle = self.handle()?;
-        let known = members(&handle.status_now())
-            .into_iter()
-            .find(|m| m.node_id == node);
+        let known = members(&handle.status_now()).into_iter().find(|m| m.node_id == node);
         // A node that joins again has lost its log or missed the response. Its old raft ID may have
         // voted, so it must not be reused.
         if let Some(old) = known.and_then(|m| RaftId::new(m.raft_id)) {
             change(|| handle.remove(old)).await?;
         }
         let raft_id = random_raft_id();
-        let member = consensus::Member {
-            raft_id,
-            node_id: node.to_string(),
-            addr,
-        };
+        let member = consensus::Member { raft_id, node_id: node.to_string(), addr };
         change(|| handle.add_learner(member.clone())).await?;
         Ok(raft_id.get())
     }
@@ -166,10 +158,7 @@ impl Raft {
 
 impl Quorum for Raft {
     fn members(&self) -> Vec<Member> {
-        self.handle
-            .get()
-            .map(|h| members(&h.status_now()))
-            .unwrap_or_default()
+        self.handle.get().map(|h| members(&h.status_now())).unwrap_or_default()
     }
 
     fn raft_status(&self) -> RaftStatus {

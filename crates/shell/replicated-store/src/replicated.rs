@@ -174,11 +174,8 @@ impl ReplicatedStore {
         let _feed = lock(&self.feed);
         let version = self.committed_version.subscribe();
         let state = self.state();
-        let cursor = Cursor {
-            store: self.clone(),
-            reader: FeedReader::after(state.version()),
-            version,
-        };
+        let cursor =
+            Cursor { store: self.clone(), reader: FeedReader::after(state.version()), version };
         (state, cursor)
     }
 
@@ -246,8 +243,7 @@ impl ReplicatedStore {
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, E>,
     ) -> Result<R, WriteError<E>> {
-        self.write_confirmed(edit, |_| std::future::ready(true))
-            .await
+        self.write_confirmed(edit, |_| std::future::ready(true)).await
     }
 
     /// Like [`write`](Self::write), but errors from `edit` and empty edits are linearizable too.
@@ -395,16 +391,12 @@ impl ReplicatedStore {
 
     /// Waits until the head of a leadership is newer than `seen`, or the leadership is over.
     pub async fn wait_for_head(&self, leadership: Leadership, seen: u64) {
-        self.wait(&self.moved, leadership, |l| l.head().version() > seen)
-            .await;
+        self.wait(&self.moved, leadership, |l| l.head().version() > seen).await;
     }
 
     /// Waits until few enough transactions are in flight for the next plan, or the leadership ends.
     pub async fn wait_for_capacity(&self, leadership: Leadership) {
-        self.wait(&self.capacity_freed, leadership, |l| {
-            l.has_capacity_for_plans()
-        })
-        .await;
+        self.wait(&self.capacity_freed, leadership, |l| l.has_capacity_for_plans()).await;
     }
 
     /// Waits until a condition holds or the leadership ends. Checks again at each notification.
@@ -516,9 +508,7 @@ impl ReplicatedStore {
     ) -> Option<T> {
         let mut leading = self.leading();
         let present = leading.as_mut();
-        present
-            .filter(|l| l.core.leadership() == leadership)
-            .map(work)
+        present.filter(|l| l.core.leadership() == leadership).map(work)
     }
 
     fn leading(&self) -> MutexGuard<'_, Option<ActiveLeadership>> {

@@ -39,10 +39,7 @@ impl ManagerReport {
     }
 
     pub(crate) fn of(status: pb::StatusResponse) -> Option<Self> {
-        let own = status
-            .members
-            .into_iter()
-            .find(|m| m.node_id == status.node_id)?;
+        let own = status.members.into_iter().find(|m| m.node_id == status.node_id)?;
         Some(Self {
             version: status.version,
             // Releases at the oldest level do not report one.

@@ -41,8 +41,7 @@ impl StateMachine for StoreStateMachine {
             })
         };
         let entries = committed.iter();
-        self.store
-            .apply(entries.map(|entry| (entry.term, move || read(entry))));
+        self.store.apply(entries.map(|entry| (entry.term, move || read(entry))));
     }
 
     fn membership(&mut self, membership: &Arc<Membership>) {

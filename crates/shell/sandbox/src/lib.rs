@@ -43,9 +43,7 @@ pub fn spawn(mut command: Command, writable: &Writable) -> io::Result<(Child, Pr
         command.spawn()
     };
     let child = std::thread::scope(|scope| {
-        let result = std::thread::Builder::new()
-            .spawn_scoped(scope, start)?
-            .join();
+        let result = std::thread::Builder::new().spawn_scoped(scope, start)?.join();
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
     Ok((child, group))

@@ -28,10 +28,7 @@ impl ProcessGroup {
         // Callers would take `NotFound` to mean that their own program is missing.
         let watchdog = watchdog.map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
         let id = watchdog.id().ok_or(io::ErrorKind::Other)?;
-        Ok(Self {
-            id: Pid::from_raw(id.cast_signed()),
-            _watchdog: watchdog,
-        })
+        Ok(Self { id: Pid::from_raw(id.cast_signed()), _watchdog: watchdog })
     }
 
     pub(crate) fn id(&self) -> i32 {

@@ -42,10 +42,7 @@ async fn a_program_can_connect_but_neither_listen_nor_detach() {
     let command = this_test(&server.local_addr().unwrap().to_string());
     let (child, _group) = spawn(command, &Writable::Anywhere).unwrap();
     let output = child.wait_with_output().await.unwrap();
-    assert!(
-        String::from_utf8_lossy(&output.stdout).contains(" 1 passed"),
-        "{output:?}"
-    );
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
     TcpListener::bind("127.0.0.1:0").expect("the caller is not restricted");
 }
 
@@ -60,10 +57,7 @@ async fn a_program_writes_only_below_its_directories() {
     std::fs::write(root.path().join("other"), "").unwrap();
     let writable = Writable::Below(vec![root.path().join("own")]);
     for (script, is_allowed) in [
-        (
-            "mkdir own/a; echo >own/f; ln own/f own/a; mkfifo own/p >/dev/null",
-            true,
-        ),
+        ("mkdir own/a; echo >own/f; ln own/f own/a; mkfifo own/p >/dev/null", true),
         ("echo >new", false),
         ("rm other", false),
         ("ln -s ../other own/link; echo >>own/link", false),

@@ -120,9 +120,7 @@ impl Caller {
     /// `Unauthenticated` if it has no certificate.
     pub fn node_id(&self) -> Result<NodeId, Status> {
         let missing = || Status::unauthenticated("the call needs a node certificate");
-        self.subject
-            .map(|subject| subject.node_id)
-            .ok_or_else(missing)
+        self.subject.map(|subject| subject.node_id).ok_or_else(missing)
     }
 
     /// Returns whether the caller is a user with a restricted role: a viewer or a deployer.
@@ -162,10 +160,7 @@ impl<S, V> Layer<S> for AuthorizationLayer<V> {
     type Service = Authorization<S, V>;
 
     fn layer(&self, inner: S) -> Authorization<S, V> {
-        Authorization {
-            inner,
-            shared: self.shared.clone(),
-        }
+        Authorization { inner, shared: self.shared.clone() }
     }
 }
 
@@ -315,11 +310,7 @@ where
         remote_addr: caller.remote_addr,
         repeatable: admitted.decision.row.serve == Serve::Read,
     };
-    match shared
-        .forwarder
-        .forward(forwarded_call, shared.view.leader())
-        .await
-    {
+    match shared.forwarder.forward(forwarded_call, shared.view.leader()).await {
         Ok(Forwarding::Answer(answer)) => Ok(answer),
         Ok(Forwarding::Here(request)) => {
             reauthorize_and_serve(shared, inner, request, admitted).await
@@ -333,11 +324,7 @@ async fn access_revoked<V: ClusterView>(
     shared: Arc<Shared<V>>,
     admitted: AuthorizedCall,
 ) -> Status {
-    let AuthorizedCall {
-        call_info,
-        mut access_changes,
-        ..
-    } = admitted;
+    let AuthorizedCall { call_info, mut access_changes, .. } = admitted;
     let expires = call_info.call().login().is_some();
     loop {
         let changed = tokio::select! {
@@ -385,28 +372,14 @@ fn not_leader_response(denied: &Denied) -> Response<Body> {
 
 impl CallInfo {
     fn call(&self) -> Call<'static> {
-        Call {
-            method: self.method,
-            peer: self.peer,
-            forwarded: self.forwarded,
-            hops: self.hops,
-        }
+        Call { method: self.method, peer: self.peer, forwarded: self.forwarded, hops: self.hops }
     }
 }
 
 impl AuthorizedCall {
     fn caller(&self) -> Caller {
-        let policy::Caller {
-            kind,
-            subject,
-            forwarded_by,
-        } = self.decision.caller;
-        Caller {
-            kind,
-            subject,
-            forwarded_by,
-            remote_addr: self.call_info.remote_addr,
-        }
+        let policy::Caller { kind, subject, forwarded_by } = self.decision.caller;
+        Caller { kind, subject, forwarded_by, remote_addr: self.call_info.remote_addr }
     }
 }
 
@@ -424,24 +397,14 @@ impl<V: ClusterView> Shared<V> {
             Ok(forwarded) => forwarded,
             Err(unreadable) => return Err(Status::permission_denied(unreadable.to_string())),
         };
-        let remote_addr = if forwarded.is_some() {
-            received.remote_addr
-        } else {
-            info.addr()
-        };
+        let remote_addr = if forwarded.is_some() { received.remote_addr } else { info.addr() };
         // Only methods in the policy table have a static name.
         let path = request.uri().path();
         let method = policy::row(path).map(|row| row.method).ok_or_else(|| {
             let method = path.to_owned();
             status(&Denied::UnknownMethod { method })
         })?;
-        let call_info = CallInfo {
-            method,
-            peer,
-            forwarded,
-            hops: received.hops,
-            remote_addr,
-        };
+        let call_info = CallInfo { method, peer, forwarded, hops: received.hops, remote_addr };
         self.decide(call_info).map_err(|denied| status(&denied))
     }
 
@@ -449,16 +412,10 @@ impl<V: ClusterView> Shared<V> {
         let mut access_changes = self.view.access_changes();
         access_changes.mark_unchanged();
         let call = call_info.call();
-        let facts = PolicyFacts {
-            view: &self.view,
-            leads: *self.view.leader().borrow() == Leader::Here,
-        };
+        let facts =
+            PolicyFacts { view: &self.view, leads: *self.view.leader().borrow() == Leader::Here };
         let decision = decide(&call, &facts)?;
-        Ok(AuthorizedCall {
-            call_info,
-            decision,
-            access_changes,
-        })
+        Ok(AuthorizedCall { call_info, decision, access_changes })
     }
 
     fn peer(&self, info: &PeerInfo) -> Result<Peer, Status> {
@@ -506,11 +463,7 @@ impl<V: ClusterView> policy::ClusterFacts for PolicyFacts<'_, V> {
 }
 
 fn subject(identity: &Identity) -> Subject {
-    Subject {
-        node_id: identity.node_id,
-        role: identity.role,
-        cluster_id: identity.cluster_id,
-    }
+    Subject { node_id: identity.node_id, role: identity.role, cluster_id: identity.cluster_id }
 }
 
 fn status(denied: &Denied) -> Status {
@@ -579,12 +532,7 @@ mod tests {
         };
         let chain = NodeChain::parse(&issue(&ca, &order).expect("issue")).expect("chain");
         let identity = chain.claimed_identity().expect("own certificate");
-        let node = NodeCredentials {
-            roots: ca.bundle().clone(),
-            chain,
-            key,
-            identity,
-        };
+        let node = NodeCredentials { roots: ca.bundle().clone(), chain, key, identity };
         Credentials::new(node).expect("usable for TLS")
     }
 
@@ -604,10 +552,7 @@ mod tests {
             addr: "nowhere".to_owned(),
             term: 1,
         });
-        for (leader, why) in [
-            (Leader::Unknown, "no leader"),
-            (nowhere, "cannot be reached"),
-        ] {
+        for (leader, why) in [(Leader::Unknown, "no leader"), (nowhere, "cannot be reached")] {
             let view = Arc::new(FakeView(watch::Sender::new(leader)));
             let silent = tower::service_fn(|_: Request<Body>| {
                 std::future::pending::<Result<Response<Body>, Infallible>>()
@@ -615,9 +560,7 @@ mod tests {
             let mut authorization = AuthorizationLayer::new(credentials(), view).layer(silent);
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(WATCH);
-            request
-                .extensions_mut()
-                .insert(PeerInfo::Local { uid: None });
+            request.extensions_mut().insert(PeerInfo::Local { uid: None });
             let answer = tokio::time::timeout(Duration::from_secs(5), authorization.call(request));
             let answer = answer.await.expect("in time").expect("answered");
             let status = Status::from_header_map(answer.headers()).expect("a status");
@@ -651,14 +594,8 @@ mod tests {
             AuthorizationLayer::new(credentials(), view.clone()).layer(hanging_stream);
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = http::Uri::from_static(WATCH);
-        request
-            .extensions_mut()
-            .insert(PeerInfo::Local { uid: None });
-        let mut body = authorization
-            .call(request)
-            .await
-            .expect("answered")
-            .into_body();
+        request.extensions_mut().insert(PeerInfo::Local { uid: None });
+        let mut body = authorization.call(request).await.expect("answered").into_body();
         let news = body.frame().await.expect("a frame").expect("whole");
         assert_eq!(news.into_data().expect("data"), "news");
         view.0.send_replace(Leader::Unknown);

@@ -63,17 +63,13 @@ impl Throttle {
 impl Capacity {
     /// Derives the capacity from the process's limit of open files.
     pub(crate) fn of_process() -> Self {
-        let soft = getrlimit(Resource::RLIMIT_NOFILE)
-            .ok()
-            .and_then(|(soft, _)| soft.try_into().ok());
+        let soft =
+            getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|(soft, _)| soft.try_into().ok());
         Self::new(soft.unwrap_or(usize::MAX))
     }
 
     fn new(descriptors: usize) -> Self {
-        Self {
-            descriptors,
-            open: Arc::default(),
-        }
+        Self { descriptors, open: Arc::default() }
     }
 
     /// Returns the descriptor budget for handshakes. A quarter of all descriptors is not available
@@ -115,10 +111,7 @@ impl Capacity {
             Some(serial) => drop(open.anonymous.insert(serial, (from, close.clone()))),
             None => open.nodes += 1,
         }
-        Some(Permit {
-            capacity: self.clone(),
-            serial,
-        })
+        Some(Permit { capacity: self.clone(), serial })
     }
 
     fn open(&self) -> MutexGuard<'_, OpenConnections> {

@@ -24,10 +24,7 @@ pub(crate) struct CoalescingIo<S> {
 
 impl<S> CoalescingIo<S> {
     pub(crate) fn new(inner: S) -> Self {
-        Self {
-            inner,
-            has_yielded: false,
-        }
+        Self { inner, has_yielded: false }
     }
 }
 

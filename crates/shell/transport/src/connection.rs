@@ -135,10 +135,7 @@ impl Connection {
             None => PeerInfo::Anonymous { addr },
             Some(leaf) => {
                 let identity = Identity::from_der(leaf).map_err(io::Error::other)?;
-                PeerInfo::Node {
-                    identity: Arc::new(identity),
-                    addr,
-                }
+                PeerInfo::Node { identity: Arc::new(identity), addr }
             }
         };
         let node = match &peer {
@@ -149,12 +146,10 @@ impl Connection {
         let close = closer.token();
         let permit = capacity.admit(role, addr.ip(), &close);
         let permit = permit.ok_or_else(|| io::Error::other("no room for another connection"))?;
-        let revocation = node
-            .zip(session.peer_certificates())
-            .map(|((id, _), chain)| {
-                let watch = revocation::watch(trust, (id, chain.to_vec()), close.clone());
-                AbortOnDropHandle::new(tokio::spawn(watch))
-            });
+        let revocation = node.zip(session.peer_certificates()).map(|((id, _), chain)| {
+            let watch = revocation::watch(trust, (id, chain.to_vec()), close.clone());
+            AbortOnDropHandle::new(tokio::spawn(watch))
+        });
         Ok(Self {
             _revocation: revocation,
             io: Io::Tls(Box::new(stream)),
@@ -283,9 +278,7 @@ mod tests {
                 ours.readable().await.expect("arrived");
             }
             let mut connection = Connection {
-                peer: PeerInfo::Anonymous {
-                    addr: ([10, 0, 0, 5], 99).into(),
-                },
+                peer: PeerInfo::Anonymous { addr: ([10, 0, 0, 5], 99).into() },
                 deadline: Some(Box::pin(sleep(FIRST_DATA_TIMEOUT))),
                 ..Connection::local(ours, &Closer::default())
             };

@@ -74,11 +74,7 @@ impl Credentials {
 
     fn over(network: NetworkChoice, node: NodeCredentials) -> Result<Arc<Self>, ReplaceError> {
         let current = ArcSwap::from_pointee(Snapshot::new(node, 0)?);
-        Ok(Arc::new(Self {
-            current,
-            generation: watch::Sender::new(0),
-            network,
-        }))
+        Ok(Arc::new(Self { current, generation: watch::Sender::new(0), network }))
     }
 
     /// Returns the network for listeners and dialers.
@@ -94,18 +90,17 @@ impl Credentials {
     pub fn replace(&self, node: NodeCredentials) -> Result<(), ReplaceError> {
         // The sender's lock gives concurrent replacements distinct generations.
         let mut result = Ok(());
-        self.generation
-            .send_if_modified(|generation| match Snapshot::new(node, *generation + 1) {
-                Ok(snapshot) => {
-                    *generation = snapshot.generation;
-                    self.current.store(Arc::new(snapshot));
-                    true
-                }
-                Err(error) => {
-                    result = Err(error);
-                    false
-                }
-            });
+        self.generation.send_if_modified(|generation| match Snapshot::new(node, *generation + 1) {
+            Ok(snapshot) => {
+                *generation = snapshot.generation;
+                self.current.store(Arc::new(snapshot));
+                true
+            }
+            Err(error) => {
+                result = Err(error);
+                false
+            }
+        });
         result
     }
 
@@ -144,12 +139,7 @@ impl Snapshot {
     fn new(node: NodeCredentials, generation: u64) -> Result<Self, ReplaceError> {
         let server = Arc::new(server_config(&node)?);
         let client = Arc::new(client_config(&node)?);
-        Ok(Self {
-            node,
-            generation,
-            server,
-            client,
-        })
+        Ok(Self { node, generation, server, client })
     }
 
     /// Roots, chain, key and identity.

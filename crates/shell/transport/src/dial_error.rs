@@ -166,10 +166,7 @@ impl DialError {
         matches!(
             self,
             Self::OtherCluster { .. }
-                | Self::CertificateRefused {
-                    because: RejectionReason::UnknownAuthority,
-                    ..
-                }
+                | Self::CertificateRefused { because: RejectionReason::UnknownAuthority, .. }
         )
     }
 
@@ -178,32 +175,23 @@ impl DialError {
         let addr = addr.to_owned();
         match error.kind() {
             io::ErrorKind::ConnectionRefused => Self::Refused { addr },
-            _ => Self::Unreachable {
-                addr,
-                reason: error.to_string(),
-            },
+            _ => Self::Unreachable { addr, reason: error.to_string() },
         }
     }
 
     /// Classifies a failed TLS handshake, or an alert that came right after the handshake.
     pub(crate) fn tls(addr: &str, error: &io::Error, now: Timestamp) -> Self {
         let addr = addr.to_owned();
-        let tls = error
-            .get_ref()
-            .and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match tls {
             Some(rustls::Error::InvalidCertificate(refused)) => {
                 Self::certificate(addr, refused, now)
             }
             Some(rustls::Error::AlertReceived(alert)) => Self::alert(addr, *alert),
-            Some(other) => Self::NotAManager {
-                addr,
-                reason: other.to_string(),
-            },
-            None => Self::NotAManager {
-                addr,
-                reason: format!("it closed the connection ({error})"),
-            },
+            Some(other) => Self::NotAManager { addr, reason: other.to_string() },
+            None => {
+                Self::NotAManager { addr, reason: format!("it closed the connection ({error})") }
+            }
         }
     }
 
@@ -220,23 +208,14 @@ impl DialError {
             E::ExpiredContext { not_after, .. } => {
                 let end = Timestamp::from_secs(not_after.as_secs());
                 let problem = validity_problem(Timestamp::ZERO, end, now);
-                clock(
-                    addr,
-                    problem.map_or(ValidityError::Expired, ValidityError::By),
-                )
+                clock(addr, problem.map_or(ValidityError::Expired, ValidityError::By))
             }
             E::NotValidYetContext { not_before, .. } => {
                 let start = Timestamp::from_secs(not_before.as_secs());
                 let problem = validity_problem(start, Timestamp::MAX, now);
-                clock(
-                    addr,
-                    problem.map_or(ValidityError::NotYetValid, ValidityError::By),
-                )
+                clock(addr, problem.map_or(ValidityError::NotYetValid, ValidityError::By))
             }
-            other => Self::NotAManager {
-                addr,
-                reason: other.to_string(),
-            },
+            other => Self::NotAManager { addr, reason: other.to_string() },
         }
     }
 

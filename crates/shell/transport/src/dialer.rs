@@ -71,10 +71,7 @@ impl Dialer {
     /// Creates a dialer that presents the node's current certificate and requires a manager's.
     #[must_use]
     pub fn member(credentials: Arc<Credentials>) -> Self {
-        Self {
-            network: credentials.network(),
-            trust: Trust::Member(credentials),
-        }
+        Self { network: credentials.network(), trust: Trust::Member(credentials) }
     }
 
     /// Creates a dialer for the first certificate request. It requires a manager under `roots`.
@@ -82,10 +79,7 @@ impl Dialer {
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
     pub fn first_certificate(roots: RootBundle) -> Result<Self, ReplaceError> {
-        Ok(Self {
-            trust: Trust::Joining(Arc::new(joining_config(roots)?)),
-            network: None,
-        })
+        Ok(Self { trust: Trust::Joining(Arc::new(joining_config(roots)?)), network: None })
     }
 
     /// Creates a dialer that trusts any server, for downloading the root certificate. The caller
@@ -94,10 +88,7 @@ impl Dialer {
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
     pub fn root_download() -> Result<Self, ReplaceError> {
-        Ok(Self {
-            trust: Trust::Unverified(Arc::new(trusting_config()?)),
-            network: None,
-        })
+        Ok(Self { trust: Trust::Unverified(Arc::new(trusting_config()?)), network: None })
     }
 
     /// Selects a simulated network, for dialers that have no credentials to take it from.
@@ -139,16 +130,10 @@ impl Dialer {
 
     async fn channel(&self, addr: &str, node_id: Option<NodeId>) -> Result<Channel, DialError> {
         let connector = self.connector(addr, node_id);
-        endpoint(addr)?
-            .connect_with_connector(connector)
-            .await
-            .map_err(|error| {
-                let other = || DialError::Other {
-                    addr: addr.to_owned(),
-                    reason: error.to_string(),
-                };
-                explain(&error).cloned().unwrap_or_else(other)
-            })
+        endpoint(addr)?.connect_with_connector(connector).await.map_err(|error| {
+            let other = || DialError::Other { addr: addr.to_owned(), reason: error.to_string() };
+            explain(&error).cloned().unwrap_or_else(other)
+        })
     }
 
     fn connector(
@@ -175,10 +160,7 @@ impl Dialer {
         let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
         timeout(limit, tls(&self.trust, addr, expected, tcp))
             .await
-            .map_err(|_| DialError::Slow {
-                addr: addr.to_owned(),
-                secs: limit.as_secs(),
-            })?
+            .map_err(|_| DialError::Slow { addr: addr.to_owned(), secs: limit.as_secs() })?
     }
 }
 
@@ -210,23 +192,15 @@ pub async fn connect_local(path: &Path) -> Result<Channel, DialError> {
         let path = owned.clone();
         async move {
             let opened = UnixStream::connect(&path).await;
-            opened
-                .map(TokioIo::new)
-                .map_err(|error| local_error(&path, &error))
+            opened.map(TokioIo::new).map_err(|error| local_error(&path, &error))
         }
     });
     let endpoint = with_settings(Endpoint::from_static("http://localhost"));
-    endpoint
-        .connect_with_connector(connector)
-        .await
-        .map_err(|error| {
-            let path = path.display().to_string();
-            let other = || DialError::LocalSocket {
-                path,
-                reason: error.to_string(),
-            };
-            explain(&error).cloned().unwrap_or_else(other)
-        })
+    endpoint.connect_with_connector(connector).await.map_err(|error| {
+        let path = path.display().to_string();
+        let other = || DialError::LocalSocket { path, reason: error.to_string() };
+        explain(&error).cloned().unwrap_or_else(other)
+    })
 }
 
 fn local_error(path: &Path, error: &std::io::Error) -> DialError {
@@ -239,16 +213,11 @@ fn local_error(path: &Path, error: &std::io::Error) -> DialError {
         }
         _ => error.to_string(),
     };
-    DialError::LocalSocket {
-        path: path.display().to_string(),
-        reason,
-    }
+    DialError::LocalSocket { path: path.display().to_string(), reason }
 }
 
 fn endpoint(addr: &str) -> Result<Endpoint, DialError> {
-    let bad = || DialError::BadAddress {
-        addr: addr.to_owned(),
-    };
+    let bad = || DialError::BadAddress { addr: addr.to_owned() };
     let uri: http::Uri = format!("http://{addr}").parse().map_err(|_| bad())?;
     let authority_only = uri.path() == "/" && uri.query().is_none() && !addr.contains(['/', '@']);
     if uri.port_u16().is_none_or(|port| port == 0) || !authority_only {
@@ -273,9 +242,7 @@ fn with_settings(endpoint: Endpoint) -> Endpoint {
 /// dead one does not block the others.
 async fn tcp(network: &NetworkChoice, addr: &str) -> Result<network::Stream, DialError> {
     let deadline = Instant::now() + Duration::from_millis(CONNECT_MS_MAX);
-    let unknown = || DialError::UnknownHost {
-        addr: addr.to_owned(),
-    };
+    let unknown = || DialError::UnknownHost { addr: addr.to_owned() };
     let unanswered = || DialError::Unreachable {
         addr: addr.to_owned(),
         reason: format!("no answer within {} s", CONNECT_MS_MAX / 1_000),
@@ -305,16 +272,11 @@ async fn tls(
     tcp: network::Stream,
 ) -> Result<Stream, DialError> {
     let failed = |error: std::io::Error| DialError::tls(addr, &error, clock::now());
-    let not_manager = |reason: &str| DialError::NotAManager {
-        addr: addr.to_owned(),
-        reason: reason.to_owned(),
-    };
+    let not_manager =
+        |reason: &str| DialError::NotAManager { addr: addr.to_owned(), reason: reason.to_owned() };
     let name = ServerName::try_from(trust.server_name())
         .map_err(|error| not_manager(&error.to_string()))?;
-    let stream = TlsConnector::from(trust.config())
-        .connect(name, tcp)
-        .await
-        .map_err(failed)?;
+    let stream = TlsConnector::from(trust.config()).connect(name, tcp).await.map_err(failed)?;
     let (_, session) = stream.get_ref();
     if session.alpn_protocol() != Some(ALPN_H2) {
         return Err(not_manager("it speaks TLS, but not HTTP/2"));
@@ -326,11 +288,7 @@ async fn tls(
             .ok_or_else(|| not_manager("its certificate is not a node certificate"))?
             .node_id;
         if found != expected {
-            return Err(DialError::OtherNode {
-                addr: addr.to_owned(),
-                expected,
-                found,
-            });
+            return Err(DialError::OtherNode { addr: addr.to_owned(), expected, found });
         }
     }
     let mut stream = PrefixedIo::new(stream);
@@ -383,24 +341,9 @@ mod tests {
         for good in ["10.0.0.1:2377", "[::1]:2377", "manager.example:2377"] {
             assert!(endpoint(good).is_ok(), "{good}");
         }
-        for bad in [
-            "",
-            "host",
-            "host:",
-            "host:0",
-            "host:99999",
-            "a b:1",
-            "h:1/x",
-            "u@h:1",
-            "::1",
-        ] {
+        for bad in ["", "host", "host:", "host:0", "host:99999", "a b:1", "h:1/x", "u@h:1", "::1"] {
             let error = endpoint(bad).expect_err(bad);
-            assert_eq!(
-                error,
-                DialError::BadAddress {
-                    addr: bad.to_owned()
-                }
-            );
+            assert_eq!(error, DialError::BadAddress { addr: bad.to_owned() });
         }
     }
 }

@@ -192,10 +192,7 @@ impl Forwarder {
             credentials,
             dialer,
             calls: LeaderChannel::default(),
-            bulk: LeaderChannel {
-                calls_max: Some(STALLING_CALLS_MAX),
-                ..LeaderChannel::default()
-            },
+            bulk: LeaderChannel { calls_max: Some(STALLING_CALLS_MAX), ..LeaderChannel::default() },
         }
     }
 
@@ -223,12 +220,7 @@ impl Forwarder {
             let (mut request, again) = outgoing.split();
             let hop = self.credentials.identity().node_id.to_string();
             let remote_addr = forwarded_call.remote_addr;
-            metadata::add(
-                request.headers_mut(),
-                forwarded_call.caller,
-                remote_addr,
-                &hop,
-            );
+            metadata::add(request.headers_mut(), forwarded_call.caller, remote_addr, &hop);
             request.extensions_mut().clear();
             let attempt = attempt(request, &to, channel, leader.clone(), again.is_some());
             let lost = match attempt.await {
@@ -311,12 +303,7 @@ impl Forwarder {
         *cached = None;
         let channel = self.dialer.connect_to(&leader.addr, leader.node_id).await?;
         let leader = leader.clone();
-        *cached = Some(CachedChannel {
-            leader,
-            generation,
-            channel: channel.clone(),
-            calls: 1,
-        });
+        *cached = Some(CachedChannel { leader, generation, channel: channel.clone(), calls: 1 });
         Ok(channel)
     }
 }
@@ -453,9 +440,7 @@ async fn send(
 
 fn not_sent(error: &tonic::transport::Error) -> Status {
     let reason = explain(error).map_or_else(|| error.to_string(), ToString::to_string);
-    Status::unavailable(format!(
-        "the call could not be forwarded to the leader: {reason}"
-    ))
+    Status::unavailable(format!("the call could not be forwarded to the leader: {reason}"))
 }
 
 fn no_leader(failed: Option<&DialError>) -> Status {

@@ -31,28 +31,14 @@ impl InterruptibleBody {
     pub(crate) fn deposed(inner: Body, interrupt: Interrupt) -> Self {
         let broken = |why: Status| {
             let why = why.message();
-            Status::unavailable(format!(
-                "the connection to the leader broke ({why}); try again"
-            ))
+            Status::unavailable(format!("the connection to the leader broke ({why}); try again"))
         };
-        Self {
-            inner,
-            interrupt,
-            broken,
-            drains: true,
-            ended: false,
-        }
+        Self { inner, interrupt, broken, drains: true, ended: false }
     }
 
     /// Wraps a body that ends at once, without further frames, when the caller loses access.
     pub(crate) fn access_revoked(inner: Body, interrupt: Interrupt) -> Self {
-        Self {
-            inner,
-            interrupt,
-            broken: |status| status,
-            drains: false,
-            ended: false,
-        }
+        Self { inner, interrupt, broken: |status| status, drains: false, ended: false }
     }
 
     fn end(&mut self, status: &Status) -> Poll<Option<Result<Frame<Bytes>, Status>>> {

@@ -103,9 +103,7 @@ impl Listener {
     /// If the address is in use or unavailable.
     pub async fn bind(addr: SocketAddr, credentials: Arc<Credentials>) -> Result<Self, BindError> {
         let failed = |source| BindError::new(addr.to_string(), source);
-        let tcp = Port::bind(&credentials.network(), addr)
-            .await
-            .map_err(failed)?;
+        let tcp = Port::bind(&credentials.network(), addr).await.map_err(failed)?;
         Self::on(tcp, credentials).map_err(failed)
     }
 
@@ -117,9 +115,7 @@ impl Listener {
         bound: std::net::TcpListener,
         credentials: Arc<Credentials>,
     ) -> Result<Self, BindError> {
-        let shown = bound
-            .local_addr()
-            .map_or_else(|e| e.to_string(), |a| a.to_string());
+        let shown = bound.local_addr().map_or_else(|e| e.to_string(), |a| a.to_string());
         let tcp = bound.set_nonblocking(true);
         let tcp = tcp.and_then(|()| tokio::net::TcpListener::from_std(bound));
         let listener = tcp.and_then(|tcp| Self::on(Port::System(tcp), credentials));
@@ -128,12 +124,7 @@ impl Listener {
 
     fn on(tcp: Port, credentials: Arc<Credentials>) -> io::Result<Self> {
         let addr = tcp.local_addr()?;
-        Ok(Self {
-            tcp,
-            credentials,
-            members: Members::default(),
-            addr,
-        })
+        Ok(Self { tcp, credentials, members: Members::default(), addr })
     }
 
     /// Makes the listener close the connections of nodes that are removed from the cluster.
@@ -203,11 +194,9 @@ async fn handshake(
     let acceptor = TlsAcceptor::from(trust.0.current().server.clone());
     stream.set_nodelay()?;
     let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
-    let stream = timeout(limit, acceptor.accept(stream))
-        .await
-        .map_err(|_| {
-            io::Error::new(io::ErrorKind::TimedOut, "the peer did not finish in time")
-        })??;
+    let stream = timeout(limit, acceptor.accept(stream)).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::TimedOut, "the peer did not finish in time")
+    })??;
     Connection::tls(stream, addr, closer, capacity, trust)
 }
 
@@ -221,11 +210,7 @@ impl Incoming {
         let closer = Closer::default();
         let accepting = closer.accepting.spawn(accept(sender, closer.clone()));
         closer.accepting.close();
-        Self {
-            ready,
-            closer,
-            accepting: accepting.abort_handle(),
-        }
+        Self { ready, closer, accepting: accepting.abort_handle() }
     }
 
     /// A handle that closes all connections of this listener.
@@ -239,10 +224,7 @@ impl tokio_stream::Stream for Incoming {
     type Item = io::Result<Connection>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut()
-            .ready
-            .poll_recv(cx)
-            .map(|ready| ready.map(Ok))
+        self.get_mut().ready.poll_recv(cx).map(|ready| ready.map(Ok))
     }
 }
 

@@ -45,11 +45,7 @@ impl LocalListener {
         let failed = |source| BindError::new(shown.clone(), source);
         if let Some(directory) = path.parent() {
             let mut builder = std::fs::DirBuilder::new();
-            builder
-                .recursive(true)
-                .mode(DIRECTORY_MODE)
-                .create(directory)
-                .map_err(failed)?;
+            builder.recursive(true).mode(DIRECTORY_MODE).create(directory).map_err(failed)?;
         }
         check_free(path, &shown).await?;
         // Bound under another name and renamed, so that it is never seen with a wider mode.
@@ -60,13 +56,7 @@ impl LocalListener {
         std::fs::set_permissions(&temporary, mode).map_err(failed)?;
         std::fs::rename(&temporary, path).map_err(failed)?;
         let inode = std::fs::metadata(path).map_err(failed)?.ino();
-        Ok(Self {
-            unix,
-            file: Some(SocketFile {
-                path: path.to_owned(),
-                inode,
-            }),
-        })
+        Ok(Self { unix, file: Some(SocketFile { path: path.to_owned(), inode }) })
     }
 
     /// Adopts an existing socket. Its file is not removed on drop.
@@ -87,11 +77,7 @@ impl LocalListener {
         loop {
             match self.unix.accept().await {
                 Ok((stream, _)) => {
-                    if ready
-                        .send(Connection::local(stream, &closer))
-                        .await
-                        .is_err()
-                    {
+                    if ready.send(Connection::local(stream, &closer)).await.is_err() {
                         return;
                     }
                 }
@@ -118,9 +104,7 @@ impl Drop for SocketFile {
 
 async fn check_free(path: &Path, shown: &str) -> Result<(), BindError> {
     match UnixStream::connect(path).await {
-        Ok(_) => Err(BindError::Answered {
-            addr: shown.to_owned(),
-        }),
+        Ok(_) => Err(BindError::Answered { addr: shown.to_owned() }),
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
                 let other = std::fs::symlink_metadata(path).is_ok_and(|found| {

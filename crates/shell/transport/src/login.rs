@@ -41,12 +41,7 @@ mod tests {
     #[tokio::test]
     async fn spawned_task_does_not_inherit_the_login() {
         let user = Some(Login(Sha256([1; 32])));
-        let both = async {
-            (
-                current_login(),
-                tokio::spawn(async { current_login() }).await,
-            )
-        };
+        let both = async { (current_login(), tokio::spawn(async { current_login() }).await) };
         let (inside, spawned) = on_behalf_of(user, both).await;
         assert_eq!(inside.unwrap(), user);
         assert!(spawned.unwrap().is_err());

@@ -121,9 +121,7 @@ fn identity(headers: &HeaderMap) -> Result<Forwarded, Unreadable> {
 }
 
 fn parsed<T: FromStr>(headers: &HeaderMap, key: &'static str) -> Result<T, Unreadable> {
-    text(headers, key)
-        .and_then(|text| text.parse().ok())
-        .ok_or(Unreadable(key))
+    text(headers, key).and_then(|text| text.parse().ok()).ok_or(Unreadable(key))
 }
 
 /// Returns a key's value if it occurs exactly once and is text.
@@ -141,11 +139,7 @@ mod tests {
     use types::{ClusterId, NodeId, NodeRole};
 
     fn subject() -> Subject {
-        Subject {
-            node_id: NodeId::MAX,
-            role: NodeRole::Worker,
-            cluster_id: ClusterId::MIN,
-        }
+        Subject { node_id: NodeId::MAX, role: NodeRole::Worker, cluster_id: ClusterId::MIN }
     }
 
     #[test]
@@ -167,11 +161,7 @@ mod tests {
     fn a_local_call_carries_only_the_hop() {
         let mut headers = HeaderMap::new();
         add(&mut headers, None, None, "hop");
-        let expected = Received {
-            forwarded: None,
-            remote_addr: None,
-            hops: 1,
-        };
+        let expected = Received { forwarded: None, remote_addr: None, hops: 1 };
         assert_eq!(take(&mut headers), expected);
     }
 

@@ -37,10 +37,7 @@ pub(crate) enum Preface {
 impl<S> PrefixedIo<S> {
     /// Wraps a stream.
     pub(crate) fn new(stream: S) -> Self {
-        Self {
-            first: Bytes::new(),
-            stream,
-        }
+        Self { first: Bytes::new(), stream }
     }
 }
 
@@ -54,11 +51,7 @@ impl<S: AsyncRead + Unpin> PrefixedIo<S> {
         while length < FRAME_HEADER_BYTES {
             match self.stream.read(&mut seen[length..]).await? {
                 0 => {
-                    return Ok(if length == 0 {
-                        Preface::Closed
-                    } else {
-                        Preface::Other
-                    });
+                    return Ok(if length == 0 { Preface::Closed } else { Preface::Other });
                 }
                 more => length += more,
             }
@@ -66,11 +59,7 @@ impl<S: AsyncRead + Unpin> PrefixedIo<S> {
         }
         let stream_id = &seen[5..];
         let settings = seen[3] == SETTINGS && stream_id == [0; 4];
-        Ok(if settings {
-            Preface::Http2
-        } else {
-            Preface::Other
-        })
+        Ok(if settings { Preface::Http2 } else { Preface::Other })
     }
 }
 

@@ -22,9 +22,7 @@ use crate::clock;
 /// The one crypto provider of the process.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER
-        .get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
-        .clone()
+    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()
 }
 
 /// Accepts clients with a node certificate or with none.
@@ -100,9 +98,7 @@ macro_rules! handshake_signatures {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            provider()
-                .signature_verification_algorithms
-                .supported_schemes()
+            provider().signature_verification_algorithms.supported_schemes()
         }
     };
 }
@@ -125,12 +121,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.roots
-            .verify(
-                end_entity,
-                intermediates,
-                clock::of_handshake(now),
-                Usage::Client,
-            )
+            .verify(end_entity, intermediates, clock::of_handshake(now), Usage::Client)
             .map_err(|error| tls_error(error, now))?;
         Ok(ClientCertVerified::assertion())
     }
@@ -148,12 +139,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.roots
-            .verify(
-                end_entity,
-                intermediates,
-                clock::of_handshake(now),
-                Usage::Server,
-            )
+            .verify(end_entity, intermediates, clock::of_handshake(now), Usage::Server)
             .map_err(|error| tls_error(error, now))?;
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         Ok(ServerCertVerified::assertion())

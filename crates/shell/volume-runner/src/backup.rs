@@ -159,17 +159,9 @@ async fn capture(
             };
             moment = snapshot(job, journal, (seat, limit), copier, &staging.join(DATA)).await?;
         }
-        (
-            Some(_),
-            Method::Command {
-                service,
-                line,
-                timeout,
-            },
-        ) => {
+        (Some(_), Method::Command { service, line, timeout }) => {
             let data = journal.stage(staging.clone()).await?.join(DATA);
-            job.unless_canceled(dump(job, service, line, *timeout, &data))
-                .await??;
+            job.unless_canceled(dump(job, service, line, *timeout, &data)).await??;
         }
         (None, _) => {
             let data = journal.stage(staging.clone()).await?.join(DATA);
@@ -229,9 +221,7 @@ async fn dump(
     // Dumps start side by side, so they are all of one group.
     let unpaused = job.turn(Resource::Pause, OperationId::MIN).await?;
     let users = job.node.volumes().users(&job.operation.volume).await?;
-    let mut own = users
-        .iter()
-        .filter(|user| user.service_name.as_deref() == Some(service));
+    let mut own = users.iter().filter(|user| user.service_name.as_deref() == Some(service));
     let task = own.find_map(|user| user.task);
     let task = task.ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
     let command = ExecCommand {
@@ -273,10 +263,7 @@ async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) ->
     let (mut is_empty, mut errors) = (true, Vec::new());
     let code = loop {
         let output = running.output.recv().await;
-        match output
-            .ok_or("the dump broke off")?
-            .cannot("run the dump command")?
-        {
+        match output.ok_or("the dump broke off")?.cannot("run the dump command")? {
             CommandOutput::Data(Output::Stdout, data) => {
                 disk::ensure_free_space(dir, data.len() as u64).cannot("store the dump")?;
                 file.write_all(&data).await.cannot("store the dump")?;

@@ -27,10 +27,7 @@ pub(crate) async fn run(
     into: &Path,
 ) -> Result<Result<()>> {
     let stop = job.cancel.child_token();
-    let restic = Restic {
-        cancel: &stop,
-        ..job.restic(journal)?
-    };
+    let restic = Restic { cancel: &stop, ..job.restic(journal)? };
     let room = |bytes| disk::ensure_free_space(into, bytes);
     let download = Box::pin(restic.restore(&snapshot.id, into));
     let watched = watch(room, snapshot.bytes, &stop, download).await;

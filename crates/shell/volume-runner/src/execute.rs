@@ -13,8 +13,7 @@ pub(crate) async fn execute(job: Job) {
     let (id, kind) = (job.operation.id, job.operation.work.name());
     let volume = job.operation.volume.as_str();
     if job.operation.phase == Phase::Assigned && !job.order.is_source {
-        job.report(Phase::Running, &OperationOutcome::default())
-            .await;
+        job.report(Phase::Running, &OperationOutcome::default()).await;
     }
     let result = match job.operation.as_move().filter(|_| job.order.is_source) {
         Some(moved) => (Box::pin(moves::send::run(&job, moved)).await).map(|never| match never {}),

@@ -57,10 +57,7 @@ impl<'a> HostPaths<'a> {
 
     /// The real path that a volume has or would have on this node, if it is a host path.
     async fn path(self, volume: &str) -> Result<Option<PathBuf>> {
-        match (
-            self.volumes.storage(volume).await?,
-            self.declared_path(volume),
-        ) {
+        match (self.volumes.storage(volume).await?, self.declared_path(volume)) {
             (Some(VolumeStorage::HostPath { path, .. }), _) => resolve(&path).map(Some),
             (None, Some(path)) => resolve(Path::new(path)).map(Some),
             _ => Ok(None),

@@ -49,11 +49,7 @@ impl Job {
 
     /// The repository of the operation.
     pub(crate) fn restic(&self, journal: &Journal) -> Result<Restic<'_>> {
-        Ok(Restic {
-            order: &self.order,
-            lock: journal.share_lock()?,
-            cancel: &self.cancel,
-        })
+        Ok(Restic { order: &self.order, lock: journal.share_lock()?, cancel: &self.cancel })
     }
 
     /// The directory of the volume; `None` for the cluster state.
@@ -89,18 +85,13 @@ impl Job {
             (id, "") => format!("backup {id:.12} of the cluster state"),
             (id, volume) => format!("backup {id:.12} of volume {volume}"),
         };
-        self.node.queue.join(Entry {
-            resource,
-            group,
-            job,
-        })
+        self.node.queue.join(Entry { resource, group, job })
     }
 
     /// Waits until the job's group may use a resource.
     pub(crate) async fn turn(&self, resource: Resource, group: OperationId) -> Result<Ticket<'_>> {
         let ticket = self.join(resource, group);
-        self.wait_for(|| ticket.blocker(), ticket.admitted())
-            .await?;
+        self.wait_for(|| ticket.blocker(), ticket.admitted()).await?;
         Ok(ticket)
     }
 
@@ -129,10 +120,8 @@ impl Job {
 
     /// Sets the message of a running operation, unless no leader can be reached.
     pub(crate) async fn say(&self, message: &str) {
-        let outcome = OperationOutcome {
-            message: message.to_owned(),
-            ..OperationOutcome::default()
-        };
+        let outcome =
+            OperationOutcome { message: message.to_owned(), ..OperationOutcome::default() };
         let report = Box::pin(self.report(Phase::Running, &outcome));
         let _the_work_continues = timeout(REPORT_TIMEOUT, report).await;
     }

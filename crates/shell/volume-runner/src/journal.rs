@@ -148,8 +148,7 @@ impl Journal {
 
     /// Creates an empty directory of temporary files.
     pub(crate) async fn stage(&mut self, dir: PathBuf) -> Result<PathBuf> {
-        self.update(|record| record.staging = Some(dir.clone()))
-            .await?;
+        self.update(|record| record.staging = Some(dir.clone())).await?;
         disk::remove(&dir).await?;
         disk::create_private(&dir).map(|()| dir)
     }

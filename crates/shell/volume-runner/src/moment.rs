@@ -31,10 +31,7 @@ pub(crate) struct Moment {
 impl Moment {
     pub(crate) fn now() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        Self {
-            time: Timestamp::ZERO.plus(now.unwrap_or_default()),
-            paused: Duration::ZERO,
-        }
+        Self { time: Timestamp::ZERO.plus(now.unwrap_or_default()), paused: Duration::ZERO }
     }
 }
 
@@ -68,11 +65,7 @@ impl Seat {
     pub(crate) fn first(group_id: OperationId) -> Self {
         let (missing, _missing) = watch::channel(());
         let arrived = Mutex::default();
-        Self {
-            group_id,
-            group: Arc::new(Group { missing, arrived }),
-            _missing,
-        }
+        Self { group_id, group: Arc::new(Group { missing, arrived }), _missing }
     }
 
     /// Waits for the other jobs. One gets the parts of all that still wait, and the others none.
@@ -96,12 +89,7 @@ pub(crate) async fn capture(
     limit: Duration,
 ) -> Result<Moment> {
     let (done, result) = oneshot::channel();
-    let part = Part {
-        volume: job.operation.volume.clone(),
-        copier,
-        limit,
-        done,
-    };
+    let part = Part { volume: job.operation.volume.clone(), copier, limit, done };
     let others = || Some("the other volumes of its snapshot".to_owned());
     let parts = job.wait_for(others, seat.gather(part)).await?;
     // From here on, the job works for the others too, so it continues even if it is canceled.
@@ -120,19 +108,14 @@ async fn capture_all(
     journal: &mut Journal,
     parts: &[Part],
 ) -> Result<Vec<Result<Moment>>> {
-    let (volumes, turn) = (
-        job.node.volumes(),
-        job.join(Resource::Pause, job.operation.id),
-    );
+    let (volumes, turn) = (job.node.volumes(), job.join(Resource::Pause, job.operation.id));
     turn.admitted().await;
     let mut containers = BTreeSet::new();
     for part in parts {
         containers.extend(writers(volumes, &part.volume).await?);
     }
     let containers = Vec::from_iter(containers);
-    journal
-        .update(|record| record.paused.clone_from(&containers))
-        .await?;
+    journal.update(|record| record.paused.clone_from(&containers)).await?;
     let longest = parts.iter().map(|part| part.limit).max();
     let docker_host = job.node.docker_host.as_deref();
     let guard = PauseGuard::start(docker_host, &containers, longest.unwrap_or_default())?;
@@ -143,10 +126,7 @@ async fn capture_all(
     }
     journal.resume(volumes).await?;
     drop(guard);
-    Ok(copied?
-        .into_iter()
-        .map(|one| one.map(|()| moment))
-        .collect())
+    Ok(copied?.into_iter().map(|one| one.map(|()| moment)).collect())
 }
 
 async fn writers(volumes: LocalVolumes<'_>, volume: &str) -> Result<Vec<String>> {
@@ -212,12 +192,7 @@ mod tests {
             cancel: <_>::default(),
             deadline: None,
         };
-        let part = Part {
-            volume: volume.to_owned(),
-            copier,
-            limit: Duration::ZERO,
-            done,
-        };
+        let part = Part { volume: volume.to_owned(), copier, limit: Duration::ZERO, done };
         (part, result)
     }
 

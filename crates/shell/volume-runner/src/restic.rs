@@ -161,9 +161,7 @@ impl Restic<'_> {
             // The targets of a host path change, and must not select the previous snapshot.
             command.args(dir.join(DATA).is_symlink().then_some("--group-by=host"));
             command.args(&targets);
-            command
-                .args(reads_all.then_some("--force"))
-                .current_dir(dir);
+            command.args(reads_all.then_some("--force")).current_dir(dir);
             command
         };
         let exit = self.run_locking(command).await?;
@@ -178,10 +176,7 @@ impl Restic<'_> {
         {
             let forget = || self.command(&["forget", &summary.snapshot_id]);
             let forgotten = self.run_locking(forget).await.and_then(Exit::ok);
-            forgotten.cannot(&format!(
-                "remove the incomplete snapshot {}",
-                summary.snapshot_id
-            ))?;
+            forgotten.cannot(&format!("remove the incomplete snapshot {}", summary.snapshot_id))?;
         }
         exit.ok().cannot("upload")?;
         match summary.filter(|_| !is_gone) {
@@ -197,11 +192,7 @@ impl Restic<'_> {
         let tags = format!("--tag={TAG_SCHEDULED},{}", self.origin());
         let command = || {
             let mut command = self.command(&["forget", "--prune", "--group-by=tags", &tags]);
-            command.args(
-                retention
-                    .rules()
-                    .map(|(period, n)| format!("--keep-{period}={n}")),
-            );
+            command.args(retention.rules().map(|(period, n)| format!("--keep-{period}={n}")));
             command
         };
         self.run_locking(command).await?.ok().map(drop)
@@ -222,10 +213,7 @@ impl Restic<'_> {
 
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("restic");
-        command
-            .args(["--no-cache", "--quiet"])
-            .args(args)
-            .env_clear();
+        command.args(["--no-cache", "--quiet"]).args(args).env_clear();
         for name in INHERITED.split_whitespace() {
             command.envs(std::env::var_os(name).map(|value| (name, value)));
         }
@@ -253,8 +241,7 @@ impl Restic<'_> {
 
     /// Runs a command that may write to the repository.
     async fn run(&self, command: Command, is_probe: bool) -> Result<Exit> {
-        self.run_with(command, is_probe, self.repository_directories())
-            .await
+        self.run_with(command, is_probe, self.repository_directories()).await
     }
 
     fn repository_directories(&self) -> Vec<PathBuf> {
@@ -291,11 +278,7 @@ impl Restic<'_> {
         let (mut output, mut errors) = (Vec::new(), Diagnostics::default());
         let gives_up = self.cancel.child_token();
         let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
-        let retries_max = if is_probe {
-            PROBE_RETRIES_MAX
-        } else {
-            usize::MAX
-        };
+        let retries_max = if is_probe { PROBE_RETRIES_MAX } else { usize::MAX };
         let work = async {
             let errors = read_errors(stderr, &mut errors, retries_max, &gives_up);
             let _reported_by_the_status = tokio::join!(stdout.read_to_end(&mut output), errors);
@@ -313,11 +296,7 @@ impl Restic<'_> {
             return Err(CANCELED.to_owned());
         }
         let code = status.map(|status| status.code().unwrap_or(-1));
-        Ok(Exit {
-            code,
-            output,
-            errors,
-        })
+        Ok(Exit { code, output, errors })
     }
 }
 
@@ -389,10 +368,7 @@ fn check_version(output: &str) -> Result<()> {
 fn check_directory(location: &Path, is_check: bool) -> Result<()> {
     let (needed, fault) = match is_check {
         true => (location.to_owned(), "does not exist"),
-        false => (
-            location.join(CLUSTER_REPOSITORY),
-            "is not the target's directory",
-        ),
+        false => (location.join(CLUSTER_REPOSITORY), "is not the target's directory"),
     };
     match location.is_absolute() && !needed.is_dir() {
         true => Err(format!(
@@ -414,9 +390,7 @@ fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
         let origin = tags.find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
         all.push(Snapshot {
             time: Timestamp::from_parts(time.seconds, time.nanos),
-            bytes: one
-                .summary
-                .map_or(0, |summary| summary.total_bytes_processed),
+            bytes: one.summary.map_or(0, |summary| summary.total_bytes_processed),
             is_dump: has(TAG_DUMP),
             is_scheduled: has(TAG_SCHEDULED),
             origin: origin.unwrap_or_default().to_owned(),
@@ -435,10 +409,7 @@ mod tests {
     #[test]
     fn an_old_restic_is_refused_with_its_version() {
         let old = check_version("restic 0.14.0 compiled with go1.19.8 on linux/amd64");
-        assert!(
-            old.unwrap_err()
-                .contains("\"0.14.0\"\nhint: install restic 0.17")
-        );
+        assert!(old.unwrap_err().contains("\"0.14.0\"\nhint: install restic 0.17"));
         assert!(check_version("restic 0.17.0-dev (compiled manually)").is_ok());
         assert!(check_version("restic 1.0.0").is_ok());
         assert!(check_version("").is_err());

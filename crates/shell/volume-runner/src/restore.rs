@@ -72,38 +72,23 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     let begun =
         journal.update(|record| (record.spare, record.restored) = (Some(spare.clone()), None));
     begun.await?;
-    let data = host_paths
-        .create_spare(&job.operation.volume, &spare)
-        .await?;
+    let data = host_paths.create_spare(&job.operation.volume, &spare).await?;
     let staging = journal.stage(data.with_file_name(STAGING)).await?;
     crate::download::run(job, journal, &snapshot, &staging).await??;
     let restored = staging.join(DATA);
-    if !restored
-        .symlink_metadata()
-        .is_ok_and(|found| found.is_dir())
-    {
-        return Err(format!(
-            "snapshot {:.8} was not taken by swarmd",
-            snapshot.id
-        ));
+    if !restored.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        return Err(format!("snapshot {:.8} was not taken by swarmd", snapshot.id));
     }
-    journal
-        .update(|record| record.restored = disk::inode(&restored))
-        .await?;
+    journal.update(|record| record.restored = disk::inode(&restored)).await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
     host_paths.unwrap_file(&job.operation.volume, &data).await?;
-    journal
-        .update(|record| record.restored = disk::inode(&data))
-        .await?;
+    journal.update(|record| record.restored = disk::inode(&data)).await?;
     disk::sync(&data).await?;
     if volumes.mirrored(&job.operation.volume).await?.is_some() {
         let volume = mirror::await_bound(job).await?;
         Box::pin(mirror::stage(job, journal, &volume, &data)).await?;
     }
-    Ok(OperationOutcome {
-        snapshots: vec![snapshot],
-        ..OperationOutcome::default()
-    })
+    Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
 }
 
 /// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns
@@ -129,8 +114,7 @@ async fn swap_in_mirror(job: &Job, journal: &mut Journal, spare: &str) -> Result
         await_release(job).await?;
         mirror::exchange(journal, &programs, &volume, &spare).await?;
     }
-    job.unless_canceled(mirror::commit(&programs, &volume))
-        .await??;
+    job.unless_canceled(mirror::commit(&programs, &volume)).await??;
     // On a deposed primary, the sync may succeed without the peer. It never binds the volume again.
     mirror::await_bound(job).await.map(drop)
 }
@@ -143,9 +127,7 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     let restored = restored.ok_or_else(lost)?;
     job.host_paths().check_restore(volume).await?;
     if volumes.directory(volume).await?.is_none() {
-        journal
-            .update(|record| record.created = Some(volume.clone()))
-            .await?;
+        journal.update(|record| record.created = Some(volume.clone())).await?;
     }
     let destination = job.host_paths().create_destination(volume).await?;
     await_release(job).await?;

@@ -40,11 +40,7 @@ mod tests {
     #[test]
     fn retention_is_skipped_only_if_it_could_delete_data() {
         let check = |all: &[(&str, u64)]| check_not_emptied(&snapshots(all), "a");
-        assert!(
-            check(&[("a", 9), ("a", 0)])
-                .unwrap_err()
-                .contains("9 bytes")
-        );
+        assert!(check(&[("a", 9), ("a", 0)]).unwrap_err().contains("9 bytes"));
         assert_eq!(check(&[("old", 9), ("a", 0), ("a", 0)]), Ok(()));
     }
 }

@@ -81,8 +81,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
         tasks: TaskTracker::new(),
         stop: stop.clone(),
     };
-    stop.run_until_cancelled(Box::pin(runner.watch_sessions()))
-        .await;
+    stop.run_until_cancelled(Box::pin(runner.watch_sessions())).await;
     runner.tasks.close();
     let _the_journals_remain = timeout(STOP_TIMEOUT, runner.tasks.wait()).await;
 }
@@ -179,11 +178,7 @@ impl Runner {
             cancel: cancel.clone(),
         };
         let task = self.tasks.spawn(Box::pin(execute(job)));
-        let running = Running {
-            phase,
-            cancel,
-            task,
-        };
+        let running = Running { phase, cancel, task };
         self.jobs.insert(id, running);
     }
 }

@@ -146,10 +146,8 @@ impl Copier {
     }
 
     fn capture_at(&self, paused_at: SystemTime) -> io::Result<()> {
-        let mut capture = Capture {
-            paused_at,
-            manifest: manifest::Writer::create(&self.pool.join(MANIFEST))?,
-        };
+        let mut capture =
+            Capture { paused_at, manifest: manifest::Writer::create(&self.pool.join(MANIFEST))? };
         self.capture_entry(&self.source, &mut capture, 0)?;
         capture.manifest.finish()
     }
@@ -283,13 +281,7 @@ impl Copier {
                 let target = rustix::fs::readlinkat(&entry.file, "", Vec::new())?;
                 unix::symlink(OsStr::from_bytes(target.as_bytes()), copy)
             }
-            kind => Ok(rustix::fs::mknodat(
-                CWD,
-                copy,
-                kind,
-                Mode::empty(),
-                meta.rdev(),
-            )?),
+            kind => Ok(rustix::fs::mknodat(CWD, copy, kind, Mode::empty(), meta.rdev())?),
         }
     }
 
@@ -326,20 +318,9 @@ fn copy_metadata(path: &Path, meta: &Metadata, copy: &Path) -> io::Result<()> {
     if !meta.is_symlink() {
         fs::set_permissions(copy, Permissions::from_mode(meta.mode()))?;
     }
-    let modified = Timespec {
-        tv_sec: meta.mtime(),
-        tv_nsec: meta.mtime_nsec(),
-    };
-    let times = rustix::fs::Timestamps {
-        last_access: modified,
-        last_modification: modified,
-    };
-    Ok(rustix::fs::utimensat(
-        CWD,
-        copy,
-        &times,
-        AtFlags::SYMLINK_NOFOLLOW,
-    )?)
+    let modified = Timespec { tv_sec: meta.mtime(), tv_nsec: meta.mtime_nsec() };
+    let times = rustix::fs::Timestamps { last_access: modified, last_modification: modified };
+    Ok(rustix::fs::utimensat(CWD, copy, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 fn copy_attributes(path: &Path, copy: &Path) -> io::Result<()> {
@@ -401,10 +382,7 @@ mod tests {
     /// Fills a source directory with a script, and copies all of it into the pool.
     fn prefetched(script: &str) -> (tempfile::TempDir, Copier) {
         let dir = tempfile::tempdir().unwrap();
-        sh(
-            dir.path(),
-            &format!("mkdir source pool; cd source; {script}"),
-        );
+        sh(dir.path(), &format!("mkdir source pool; cd source; {script}"));
         let copier = Copier {
             source: dir.path().join("source"),
             pool: dir.path().join("pool"),
@@ -447,10 +425,7 @@ mod tests {
         copier.capture().unwrap();
         copier.assemble(&copy).unwrap();
         assert_eq!(listing(&copy), listing(&copier.source));
-        let pooled = sh(
-            &copier.pool,
-            "cat $(find . -type f ! -name manifest) | sort",
-        );
+        let pooled = sh(&copier.pool, "cat $(find . -type f ! -name manifest) | sort");
         assert_eq!(pooled, "1\n2\n9\na\nb\n");
     }
 

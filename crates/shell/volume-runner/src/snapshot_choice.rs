@@ -128,10 +128,6 @@ pub(crate) mod tests {
         let all = || snapshots(&[("a", 9); 12]);
         assert_eq!(choose(all(), "11", "other").unwrap().id, "11");
         assert!(choose(all(), "1", "a").unwrap_err().contains("several"));
-        assert!(
-            choose(all(), "f", "a")
-                .unwrap_err()
-                .contains("no snapshot f")
-        );
+        assert!(choose(all(), "f", "a").unwrap_err().contains("no snapshot f"));
     }
 }

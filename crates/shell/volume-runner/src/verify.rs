@@ -75,23 +75,17 @@ async fn trial(job: &Job, journal: &mut Journal, prefix: &str) -> Result<Operati
     let staging = stage(job, journal).await?;
     if let Err(why) = download::run(job, journal, &snapshot, &staging).await? {
         job.clean_up(journal).await;
-        job.say("the restore has failed; checking the repository")
-            .await;
+        job.say("the restore has failed; checking the repository").await;
         let Ok(Some(damage)) = restic.check(Reading::All).await else {
             return Err(why);
         };
         let unrepaired = repair(job, journal, &damage).await.err();
         let (id, cause) = (snapshot.id, unrepaired.unwrap_or(damage.finding));
-        return Ok(damaged(&format!(
-            "snapshot {id:.8} cannot be restored: {cause}"
-        )));
+        return Ok(damaged(&format!("snapshot {id:.8} cannot be restored: {cause}")));
     }
     check_content(&staging.join(DATA), volume.is_empty())
         .map_err(|fault| format!("snapshot {:.8} {fault}", snapshot.id))?;
-    Ok(OperationOutcome {
-        snapshots: vec![snapshot],
-        ..OperationOutcome::default()
-    })
+    Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
 }
 
 /// Creates the directory of the temporary files. Those of a volume lie on the disk that a restore
@@ -102,9 +96,7 @@ async fn stage(job: &Job, journal: &mut Journal) -> Result<PathBuf> {
         return journal.stage(job.node.dir.join(id.to_string())).await;
     }
     let spare = format!("{volume:.200}.verify-{id:.8}");
-    journal
-        .update(|record| record.spare = Some(spare.clone()))
-        .await?;
+    journal.update(|record| record.spare = Some(spare.clone())).await?;
     let data = job.host_paths().create_spare(volume, &spare).await?;
     journal.stage(data.with_file_name("swarmd-restore")).await
 }

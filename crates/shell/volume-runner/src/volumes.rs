@@ -24,9 +24,7 @@ impl<'a> LocalVolumes<'a> {
     pub(crate) fn of(executor: &'a dyn Executor) -> Self {
         match executor.volumes() {
             Some(volumes) => Self::Supported(volumes),
-            None => Self::Unsupported {
-                executor: executor.name(),
-            },
+            None => Self::Unsupported { executor: executor.name() },
         }
     }
 

@@ -54,18 +54,12 @@ impl FakeEngine {
     /// # Errors
     /// If there is no free port or thread.
     pub fn start() -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_io()
-            .build()?;
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_io().build()?;
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))?;
         let (shared, address) = (Arc::<Shared>::default(), listener.local_addr()?);
         runtime.spawn(server::accept(listener, shared.clone()));
-        Ok(Self {
-            shared,
-            address,
-            _runtime: runtime,
-        })
+        Ok(Self { shared, address, _runtime: runtime })
     }
 
     /// Returns the engine's address in the form of `DOCKER_HOST`.
@@ -108,11 +102,7 @@ impl FakeEngine {
     pub fn hold_response(&self, request: &'static str) -> Hold {
         let ((arrived, reached), (release, released)) = (mpsc::channel(), oneshot::channel());
         self.shared.inject(request, Fault::Hold(arrived, released));
-        Hold {
-            request,
-            reached,
-            _release: release,
-        }
+        Hold { request, reached, _release: release }
     }
 
     /// Whether every injected fault has matched a request. If not, the test missed its scenario.

@@ -106,8 +106,7 @@ impl Model {
             "Actor": {"ID": id, "Attributes": attributes},
             "timeNano": u64::try_from(now.unwrap_or_default().as_nanos()).unwrap_or_default(),
         });
-        self.listeners
-            .retain(|stream| stream.send(event.clone()).is_ok());
+        self.listeners.retain(|stream| stream.send(event.clone()).is_ok());
     }
 
     /// Ends all streams of events, as a restart of the engine does.

@@ -49,9 +49,7 @@ impl Shared {
     /// Returns whether the condition was met in time.
     pub(crate) fn wait_until(&self, condition: impl Fn(&Model) -> bool) -> bool {
         let model = self.model.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self
-            .changed
-            .wait_timeout_while(model, DEADLINE, |model| !condition(model));
+        let waited = self.changed.wait_timeout_while(model, DEADLINE, |model| !condition(model));
         waited.is_ok_and(|(_, wait)| !wait.timed_out())
     }
 
@@ -65,9 +63,7 @@ impl Shared {
 
     fn take_fault(&self, line: &str) -> Option<Fault> {
         let mut faults = self.faults();
-        let at = faults
-            .iter()
-            .position(|(request, _)| matches(request, line))?;
+        let at = faults.iter().position(|(request, _)| matches(request, line))?;
         Some(faults.remove(at).1)
     }
 }
@@ -75,9 +71,7 @@ impl Shared {
 fn matches(pattern: &str, line: &str) -> bool {
     let (wanted, given) = (pattern.split('/'), line.split('/'));
     wanted.clone().count() == given.clone().count()
-        && wanted
-            .zip(given)
-            .all(|(one, other)| one == "*" || one == other)
+        && wanted.zip(given).all(|(one, other)| one == "*" || one == other)
 }
 
 pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {

@@ -54,10 +54,7 @@ fn counted<T>(name: &str, units: u64, work: impl FnOnce() -> Result<T>) -> Resul
 fn one_large_service(size: u64) -> Result<()> {
     let world = &mut new_world()?;
     let large = counted("a task of a new service", size, || {
-        let id = create(
-            world,
-            spec("large", ServiceMode::Replicated { replicas: size }),
-        )?;
+        let id = create(world, spec("large", ServiceMode::Replicated { replicas: size }))?;
         world.run_until(|s| running(s) == size)?;
         Ok(id)
     })?;
@@ -146,10 +143,7 @@ fn published(number: u64) -> ServiceSpec {
     };
     let one = ServiceMode::Replicated { replicas: 1 };
     ServiceSpec {
-        endpoint: Some(EndpointSpec {
-            ports: vec![port],
-            ..EndpointSpec::default()
-        }),
+        endpoint: Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() }),
         ..spec(&format!("s{number}"), one)
     }
 }
@@ -193,10 +187,8 @@ fn find_slot(world: &World, service: ServiceId, slot: u64) -> Result<()> {
 }
 
 fn find_service(world: &World, number: u64) -> Result<()> {
-    let filters = api::list_services_request::Filters {
-        names: vec![format!("s{number}")],
-        ..<_>::default()
-    };
+    let filters =
+        api::list_services_request::Filters { names: vec![format!("s{number}")], ..<_>::default() };
     let found = service::list(&world.state, &filters).len();
     ensure!(found == 1, "{found} services of the name s{number}");
     Ok(())

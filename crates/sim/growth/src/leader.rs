@@ -39,10 +39,8 @@ pub(crate) fn new_world() -> Result<World> {
     let cluster = cluster_object(ClusterId::random(&mut world.entropy));
     world.act(Action::Create(cluster.into()))?;
     for _ in 0..NODES {
-        let description = NodeDescription {
-            engine: overlay_engine(),
-            ..NodeDescription::default()
-        };
+        let description =
+            NodeDescription { engine: overlay_engine(), ..NodeDescription::default() };
         let node = ready_node(NodeId::random(&mut world.entropy), description);
         world.act(Action::Create(node.into()))?;
     }
@@ -103,16 +101,10 @@ impl Leader for CountedLeader {
 }
 
 fn network() -> NetworkSpec {
-    let config = IpamConfig {
-        subnet: "10.8.0.0/16".into(),
-        ..IpamConfig::default()
-    };
+    let config = IpamConfig { subnet: "10.8.0.0/16".into(), ..IpamConfig::default() };
     NetworkSpec {
         annotations: Annotations::named(NETWORK),
-        ipam: Some(IpamOptions {
-            driver: None,
-            configs: vec![config],
-        }),
+        ipam: Some(IpamOptions { driver: None, configs: vec![config] }),
         ..NetworkSpec::default()
     }
 }

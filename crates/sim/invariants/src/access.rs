@@ -86,21 +86,14 @@ impl Certificates {
             old.subject.node_id,
             old.not_after
         );
-        must!(
-            !is_removed(cluster_state, node),
-            "X2",
-            "node {node} was removed"
-        );
+        must!(!is_removed(cluster_state, node), "X2", "node {node} was removed");
         Ok(cluster_state.nodes().get(node).map(|n| n.role))
     }
 }
 
 fn token_role(cluster_state: &State, token: &str) -> Option<NodeRole> {
     let tokens = &cluster_state.cluster()?.root_ca.join_tokens;
-    let known = [
-        (&tokens.worker, NodeRole::Worker),
-        (&tokens.manager, NodeRole::Manager),
-    ];
+    let known = [(&tokens.worker, NodeRole::Worker), (&tokens.manager, NodeRole::Manager)];
     let fits = known.into_iter().find(|(known, _)| *known == token);
     fits.map(|(_, role)| role)
 }
@@ -155,12 +148,7 @@ pub fn admitted(cluster_state: &State, call: &Call<'_>, decision: &Decision) -> 
         let now = cluster_state.nodes().get(forwarder.node_id).map(|n| n.role);
         let may_forward = !is_removed(cluster_state, forwarder.node_id)
             && (!here || now == Some(NodeRole::Manager));
-        must!(
-            may_forward,
-            "X7",
-            "node {} is {now:?} and passes a call on",
-            forwarder.node_id
-        );
+        must!(may_forward, "X7", "node {} is {now:?} and passes a call on", forwarder.node_id);
     }
     let local = matches!(call.peer, Peer::LocalSocket(_));
     if local && is_direct {
@@ -198,11 +186,7 @@ fn highest_role(
         "node {node} of cluster {} is let in",
         subject.cluster_id
     );
-    must!(
-        !is_removed(cluster_state, node),
-        "X3",
-        "node {node} was removed and is let in"
-    );
+    must!(!is_removed(cluster_state, node), "X3", "node {node} was removed and is let in");
     let known = cluster_state.nodes().get(node).map(|n| n.role);
     let newest = here && matches!(decision.row.serve, Serve::Leader | Serve::Read);
     must!(
@@ -235,8 +219,7 @@ impl ForeignReports {
             task.is_some_and(|t| t.node_id.is_some_and(|of| of != node))
         };
         let all = reports.iter().filter(|(id, _)| foreign(id));
-        self.0
-            .extend(all.map(|(id, status)| (*id, status.message.to_string())));
+        self.0.extend(all.map(|(id, status)| (*id, status.message.to_string())));
     }
 
     /// X4: a task's stored status never comes from another node.

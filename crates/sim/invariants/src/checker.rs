@@ -125,9 +125,7 @@ impl Checker {
     fn record_creation(&mut self, after: &State, task: &Task, now: Timestamp) -> Verdict {
         let serial = self.created.len() as u64;
         must!(
-            self.created
-                .insert(task.id, (after.version(), serial))
-                .is_none(),
+            self.created.insert(task.id, (after.version(), serial)).is_none(),
             "O2",
             "the id of task {} is used again",
             task.id
@@ -155,9 +153,9 @@ impl Checker {
 }
 
 fn creations_max(state: &State) -> usize {
-    let kept = state.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
-        c.spec.task_history_retention_limit
-    });
+    let kept = state
+        .cluster()
+        .map_or(TASK_HISTORY_RETENTION_LIMIT, |c| c.spec.task_history_retention_limit);
     if (0..=LOOP_RECORDS_MIN).contains(&kept) {
         BLIND_CREATIONS_PER_MINUTE_MAX
     } else {

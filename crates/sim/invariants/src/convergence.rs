@@ -163,9 +163,7 @@ fn service(state: &State, service: &Arc<Service>) -> Verdict {
             "service {id} has {taken} and {waiting} of {replicas} slots, update {:?}",
             service.update_status
         ),
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => must!(
+        ServiceMode::ReplicatedJob { total_completions, .. } => must!(
             taken == total_completions || waiting > 0,
             "L1",
             "job {id} has {taken} of {total_completions} completions"
@@ -209,11 +207,7 @@ pub fn updates_timed_out(state: &State) -> Verdict {
     let has_no_deadline = |s: &Service| {
         let rolls_back =
             s.update_status.as_ref().map(|u| u.state) == Some(UpdateState::RollbackStarted);
-        let config = if rolls_back {
-            s.spec.rollback
-        } else {
-            s.spec.update
-        };
+        let config = if rolls_back { s.spec.rollback } else { s.spec.update };
         config.unwrap_or_default().failure_action == FailureAction::Continue
     };
     let mut over = state.services().iter().filter(|s| !has_no_deadline(s));
@@ -251,9 +245,7 @@ pub(crate) fn constraints(spec: &types::TaskSpec) -> Vec<String> {
 /// Returns the total reservations of tasks, in nano CPUs and bytes of memory.
 pub(crate) fn reserved<'a>(tasks: impl Iterator<Item = &'a Task>) -> (i64, i64) {
     let each = tasks.filter_map(|t| t.spec().reservations());
-    each.fold((0, 0), |(cpus, memory), r| {
-        (cpus + r.nano_cpus, memory + r.memory_bytes)
-    })
+    each.fold((0, 0), |(cpus, memory), r| (cpus + r.nano_cpus, memory + r.memory_bytes))
 }
 
 /// The state of a converged slot.
@@ -285,14 +277,8 @@ fn classify_slot(
         return Ok(SlotCondition::Taken);
     }
     let Some(task) = wanted.first() else {
-        let done = tasks
-            .iter()
-            .any(|t| ended_permanently(t, tasks) || lost_permanently(state, t));
-        return Ok(if done {
-            SlotCondition::Taken
-        } else {
-            SlotCondition::Free
-        });
+        let done = tasks.iter().any(|t| ended_permanently(t, tasks) || lost_permanently(state, t));
+        return Ok(if done { SlotCondition::Taken } else { SlotCondition::Free });
     };
     if let Some(kept) = wanted.iter().find(|t| t.is_active() && is_lost(state, t)) {
         must!(
@@ -334,12 +320,7 @@ fn classify_slot(
         task.status.message,
         task.status.err
     );
-    must!(
-        !task.status.err.is_empty(),
-        "L1",
-        "task {} waits without saying why",
-        task.id
-    );
+    must!(!task.status.err.is_empty(), "L1", "task {} waits without saying why", task.id);
     Ok(SlotCondition::Waiting)
 }
 
@@ -391,19 +372,11 @@ fn a_dependency_is_unmet(state: &State, task: &Task) -> bool {
         let (wanted, have) = match other.spec.mode {
             ServiceMode::Replicated { replicas } => {
                 let runs = |t: &Task| t.status.state == TaskState::Running && t.is_runnable();
-                (
-                    replicas,
-                    tasks.filter(|t| runs(t) && !is_lost(state, t)).count(),
-                )
+                (replicas, tasks.filter(|t| runs(t) && !is_lost(state, t)).count())
             }
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => {
+            ServiceMode::ReplicatedJob { total_completions, .. } => {
                 let done = tasks.filter(|t| t.status.state == TaskState::Complete);
-                (
-                    total_completions,
-                    done.filter(|t| t.job_iteration == run).count(),
-                )
+                (total_completions, done.filter(|t| t.job_iteration == run).count())
             }
             ServiceMode::Global | ServiceMode::GlobalJob => return true,
         };
@@ -446,17 +419,10 @@ fn has_capacity(state: &State, node: &Node, task: &Task) -> bool {
 pub(crate) fn host_ports(task: &Task) -> Vec<(Protocol, u32)> {
     let allocated = task.endpoint.iter().flat_map(|e| &e.ports);
     let declared = task.service_spec.endpoint.iter().flat_map(|e| &e.ports);
-    let ports: Vec<_> = if task.endpoint.is_some() {
-        allocated.collect()
-    } else {
-        declared.collect()
-    };
+    let ports: Vec<_> =
+        if task.endpoint.is_some() { allocated.collect() } else { declared.collect() };
     let host = |p: &&PortConfig| p.publish_mode == PublishMode::Host && p.published_port != 0;
-    ports
-        .into_iter()
-        .filter(host)
-        .map(|p| (p.protocol, p.published_port))
-        .collect()
+    ports.into_iter().filter(host).map(|p| (p.protocol, p.published_port)).collect()
 }
 
 /// Whether two tasks want the same port.
@@ -470,9 +436,9 @@ pub(crate) fn clash(one: &[(Protocol, u32)], two: &[(Protocol, u32)]) -> bool {
 /// # Errors
 /// Returns the first slot that has too many task records.
 pub fn history_is_bounded(state: &State) -> Verdict {
-    let limit = state.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
-        c.spec.task_history_retention_limit
-    });
+    let limit = state
+        .cluster()
+        .map_or(TASK_HISTORY_RETENTION_LIMIT, |c| c.spec.task_history_retention_limit);
     let Ok(limit) = usize::try_from(limit) else {
         return Ok(());
     };
@@ -492,9 +458,7 @@ pub fn history_is_bounded(state: &State) -> Verdict {
     }
     for ((service, key), (count, attempts)) in counts {
         let attempts = usize::try_from(attempts).unwrap_or(usize::MAX);
-        let max = limit
-            .saturating_add(attempts)
-            .saturating_add(RECORDS_NEEDED_MAX);
+        let max = limit.saturating_add(attempts).saturating_add(RECORDS_NEEDED_MAX);
         must!(
             count <= max,
             "O10",
@@ -508,8 +472,5 @@ pub fn history_is_bounded(state: &State) -> Verdict {
 pub fn must_run(state: &State, node: NodeId) -> BTreeSet<TaskId> {
     let there = state.tasks().on_node(node);
     let running = there.filter(|t| t.status.state == TaskState::Running);
-    running
-        .filter(|t| t.desired_state <= TaskState::Complete)
-        .map(|t| t.id)
-        .collect()
+    running.filter(|t| t.desired_state <= TaskState::Complete).map(|t| t.id).collect()
 }

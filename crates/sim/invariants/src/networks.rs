@@ -26,10 +26,9 @@ pub(crate) fn check(after: &State, change: &Change) -> Verdict {
             }
             Ok(())
         }
-        Change::Network(diff) => diff
-            .new
-            .as_ref()
-            .map_or(Ok(()), |new| network_is_disjoint(after, new)),
+        Change::Network(diff) => {
+            diff.new.as_ref().map_or(Ok(()), |new| network_is_disjoint(after, new))
+        }
         _ => Ok(()),
     }
 }
@@ -52,15 +51,9 @@ fn address_is_unique(after: &State, network: NetworkId, address: &str) -> Verdic
     let has = |attached: &NetworkAttachment| {
         attached.network.id == network && attached.addresses.iter().any(|a| a == address)
     };
-    let tasks = after
-        .tasks()
-        .iter()
-        .filter(|t| !t.status.state.is_terminal());
+    let tasks = after.tasks().iter().filter(|t| !t.status.state.is_terminal());
     let tasks = tasks.filter(|t| t.networks.iter().any(has));
-    let nodes = after
-        .nodes()
-        .iter()
-        .filter(|n| n.attachments.iter().any(has));
+    let nodes = after.nodes().iter().filter(|n| n.attachments.iter().any(has));
     let services = after.services().iter().filter(|s| {
         let mut ips = s.endpoint.iter().flat_map(|e| &e.virtual_ips);
         ips.any(|ip| ip.network_id == network && ip.addr == address)

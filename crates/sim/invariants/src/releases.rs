@@ -60,8 +60,7 @@ impl Interference {
         if both.is_none_or(|(old, new)| workload_differs(&old.spec, &new.spec)) {
             let name = &diff.latest().spec.annotations.name;
             let active = after.releases().iter().filter(|r| r.is_active());
-            self.0
-                .extend(active.map(|release| (release.id, name.clone())));
+            self.0.extend(active.map(|release| (release.id, name.clone())));
         }
     }
 
@@ -72,11 +71,7 @@ impl Interference {
             return Ok(());
         }
         let (stack, number) = (new.stack(), new.number);
-        must!(
-            old.is_active(),
-            "D1",
-            "release {number} of {stack} changes after its end"
-        );
+        must!(old.is_active(), "D1", "release {number} of {stack} changes after its end");
         let has_cause = |m: &Member| !m.error.is_empty() || m.state == MemberState::RollbackFailed;
         must!(
             new.state == ReleaseState::Deployed

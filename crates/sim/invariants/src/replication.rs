@@ -52,11 +52,7 @@ impl Replication {
         (index, term): (u64, u64),
         hash: u64,
     ) -> Verdict {
-        let committed_entry = CommittedEntry {
-            term,
-            hash,
-            known_in,
-        };
+        let committed_entry = CommittedEntry { term, hash, known_in };
         let known = *self.history.entry(index).or_insert(committed_entry);
         must!(
             (known.term, known.hash) == (term, hash),
@@ -80,11 +76,7 @@ impl Replication {
         membership: &Membership,
     ) -> Verdict {
         let known = *self.leaders.entry(term).or_insert(id);
-        must!(
-            known == id,
-            "R2",
-            "members {known} and {id} lead term {term}"
-        );
+        must!(known == id, "R2", "members {known} and {id} lead term {term}");
         let removed = membership.removed.contains(&id);
         must!(!removed, "R9", "member {id} leads after its removal");
         let mut history = self.history.iter().rev();
@@ -105,10 +97,7 @@ impl Replication {
     pub fn sends(&mut self, message: &Message, disk: (HardState, u64)) -> Verdict {
         let (from, term, kind) = (message.from, message.term, message.kind);
         let (state, last) = disk;
-        if matches!(
-            kind,
-            MessageKind::RequestPreVote | MessageKind::RequestPreVoteResponse
-        ) {
+        if matches!(kind, MessageKind::RequestPreVote | MessageKind::RequestPreVoteResponse) {
             // Pre-votes name a term that no member has entered yet.
             return Ok(());
         }
@@ -125,17 +114,9 @@ impl Replication {
         };
         if let Some(candidate) = vote {
             let written = state.term > term || state.vote == Some(candidate);
-            must!(
-                written,
-                "R5",
-                "member {from} sent an unwritten vote in term {term}"
-            );
+            must!(written, "R5", "member {from} sent an unwritten vote in term {term}");
             let before = *self.votes.entry((from, term)).or_insert(candidate);
-            must!(
-                before == candidate,
-                "R2",
-                "member {from} voted twice in term {term}"
-            );
+            must!(before == candidate, "R2", "member {from} voted twice in term {term}");
         }
         // Only acknowledgements of the term on disk are checked. A response to an earlier leader
         // may refer to entries that a later leader replaced within the same disk write. That is
@@ -211,10 +192,7 @@ mod tests {
     #[test]
     fn detects_removed_leader() {
         let id = RaftId::new(3).unwrap();
-        let membership = Membership {
-            removed: [id].into(),
-            ..Membership::default()
-        };
+        let membership = Membership { removed: [id].into(), ..Membership::default() };
         let mut members = Replication::default();
         let seen = members.leads(id, (2, 0), &membership).unwrap_err();
         assert_eq!(seen.rule, "R9", "{seen}");

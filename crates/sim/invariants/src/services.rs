@@ -113,10 +113,7 @@ fn ports_are_unique(after: &State, service: &Arc<Service>) -> Verdict {
 /// W4: an automatically assigned port never changes, unless another service requests it.
 fn keeps_its_ports(after: &State, old: &Service, new: &Service) -> Verdict {
     let chosen = |s: &Service| -> Vec<PortConfig> {
-        let declared = s
-            .endpoint
-            .iter()
-            .flat_map(|e| e.spec.ports.iter().zip(&e.ports));
+        let declared = s.endpoint.iter().flat_map(|e| e.spec.ports.iter().zip(&e.ports));
         let free = declared.filter(|(asked, _)| asked.published_port == 0);
         free.map(|(_, given)| given.clone()).collect()
     };
@@ -129,9 +126,7 @@ fn keeps_its_ports(after: &State, old: &Service, new: &Service) -> Verdict {
             let mut ports = s.spec.endpoint.iter().flat_map(|e| &e.ports);
             s.id != new.id && ports.any(|p| p.published_port == port.published_port)
         };
-        let moved = mesh_of(&has)
-            .find(like)
-            .filter(|p| p.published_port != port.published_port);
+        let moved = mesh_of(&has).find(like).filter(|p| p.published_port != port.published_port);
         must!(
             moved.is_none() || after.services().iter().any(asked),
             "W4",
@@ -145,7 +140,5 @@ fn keeps_its_ports(after: &State, old: &Service, new: &Service) -> Verdict {
 }
 
 fn mesh_of(ports: &[PortConfig]) -> impl Iterator<Item = &PortConfig> {
-    ports
-        .iter()
-        .filter(|p| p.publish_mode == PublishMode::Ingress)
+    ports.iter().filter(|p| p.publish_mode == PublishMode::Ingress)
 }

@@ -31,11 +31,7 @@ pub(crate) fn check(
     // Start-first is accepted if the service used it before or after the transaction, because a
     // later step of the transaction may have changed the policy in effect.
     let known = before.services().get(service.id);
-    let beside = created
-        && known
-            .into_iter()
-            .chain([service])
-            .any(|s| may_start_first(s));
+    let beside = created && known.into_iter().chain([service]).any(|s| may_start_first(s));
     if task.desired_state == goal && (created || held) && !beside {
         slot_is_free(after, task, &slot, commit)?;
     }
@@ -69,9 +65,7 @@ pub(crate) fn may_start_first(service: &Service) -> bool {
 pub(crate) fn is_standby(task: &Task, slot: &[&Arc<Task>]) -> bool {
     let serves = |old: &Task| old.desired_state == TaskState::Running && old.is_active();
     task.desired_state == TaskState::Ready
-        && slot
-            .iter()
-            .any(|old| serves(old) && has_other_image(old, task))
+        && slot.iter().any(|old| serves(old) && has_other_image(old, task))
 }
 
 fn has_other_image(a: &Task, b: &Task) -> bool {
@@ -91,11 +85,7 @@ pub(crate) fn inherits(next: &Task, old: &Task) -> bool {
 }
 
 fn goal(service: &Service) -> TaskState {
-    if service.spec.mode.is_job() {
-        TaskState::Complete
-    } else {
-        TaskState::Running
-    }
+    if service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
 /// The tasks of one slot.
@@ -179,10 +169,7 @@ fn retries_earlier_version(
     let slot = records(before, service.id, SlotKey::of(task));
     let outdated = |t: &&&Arc<Task>| t.is_runnable() && t.spec_version != task.spec_version;
     let tried = |t: &&&Arc<Task>| t.spec_version == task.spec_version;
-    let newest = slot
-        .iter()
-        .filter(tried)
-        .filter_map(|t| checker.created.get(&t.id));
+    let newest = slot.iter().filter(tried).filter_map(|t| checker.created.get(&t.id));
     let began = checker.updates.get(&service.id).map_or(0, |u| u.1);
     slot.iter().any(|t| outdated(&t)) && newest.max().is_some_and(|created| created.0 < began)
 }
@@ -298,10 +285,7 @@ pub(crate) fn is_step(checker: &Checker, before: &State, task: &Task) -> bool {
 /// only the placement differs, the enforcer may evict tasks independently of the update.
 pub(crate) fn workload_differs(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |s: &ServiceSpec| {
-        let mut task = TaskSpec {
-            placement: None,
-            ..s.task.clone()
-        };
+        let mut task = TaskSpec { placement: None, ..s.task.clone() };
         if let Some(container) = task.container_mut() {
             container.pull_options = None;
         }

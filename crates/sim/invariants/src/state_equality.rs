@@ -20,9 +20,7 @@ impl Write for Hasher {
 /// It omits secret data, which `Debug` does not print.
 pub fn state_hash(state: &State) -> u64 {
     let mut hasher = Hasher(0xcbf2_9ce4_8422_2325);
-    let written = state
-        .snapshot_items()
-        .try_for_each(|item| write!(hasher, "{item:?}"));
+    let written = state.snapshot_items().try_for_each(|item| write!(hasher, "{item:?}"));
     debug_assert!(written.is_ok(), "hashing cannot fail");
     hasher.0
 }
@@ -46,16 +44,8 @@ fn same(a: &SnapshotItem, b: &SnapshotItem) -> bool {
     match (a, b) {
         (SnapshotItem::Object(a), SnapshotItem::Object(b)) => same_object(a, b),
         (
-            SnapshotItem::Revision {
-                service: s,
-                version: v,
-                spec: x,
-            },
-            SnapshotItem::Revision {
-                service,
-                version,
-                spec,
-            },
+            SnapshotItem::Revision { service: s, version: v, spec: x },
+            SnapshotItem::Revision { service, version, spec },
         ) => s == service && v == version && x == spec,
         _ => false,
     }

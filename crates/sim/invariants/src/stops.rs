@@ -31,9 +31,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     must!(
         crate::volumes::is_held(before, task)
             || crate::volumes::is_superseded((before, after), task)
-            || [before, after]
-                .iter()
-                .any(|s| crate::volumes::is_stopped_by_mirror(s, task))
+            || [before, after].iter().any(|s| crate::volumes::is_stopped_by_mirror(s, task))
             || is_preempted(before, task)
             || reason(before)
             || reason(after)
@@ -124,12 +122,9 @@ fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool
             || task.service_spec.networks != service.spec.networks);
     let too_many = match (service.spec.mode, SlotKey::of(task)) {
         (ServiceMode::Replicated { replicas }, _) => slots(state, service) > replicas,
-        (
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            },
-            SlotKey::Number(number),
-        ) => task.job_iteration != run || number >= total_completions,
+        (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => {
+            task.job_iteration != run || number >= total_completions
+        }
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
             let node = state.nodes().get(node);
             task.job_iteration != run || node.is_none_or(|n| !belongs(n, service))
@@ -141,15 +136,11 @@ fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool
 
 /// Whether any task of this task's job run has exceeded the job deadline.
 fn is_overdue(state: &State, task: &Task) -> bool {
-    let all = task
-        .service_id
-        .into_iter()
-        .flat_map(|s| state.tasks().of_service(s));
-    all.filter(|t| t.job_iteration == task.job_iteration)
-        .any(|t| {
-            let deadline = t.service_spec.options.job_deadline;
-            deadline.is_some_and(|allowed| t.meta.created_at.plus(allowed) <= state.time())
-        })
+    let all = task.service_id.into_iter().flat_map(|s| state.tasks().of_service(s));
+    all.filter(|t| t.job_iteration == task.job_iteration).any(|t| {
+        let deadline = t.service_spec.options.job_deadline;
+        deadline.is_some_and(|allowed| t.meta.created_at.plus(allowed) <= state.time())
+    })
 }
 
 /// Counts the slots of a service that are not being removed.
@@ -210,10 +201,8 @@ mod tests {
         let mut state = State::default();
         let mut node = Node::new(NodeId::MAX, NodeSpec::default());
         node.status.state = NodeState::Ready;
-        let spec = ServiceSpec {
-            mode: ServiceMode::Replicated { replicas: 2 },
-            ..ServiceSpec::default()
-        };
+        let spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..ServiceSpec::default() };
         let service = Service::new(service(), spec);
         let objects = [Object::from(node), Object::from(service)].map(Action::Create);
         let tasks = [created(1, 1), created(2, 2), runs(1), runs(2)];

@@ -7,13 +7,8 @@ use crate::convergence::{clash, constraints, host_ports, reserved};
 use crate::slots::inherits;
 use crate::{Verdict, must};
 
-const ACTORS: [Actor; 5] = [
-    Actor::Allocator,
-    Actor::Scheduler,
-    Actor::Agent,
-    Actor::Dispatcher,
-    Actor::Orchestrator,
-];
+const ACTORS: [Actor; 5] =
+    [Actor::Allocator, Actor::Scheduler, Actor::Agent, Actor::Dispatcher, Actor::Orchestrator];
 
 /// Checks one change of a task, given the states before and after its transaction.
 pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict {
@@ -80,13 +75,7 @@ fn transition_is_valid(after: &State, old: &Task, new: &Task) -> Verdict {
 
 fn identity_is_stable(old: &Task, new: &Task) -> Verdict {
     let facts = |t: &Task| (t.id, t.service_id, t.slot, t.spec_version, t.job_iteration);
-    must!(
-        facts(old) == facts(new),
-        "O2",
-        "task {:?} became {:?}",
-        facts(old),
-        facts(new)
-    );
+    must!(facts(old) == facts(new), "O2", "task {:?} became {:?}", facts(old), facts(new));
     must!(
         old.node_id.is_none() || old.node_id == new.node_id,
         "O2",
@@ -112,12 +101,7 @@ fn has_a_node(task: &Task) -> Verdict {
 /// Checks O3 and O4 when a task is assigned.
 fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| before.nodes().get(n));
-    must!(
-        node.is_some(),
-        "O3",
-        "task {} is assigned to a node that does not exist",
-        task.id
-    );
+    must!(node.is_some(), "O3", "task {} is assigned to a node that does not exist", task.id);
     let Some(node) = node else { return Ok(()) };
     let may = node.spec.availability == Availability::Active
         || (task.service_spec.mode.is_global() && node.spec.availability == Availability::Pause);
@@ -204,16 +188,10 @@ mod tests {
 
     use super::*;
 
-    const GPU: GenericResource = GenericResource::Discrete {
-        kind: String::new(),
-        value: 1,
-    };
+    const GPU: GenericResource = GenericResource::Discrete { kind: String::new(), value: 1 };
 
     fn cpus(nano_cpus: i64) -> Resources {
-        Resources {
-            nano_cpus,
-            ..Resources::default()
-        }
+        Resources { nano_cpus, ..Resources::default() }
     }
 
     /// Checks O4 on a node with one CPU. Each generic resource in `units` is assigned to a separate
@@ -235,12 +213,8 @@ mod tests {
             Action::Create(task.into())
         });
         let mut state = State::default();
-        let placed = Transaction {
-            version: 1,
-            at: Timestamp::ZERO,
-            actions: tasks.collect(),
-            digest: None,
-        };
+        let placed =
+            Transaction { version: 1, at: Timestamp::ZERO, actions: tasks.collect(), digest: None };
         state.apply(&placed).unwrap();
         capacity(&state, &node)
     }
@@ -253,10 +227,7 @@ mod tests {
 
     #[test]
     fn detects_shared_named_resource() {
-        let unit = |value: &str| GenericResource::Named {
-            kind: "gpu".into(),
-            value: value.into(),
-        };
+        let unit = |value: &str| GenericResource::Named { kind: "gpu".into(), value: value.into() };
         assert_eq!(tasks_on_a_node(&[unit("a"), unit("b")]), Ok(()));
         let twice = tasks_on_a_node(&[unit("a"), unit("a")]);
         assert_eq!(twice.unwrap_err().rule, "O4");

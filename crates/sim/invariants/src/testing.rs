@@ -14,20 +14,14 @@ pub(crate) fn task(n: u128) -> TaskId {
 
 /// Sets a task's desired state.
 pub(crate) fn want(n: u128, state: TaskState) -> Action {
-    Action::Desire {
-        task: task(n),
-        state,
-    }
+    Action::Desire { task: task(n), state }
 }
 
 /// Reports a task's observed state.
 pub(crate) fn report(n: u128, state: TaskState) -> Action {
     Action::Report {
         task: task(n),
-        status: Box::new(TaskStatus {
-            state,
-            ..TaskStatus::default()
-        }),
+        status: Box::new(TaskStatus { state, ..TaskStatus::default() }),
     }
 }
 

@@ -135,9 +135,7 @@ pub(crate) fn is_superseded((before, after): (&State, &State), task: &Task) -> b
 
 /// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
-    let mut pinned = required_claims(state, task)
-        .into_iter()
-        .filter(|one| one.is_pinned);
+    let mut pinned = required_claims(state, task).into_iter().filter(|one| one.is_pinned);
     !is_held(state, task)
         && !awaits_mirror(state, task)
         && pinned.all(|one| match claim_node(state, &one) {
@@ -225,11 +223,7 @@ fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict
     let shares = |other: &Task| sources(other).any(|a| sources(task).any(|b| a == b));
     // The old task must be pinned both before and after the transaction. The orchestrator may have
     // planned this step before the claim or the pinning policy was written.
-    let is_pinned = |other: &Task| {
-        [before, after]
-            .iter()
-            .all(|s| is_pinned_to_its_node(s, other))
-    };
+    let is_pinned = |other: &Task| [before, after].iter().all(|s| is_pinned_to_its_node(s, other));
     let mut slot = after.tasks().of_slot(service.id, task.slot);
     let writer = slot.find(|t| t.id != task.id && t.is_active() && shares(t) && is_pinned(t));
     must!(

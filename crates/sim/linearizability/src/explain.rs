@@ -32,10 +32,7 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (count, key) = (self.operations.len(), &self.key);
-        writeln!(
-            f,
-            "{key}: no order of {count} operations explains their answers"
-        )?;
+        writeln!(f, "{key}: no order of {count} operations explains their answers")?;
         if self.explained.is_empty() {
             writeln!(f, "  in the beginning it is {}", self.state)?;
         } else {
@@ -66,10 +63,7 @@ pub(crate) fn violation<M: Model>(
     configurations_max: usize,
 ) -> Violation {
     let all: Vec<_> = calls.iter().cloned().collect();
-    let minimizer = Minimizer {
-        model,
-        configurations_max,
-    };
+    let minimizer = Minimizer { model, configurations_max };
     let prefix = minimizer.shortest_prefix(&all);
     let shortest = minimizer.without_reads(prefix);
     let (_, longest) = minimizer.search(&shortest);
@@ -121,10 +115,8 @@ impl<M: Model> Minimizer<'_, M> {
                 return Some(operation.clone());
             }
             // A read without a response constrains nothing.
-            (!self.model.only_reads(&operation.input)).then(|| Operation {
-                outcome: Outcome::Unknown,
-                ..operation.clone()
-            })
+            (!self.model.only_reads(&operation.input))
+                .then(|| Operation { outcome: Outcome::Unknown, ..operation.clone() })
         };
         all.iter().filter_map(known).collect()
     }

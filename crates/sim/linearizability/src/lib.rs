@@ -71,10 +71,7 @@ impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Violation(violation) => violation.fmt(f),
-            Self::Undecided {
-                key,
-                configurations,
-            } => write!(
+            Self::Undecided { key, configurations } => write!(
                 f,
                 "{key}: not decided after {configurations} configurations; allow more of them or \
                  record shorter histories"
@@ -98,14 +95,9 @@ pub fn check<M: Model>(
     history::check_form(history).map_err(Failure::Malformed)?;
     let mut keys: BTreeMap<M::Key, Vec<usize>> = BTreeMap::new();
     for (at, operation) in history.iter().enumerate() {
-        keys.entry(model.key(&operation.input))
-            .or_default()
-            .push(at);
+        keys.entry(model.key(&operation.input)).or_default().push(at);
     }
-    let mut witness = Witness {
-        orders: BTreeMap::new(),
-        configurations: 0,
-    };
+    let mut witness = Witness { orders: BTreeMap::new(), configurations: 0 };
     for (key, places) in keys {
         let calls = Calls::of(places.iter().map(|at| &history[*at]));
         let found = Search::new(model, &calls, configurations_max).run();

@@ -154,10 +154,7 @@ impl<'a, M: Model> Search<'a, M> {
                 }
             }
         };
-        Found {
-            verdict,
-            configurations: self.configurations,
-        }
+        Found { verdict, configurations: self.configurations }
     }
 
     /// Returns the next unvisited child configuration.
@@ -224,10 +221,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let operation = self.calls.get(self.unknown[at]);
         let state = self.step(&frame.state, operation)?;
-        let in_turn = frame
-            .last_unknown
-            .as_ref()
-            .is_some_and(|(last, _)| *last < at);
+        let in_turn = frame.last_unknown.as_ref().is_some_and(|(last, _)| *last < at);
         if state == frame.state || self.is_redundant(frame, operation, &state, in_turn) {
             return None;
         }

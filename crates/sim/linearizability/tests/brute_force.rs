@@ -10,9 +10,8 @@ use proptest::prelude::*;
 /// Whether some subset of the unknown operations has an order that satisfies the model and
 /// real-time precedence. Shares no search code with the crate.
 fn explicable<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> bool {
-    let unknown: Vec<usize> = (0..history.len())
-        .filter(|at| history[*at].output().is_none())
-        .collect();
+    let unknown: Vec<usize> =
+        (0..history.len()).filter(|at| history[*at].output().is_none()).collect();
     (0..1_u32 << unknown.len()).any(|choice| {
         let happened = |at: &usize| match unknown.iter().position(|u| u == at) {
             Some(bit) => choice & (1 << bit) != 0,
@@ -20,9 +19,7 @@ fn explicable<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -
         };
         let mut chosen: Vec<usize> = (0..history.len()).filter(happened).collect();
         let count = chosen.len();
-        some_order(&mut chosen, count, &mut |order| {
-            allowed(model, history, order)
-        })
+        some_order(&mut chosen, count, &mut |order| allowed(model, history, order))
     })
 }
 
@@ -68,9 +65,7 @@ fn agrees<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> Re
     if ours == truth {
         Ok(truth)
     } else {
-        Err(format!(
-            "the checker says {ours}, trying everything says {truth}"
-        ))
+        Err(format!("the checker says {ours}, trying everything says {truth}"))
     }
 }
 
@@ -85,10 +80,7 @@ fn operation<I: std::fmt::Debug, O: std::fmt::Debug>(
         client,
         invoked: from,
         input,
-        outcome: output.map_or(Outcome::Unknown, |output| Outcome::Returned {
-            at: to,
-            output,
-        }),
+        outcome: output.map_or(Outcome::Unknown, |output| Outcome::Returned { at: to, output }),
     })
 }
 
@@ -105,16 +97,8 @@ fn of_register() -> impl Strategy<Value = (RegisterInput, Option<RegisterOutput>
             known.then_some(RegisterOutput::Done)
         )),
         (value.clone(), value, 0..3_usize).prop_map(move |(expected, value, known)| (
-            RegisterInput::CompareAndSet {
-                key: key(),
-                expected,
-                value
-            },
-            [
-                None,
-                Some(RegisterOutput::Done),
-                Some(RegisterOutput::Mismatch)
-            ][known]
+            RegisterInput::CompareAndSet { key: key(), expected, value },
+            [None, Some(RegisterOutput::Done), Some(RegisterOutput::Mismatch)][known]
         )),
     ]
 }
@@ -131,48 +115,20 @@ fn of_objects() -> impl Strategy<Value = (ObjectsInput, Option<ObjectsOutput>)> 
         value,
     });
     prop_oneof![
-        (
-            value(),
-            proptest::option::of(prop_oneof![2 => stored, 1 => Just(ObjectsOutput::Taken)])
-        )
-            .prop_map(move |(value, out)| (
-                ObjectsInput::Create {
-                    name: name(),
-                    value
-                },
-                out
-            )),
+        (value(), proptest::option::of(prop_oneof![2 => stored, 1 => Just(ObjectsOutput::Taken)]))
+            .prop_map(move |(value, out)| (ObjectsInput::Create { name: name(), value }, out)),
         (id(), version(), value(), version(), 0..5_usize).prop_map(
             move |(id, expected, value, version, out)| {
-                let stored = ObjectsOutput::Stored {
-                    id: id.clone(),
-                    version,
-                };
+                let stored = ObjectsOutput::Stored { id: id.clone(), version };
                 let (stale, missing) = (ObjectsOutput::Stale, ObjectsOutput::Missing);
-                let outs = [
-                    None,
-                    Some(stored.clone()),
-                    Some(stored),
-                    Some(stale),
-                    Some(missing),
-                ];
-                let input = ObjectsInput::Update {
-                    name: name(),
-                    id,
-                    expected,
-                    value,
-                };
+                let outs = [None, Some(stored.clone()), Some(stored), Some(stale), Some(missing)];
+                let input = ObjectsInput::Update { name: name(), id, expected, value };
                 (input, outs[out].clone())
             }
         ),
         (id(), 0..3_usize).prop_map(move |(id, out)| (
             ObjectsInput::Remove { name: name(), id },
-            [
-                None,
-                Some(ObjectsOutput::Removed),
-                Some(ObjectsOutput::Missing)
-            ][out]
-                .clone()
+            [None, Some(ObjectsOutput::Removed), Some(ObjectsOutput::Missing)][out].clone()
         )),
         proptest::option::of(seen).prop_map(move |seen| (
             ObjectsInput::Read { name: name() },
@@ -236,16 +192,11 @@ fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput,
     by_time.sort_by_key(|(time, n, ..)| (*time, *n));
     let mut state = None;
     let play = |(_, n, input, from, to): (u64, usize, RegisterInput, u64, u64)| {
-        let answers = [
-            RegisterOutput::Value(state),
-            RegisterOutput::Done,
-            RegisterOutput::Mismatch,
-        ];
+        let answers =
+            [RegisterOutput::Value(state), RegisterOutput::Done, RegisterOutput::Mismatch];
         let able = |out: &&RegisterOutput| Register.step(&state, &input, Some(*out)).is_some();
         let output = *answers.iter().find(able).unwrap_or(&RegisterOutput::Done);
-        state = Register
-            .step(&state, &input, Some(&output))
-            .unwrap_or(state);
+        state = Register.step(&state, &input, Some(&output)).unwrap_or(state);
         Operation {
             client: n as u64,
             invoked: from,

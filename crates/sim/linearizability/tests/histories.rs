@@ -12,22 +12,12 @@ type History<M> = Vec<Operation<<M as Model>::Input, <M as Model>::Output>>;
 
 /// A call that was answered.
 fn done<I, O>(client: u64, from: u64, to: u64, input: I, output: O) -> Operation<I, O> {
-    Operation {
-        client,
-        invoked: from,
-        input,
-        outcome: Outcome::Returned { at: to, output },
-    }
+    Operation { client, invoked: from, input, outcome: Outcome::Returned { at: to, output } }
 }
 
 /// A call that was never answered.
 fn lost<I, O>(client: u64, from: u64, input: I) -> Operation<I, O> {
-    Operation {
-        client,
-        invoked: from,
-        input,
-        outcome: Outcome::Unknown,
-    }
+    Operation { client, invoked: from, input, outcome: Outcome::Unknown }
 }
 
 fn passes<M: Model>(model: &M, history: &History<M>) -> bool {
@@ -69,16 +59,8 @@ fn read(client: u64, from: u64, to: u64, value: impl Into<Option<u64>>) -> R {
 }
 
 fn cas(client: u64, from: u64, to: u64, (expected, value): (u64, u64), set: bool) -> R {
-    let input = RegisterInput::CompareAndSet {
-        key: key(),
-        expected,
-        value,
-    };
-    let output = if set {
-        RegisterOutput::Done
-    } else {
-        RegisterOutput::Mismatch
-    };
+    let input = RegisterInput::CompareAndSet { key: key(), expected, value };
+    let output = if set { RegisterOutput::Done } else { RegisterOutput::Mismatch };
     done(client, from, to, input, output)
 }
 
@@ -89,35 +71,17 @@ fn classifies_known_register_histories() {
         ("nothing happened", true, vec![]),
         ("a read of nothing", true, vec![read(1, 0, 1, None)]),
         ("a read of what nobody wrote", false, vec![read(1, 0, 1, 7)]),
-        (
-            "read what was written",
-            true,
-            vec![write(1, 0, 1, 7), read(2, 2, 3, 7)],
-        ),
-        (
-            "a lost update",
-            false,
-            vec![write(1, 0, 1, 7), read(2, 2, 3, None)],
-        ),
+        ("read what was written", true, vec![write(1, 0, 1, 7), read(2, 2, 3, 7)]),
+        ("a lost update", false, vec![write(1, 0, 1, 7), read(2, 2, 3, None)]),
         (
             "a stale read after a newer one",
             false,
-            vec![
-                write(1, 0, 1, 1),
-                write(1, 2, 9, 2),
-                read(2, 3, 4, 2),
-                read(3, 5, 6, 1),
-            ],
+            vec![write(1, 0, 1, 1), write(1, 2, 9, 2), read(2, 3, 4, 2), read(3, 5, 6, 1)],
         ),
         (
             "either value while a write is open",
             true,
-            vec![
-                write(1, 0, 1, 1),
-                write(1, 2, 9, 2),
-                read(2, 3, 4, 1),
-                read(3, 5, 6, 2),
-            ],
+            vec![write(1, 0, 1, 1), write(1, 2, 9, 2), read(2, 3, 4, 1), read(3, 5, 6, 2)],
         ),
         (
             "two readers who see two writes in different orders",
@@ -133,20 +97,12 @@ fn classifies_known_register_histories() {
         (
             "an unknown write that is seen late",
             true,
-            vec![
-                lost_write(1, 0, 5),
-                read(2, 10, 11, None),
-                read(2, 100, 101, 5),
-            ],
+            vec![lost_write(1, 0, 5), read(2, 10, 11, None), read(2, 100, 101, 5)],
         ),
         (
             "an unknown write that is seen and then is not",
             false,
-            vec![
-                lost_write(1, 0, 5),
-                read(2, 10, 11, 5),
-                read(2, 12, 13, None),
-            ],
+            vec![lost_write(1, 0, 5), read(2, 10, 11, 5), read(2, 12, 13, None)],
         ),
         (
             "an unknown write seen before it was called",
@@ -156,21 +112,12 @@ fn classifies_known_register_histories() {
         (
             "an unknown write that takes effect twice",
             false,
-            vec![
-                lost_write(1, 0, 5),
-                read(2, 1, 2, 5),
-                write(2, 3, 4, 6),
-                read(2, 5, 6, 5),
-            ],
+            vec![lost_write(1, 0, 5), read(2, 1, 2, 5), write(2, 3, 4, 6), read(2, 5, 6, 5)],
         ),
         (
             "two winners of one compare-and-set",
             false,
-            vec![
-                write(1, 0, 1, 1),
-                cas(2, 2, 5, (1, 2), true),
-                cas(3, 2, 5, (1, 3), true),
-            ],
+            vec![write(1, 0, 1, 1), cas(2, 2, 5, (1, 2), true), cas(3, 2, 5, (1, 3), true)],
         ),
         (
             "one winner and one loser",
@@ -182,16 +129,8 @@ fn classifies_known_register_histories() {
                 read(1, 6, 7, 2),
             ],
         ),
-        (
-            "a refusal without a reason",
-            false,
-            vec![write(1, 0, 1, 1), cas(2, 2, 3, (1, 2), false)],
-        ),
-        (
-            "moments that are equal overlap",
-            true,
-            vec![write(1, 0, 5, 1), read(2, 5, 5, None)],
-        ),
+        ("a refusal without a reason", false, vec![write(1, 0, 1, 1), cas(2, 2, 3, (1, 2), false)]),
+        ("moments that are equal overlap", true, vec![write(1, 0, 5, 1), read(2, 5, 5, None)]),
     ];
     for (what, good, history) in table {
         assert_eq!(passes(&Register, &history), good, "{what}");
@@ -283,46 +222,29 @@ fn decides_ten_thousand_operations_within_the_limit() {
 fn classifies_known_name_histories() {
     let take = |n: &str| NamesInput::Take(n.to_owned());
     let all = |names: &[&str]| {
-        NamesOutput::All(
-            names
-                .iter()
-                .map(|n| (*n).to_owned())
-                .collect::<BTreeSet<_>>(),
-        )
+        NamesOutput::All(names.iter().map(|n| (*n).to_owned()).collect::<BTreeSet<_>>())
     };
     let (list, ok, no) = (NamesInput::List, NamesOutput::Done, NamesOutput::Refused);
     let table: Vec<(&str, bool, History<Names>)> = vec![
         (
             "a name is listed",
             true,
-            vec![
-                done(1, 0, 1, take("a"), ok.clone()),
-                done(2, 2, 3, list.clone(), all(&["a"])),
-            ],
+            vec![done(1, 0, 1, take("a"), ok.clone()), done(2, 2, 3, list.clone(), all(&["a"]))],
         ),
         (
             "a name that was taken is missing",
             false,
-            vec![
-                done(1, 0, 1, take("a"), ok.clone()),
-                done(2, 2, 3, list.clone(), all(&[])),
-            ],
+            vec![done(1, 0, 1, take("a"), ok.clone()), done(2, 2, 3, list.clone(), all(&[]))],
         ),
         (
             "a name has two owners",
             false,
-            vec![
-                done(1, 0, 5, take("a"), ok.clone()),
-                done(2, 0, 5, take("a"), ok.clone()),
-            ],
+            vec![done(1, 0, 5, take("a"), ok.clone()), done(2, 0, 5, take("a"), ok.clone())],
         ),
         (
             "the second owner is refused",
             true,
-            vec![
-                done(1, 0, 5, take("a"), ok.clone()),
-                done(2, 0, 5, take("a"), no.clone()),
-            ],
+            vec![done(1, 0, 5, take("a"), ok.clone()), done(2, 0, 5, take("a"), no.clone())],
         ),
         (
             "two lists that each miss what the other shows",
@@ -384,9 +306,7 @@ fn found(client: u64, from: u64, to: u64, seen: Option<(&str, u64, &str)>) -> O 
         version,
         value: value.to_owned(),
     });
-    let input = ObjectsInput::Read {
-        name: "web".to_owned(),
-    };
+    let input = ObjectsInput::Read { name: "web".to_owned() };
     done(client, from, to, input, ObjectsOutput::Found(seen))
 }
 
@@ -452,11 +372,7 @@ fn classifies_known_object_histories() {
             (true, true),
             vec![made(3), done(2, 2, 3, create("v1"), Taken)],
         ),
-        (
-            "refused though it is free",
-            (false, false),
-            vec![done(2, 2, 3, create("v1"), Taken)],
-        ),
+        ("refused though it is free", (false, false), vec![done(2, 2, 3, create("v1"), Taken)]),
         (
             "removed comes back",
             (false, false),
@@ -541,19 +457,8 @@ fn classifies_known_object_histories() {
         ),
     ];
     for (what, (clients, cluster), history) in table {
-        let judge = |touch| {
-            passes(
-                &Objects {
-                    version_writers: touch,
-                },
-                &history,
-            )
-        };
+        let judge = |touch| passes(&Objects { version_writers: touch }, &history);
         assert_eq!(judge(VersionWriters::OnlyClients), clients, "{what}");
-        assert_eq!(
-            judge(VersionWriters::ClusterToo),
-            cluster,
-            "{what}, cluster too"
-        );
+        assert_eq!(judge(VersionWriters::ClusterToo), cluster, "{what}, cluster too");
     }
 }

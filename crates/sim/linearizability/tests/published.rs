@@ -10,9 +10,8 @@ use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Operation, Outcome, check};
 
 /// The histories that Porcupine accepts. There is no history 95.
-const LINEARIZABLE: [u32; 23] = [
-    2, 5, 7, 18, 25, 31, 38, 45, 48, 49, 51, 53, 56, 67, 75, 76, 80, 87, 92, 98, 100, 101, 102,
-];
+const LINEARIZABLE: [u32; 23] =
+    [2, 5, 7, 18, 25, 31, 38, 45, 48, 49, 51, 53, 56, 67, 75, 76, 80, 87, 92, 98, 100, 101, 102];
 
 #[test]
 #[ignore = "needs the published histories at ETCD_HISTORIES"]
@@ -50,15 +49,7 @@ fn read(text: &str) -> Vec<Operation<RegisterInput, RegisterOutput>> {
         if kind == ":invoke" {
             let input = input(what, value);
             let outcome = Outcome::Unknown;
-            open.insert(
-                client,
-                Operation {
-                    client,
-                    invoked: at,
-                    input,
-                    outcome,
-                },
-            );
+            open.insert(client, Operation { client, invoked: at, input, outcome });
             continue;
         }
         let mut operation = open.remove(&client).unwrap();
@@ -81,17 +72,12 @@ fn read(text: &str) -> Vec<Operation<RegisterInput, RegisterOutput>> {
 fn input(what: &str, value: &str) -> RegisterInput {
     let key = "register".to_owned();
     let numbers = |c: char| !c.is_ascii_digit();
-    let values: Vec<u64> = value
-        .split(numbers)
-        .filter_map(|n| n.parse().ok())
-        .collect();
+    let values: Vec<u64> = value.split(numbers).filter_map(|n| n.parse().ok()).collect();
     match (what, &values[..]) {
         (":write", [value]) => RegisterInput::Write { key, value: *value },
-        (":cas", [expected, value]) => RegisterInput::CompareAndSet {
-            key,
-            expected: *expected,
-            value: *value,
-        },
+        (":cas", [expected, value]) => {
+            RegisterInput::CompareAndSet { key, expected: *expected, value: *value }
+        }
         _ => RegisterInput::Read { key },
     }
 }

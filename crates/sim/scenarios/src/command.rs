@@ -98,39 +98,28 @@ fn nodes(world: &mut World, words: &[String]) -> Outcome {
 }
 
 fn add_node(world: &mut World, name: &str, attributes: &[String]) -> Result<(), String> {
-    let mut resources = Resources {
-        nano_cpus: 4_000_000_000,
-        memory_bytes: 8 << 30,
-        generic: Vec::new(),
-    };
+    let mut resources =
+        Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, generic: Vec::new() };
     let mut spec = NodeSpec::default();
     for word in attributes {
         match pair(word) {
             ("cpu", n) => resources.nano_cpus = number::<i64>(n)? * 1_000_000_000,
             ("memory", n) => resources.memory_bytes = number::<i64>(n)? << 20,
             (key, value) => {
-                spec.annotations
-                    .labels
-                    .insert(key.to_owned(), value.to_owned());
+                spec.annotations.labels.insert(key.to_owned(), value.to_owned());
             }
         }
     }
     let mut description = NodeDescription {
         hostname: name.to_owned(),
-        platform: Platform {
-            architecture: "x86_64".to_owned(),
-            os: "linux".to_owned(),
-        },
+        platform: Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() },
         resources,
         engine: overlay_engine(),
         ..NodeDescription::default()
     };
     let engine = run_options::EngineFacts::default();
     run_options::Offer::default().describe(engine, &mut description);
-    let node = Node {
-        spec,
-        ..ready_node(NodeId::random(&mut world.entropy), description)
-    };
+    let node = Node { spec, ..ready_node(NodeId::random(&mut world.entropy), description) };
     Ok(world.act(Action::Create(node.into()))?)
 }
 
@@ -248,9 +237,7 @@ pub(crate) fn edit<T>(
 
 fn create(world: &mut World, spec: ServiceSpec) -> Result<(), String> {
     let now = world.now;
-    edit(world, |draft, entropy| {
-        service::create(draft, spec, now, entropy)
-    })
+    edit(world, |draft, entropy| service::create(draft, spec, now, entropy))
 }
 
 fn update(world: &mut World, update: ServiceUpdate) -> Result<(), String> {
@@ -284,11 +271,7 @@ fn kill(world: &mut World, name: &str) -> Outcome {
 // === rebalance ===
 
 fn rebalance(world: &mut World, words: &[String]) -> Outcome {
-    let mut request = Rebalancing {
-        service: None,
-        moves_left: MOVES_DEFAULT,
-        asked_at: world.now,
-    };
+    let mut request = Rebalancing { service: None, moves_left: MOVES_DEFAULT, asked_at: world.now };
     for word in words {
         match pair(word) {
             ("moves", n) => request.moves_left = number(n)?,
@@ -304,11 +287,7 @@ fn rebalance(world: &mut World, words: &[String]) -> Outcome {
 }
 
 fn plan_rebalance(world: &World, words: &[String]) -> Outcome {
-    let mut scope = planner::Scope {
-        services: None,
-        overall: true,
-        moves_max: usize::MAX,
-    };
+    let mut scope = planner::Scope { services: None, overall: true, moves_max: usize::MAX };
     for word in words {
         match pair(word) {
             ("moves", n) => scope.moves_max = number(n)?,
@@ -316,8 +295,5 @@ fn plan_rebalance(world: &World, words: &[String]) -> Outcome {
             (other, _) => return Err(format!("{other} is not known")),
         }
     }
-    Ok(show::moves(
-        world,
-        &planner::plan(&world.state, &scope, world.now),
-    ))
+    Ok(show::moves(world, &planner::plan(&world.state, &scope, world.now)))
 }

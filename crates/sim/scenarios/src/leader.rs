@@ -18,11 +18,9 @@ pub type World = TestCluster<ScriptLeader>;
 
 /// Creates a cluster without nodes and services.
 pub fn new_world() -> World {
-    let mut world = World::new(1, Timestamp::from_secs(START_SECS), |state, now| {
-        ScriptLeader {
-            pipeline: pipeline(state, now),
-            least_running: BTreeMap::new(),
-        }
+    let mut world = World::new(1, Timestamp::from_secs(START_SECS), |state, now| ScriptLeader {
+        pipeline: pipeline(state, now),
+        least_running: BTreeMap::new(),
     });
     world.agents.reports_errors = true;
     world.agents.timing.start = Duration::from_secs(1);
@@ -56,9 +54,7 @@ impl ScriptLeader {
     /// Returns a service's minimum number of running tasks since the previous call.
     pub(crate) fn take_least_running(&mut self, service: ServiceId) -> usize {
         let current = running(self.pipeline.head(), service);
-        self.least_running
-            .insert(service, current)
-            .unwrap_or(current)
+        self.least_running.insert(service, current).unwrap_or(current)
     }
 }
 
@@ -90,7 +86,5 @@ fn pipeline(state: &State, now: Timestamp) -> Pipeline {
 
 fn running(state: &State, service: ServiceId) -> usize {
     let tasks = state.tasks().of_service(service);
-    tasks
-        .filter(|t| t.status.state == TaskState::Running)
-        .count()
+    tasks.filter(|t| t.status.state == TaskState::Running).count()
 }

@@ -37,16 +37,13 @@ pub(crate) fn pair(word: &str) -> (&str, &str) {
 
 /// Parses an integer.
 pub(crate) fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
-    text.parse()
-        .map_err(|_| format!("{text:?} is not a number"))
+    text.parse().map_err(|_| format!("{text:?} is not a number"))
 }
 
 /// Parses a duration such as `500ms`, `10s`, `5m` or `2h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let refuse = || format!("{text:?} is not a span such as 500ms, 10s, 5m or 2h");
-    let end = text
-        .find(|c: char| !c.is_ascii_digit())
-        .ok_or_else(refuse)?;
+    let end = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(refuse)?;
     let (count, unit) = text.split_at(end);
     let count: u64 = count.parse().map_err(|_| refuse())?;
     match unit {

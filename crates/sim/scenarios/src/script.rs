@@ -52,12 +52,7 @@ fn play(text: &str, mut differs: impl FnMut(Mismatch)) -> String {
         let printed: String = printed.lines().map(|l| format!("{INDENT}{l}\n")).collect();
         out.push_str(&printed);
         if printed != recorded {
-            differs(Mismatch {
-                line: at + 1,
-                command: command.to_owned(),
-                recorded,
-                printed,
-            });
+            differs(Mismatch { line: at + 1, command: command.to_owned(), recorded, printed });
         }
     }
     out
@@ -74,10 +69,7 @@ mod tests {
         assert_eq!(run(text).len(), 1);
         let recorded = rewrite(text);
         assert!(recorded.starts_with("# two nodes\n> nodes 2\n"));
-        assert!(
-            recorded.ends_with("> spread web\n  node-1: 1, node-2: 1\n"),
-            "{recorded}"
-        );
+        assert!(recorded.ends_with("> spread web\n  node-1: 1, node-2: 1\n"), "{recorded}");
         assert_eq!(run(&recorded), []);
         assert_eq!(rewrite(&recorded), recorded);
     }
@@ -85,10 +77,7 @@ mod tests {
     #[test]
     fn records_invalid_commands_as_refused() {
         let recorded = rewrite("> dance\n> service create web replicas=x\n");
-        assert!(
-            recorded.contains("refused: dance is no command"),
-            "{recorded}"
-        );
+        assert!(recorded.contains("refused: dance is no command"), "{recorded}");
         assert!(recorded.contains("refused: replicas: \"x\" is not a number"));
     }
 }

@@ -54,9 +54,7 @@ fn sorted<'w>(world: &'w World, only: Option<&str>) -> Result<Vec<&'w Arc<Task>>
         None => None,
     };
     let tasks = world.state.tasks().iter();
-    let mut tasks: Vec<_> = tasks
-        .filter(|t| id.is_none() || t.service_id == id)
-        .collect();
+    let mut tasks: Vec<_> = tasks.filter(|t| id.is_none() || t.service_id == id).collect();
     tasks.sort_by_cached_key(|t| {
         let service = t.service_annotations().name.clone();
         (service, t.slot, name(world, t), age(t))
@@ -101,32 +99,18 @@ fn line(world: &World, task: &Task) -> String {
         err => format!(": {err}"),
     };
     let state = task.status.state;
-    format!(
-        "{} {} {state}{at}{suffix}{why}\n",
-        name(world, task),
-        image(task)
-    )
+    format!("{} {} {state}{at}{suffix}{why}\n", name(world, task), image(task))
 }
 
 /// Prints how many runnable tasks of a service each node has.
 pub(crate) fn spread(world: &World, service: &str) -> Outcome {
     let id = world.service(service)?.id;
     let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
-    for task in world
-        .state
-        .tasks()
-        .of_service(id)
-        .filter(|t| t.is_runnable())
-    {
-        let node = task
-            .node_id
-            .map_or_else(|| "nowhere".to_owned(), |n| hostname(world, n));
+    for task in world.state.tasks().of_service(id).filter(|t| t.is_runnable()) {
+        let node = task.node_id.map_or_else(|| "nowhere".to_owned(), |n| hostname(world, n));
         *nodes.entry(node).or_default() += 1;
     }
-    let counts: Vec<_> = nodes
-        .iter()
-        .map(|(node, n)| format!("{node}: {n}"))
-        .collect();
+    let counts: Vec<_> = nodes.iter().map(|(node, n)| format!("{node}: {n}")).collect();
     Ok(counts.join(", "))
 }
 
@@ -160,14 +144,9 @@ pub(crate) fn explain(world: &World, wanted: &str) -> Outcome {
     let mut text = format!("{} of {} nodes fit\n", seen.suitable, seen.evaluated);
     for filtered in &seen.filtered {
         let examples = filtered.examples.iter();
-        let examples: Vec<_> = examples
-            .map(|e| format!("{}: {}", e.hostname, e.detail))
-            .collect();
+        let examples: Vec<_> = examples.map(|e| format!("{}: {}", e.hostname, e.detail)).collect();
         let (rule, nodes) = (filtered.filter.name(), filtered.nodes);
-        text.push_str(&format!(
-            "{rule} refuses {nodes}: {}\n",
-            examples.join("; ")
-        ));
+        text.push_str(&format!("{rule} refuses {nodes}: {}\n", examples.join("; ")));
     }
     let ranked: Vec<_> = seen.ranked.iter().map(|r| r.hostname.as_str()).collect();
     if !ranked.is_empty() {
@@ -185,11 +164,7 @@ pub(crate) fn next_run(world: &World, service: &str) -> Outcome {
 /// Prints the scheduler's dry run of a spec.
 pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
     let seen = simulate(&world.state, spec, world.now);
-    let replaced = seen
-        .outcomes
-        .iter()
-        .filter(|o| o.replaces.is_some())
-        .count();
+    let replaced = seen.outcomes.iter().filter(|o| o.replaces.is_some()).count();
     let mut text = format!(
         "{} new, {replaced} replaced, {} kept, {} stopped\n",
         seen.outcomes.len() - replaced,
@@ -201,16 +176,9 @@ pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
             Some(node) => format!("on {}", hostname(world, node)),
             None => format!("waits: {}", outcome.reason),
         };
-        text.push_str(&format!(
-            "{}.{} {place}\n",
-            spec.annotations.name, outcome.slot
-        ));
+        text.push_str(&format!("{}.{} {place}\n", spec.annotations.name, outcome.slot));
     }
-    for task in seen
-        .displaced
-        .iter()
-        .filter_map(|id| world.state.tasks().get(*id))
-    {
+    for task in seen.displaced.iter().filter_map(|id| world.state.tasks().get(*id)) {
         text.push_str(&format!("{} displaced\n", name(world, task)));
     }
     text

@@ -41,8 +41,7 @@ impl SpecBuilder {
     pub fn apply(&mut self, words: &[String]) -> Result {
         for word in words {
             let (key, value) = pair(word);
-            self.set(key, value)
-                .map_err(|why| format!("{key}: {why}"))?;
+            self.set(key, value).map_err(|why| format!("{key}: {why}"))?;
         }
         Ok(())
     }
@@ -54,11 +53,7 @@ impl SpecBuilder {
             || self.set_restart(key, value)?
             || set_option(&mut self.spec.options, key, value)?
             || self.set_schedule(key, value)?;
-        if known {
-            Ok(())
-        } else {
-            Err("is not known".to_owned())
-        }
+        if known { Ok(()) } else { Err("is not known".to_owned()) }
     }
 
     fn image(&mut self, image: &str) {
@@ -86,11 +81,7 @@ impl SpecBuilder {
                 container.labels.insert(label, text.to_owned());
             }
             ("force", _) => self.spec.task.force_update += 1,
-            ("replicas", n) => {
-                *mode = ServiceMode::Replicated {
-                    replicas: number(n)?,
-                }
-            }
+            ("replicas", n) => *mode = ServiceMode::Replicated { replicas: number(n)? },
             ("mode", "global") => *mode = ServiceMode::Global,
             ("mode", "global-job") => *mode = ServiceMode::GlobalJob,
             ("completions", n) => {
@@ -111,11 +102,7 @@ impl SpecBuilder {
     }
 
     fn reserve(&mut self) -> &mut Resources {
-        self.spec
-            .task
-            .resources
-            .reservations
-            .get_or_insert_default()
+        self.spec.task.resources.reservations.get_or_insert_default()
     }
 
     fn place(&mut self) -> &mut Placement {
@@ -128,9 +115,10 @@ impl SpecBuilder {
             "memory" => self.reserve().memory_bytes = number::<i64>(value)? << 20,
             "constraint" => self.place().constraints.push(value.to_owned()),
             "max-per-node" => self.place().max_replicas = number(value)?,
-            "spread" => self.place().preferences.push(PlacementPreference::Spread {
-                descriptor: value.to_owned(),
-            }),
+            "spread" => self
+                .place()
+                .preferences
+                .push(PlacementPreference::Spread { descriptor: value.to_owned() }),
             "port" => {
                 let port = number(value)?;
                 let endpoint: &mut EndpointSpec = self.spec.endpoint.get_or_insert_default();
@@ -171,23 +159,15 @@ impl SpecBuilder {
             _ => return Ok(false),
         }
         self.spec.update = Some(config);
-        self.spec.rollback = Some(UpdateConfig {
-            failure_action: FailureAction::Pause,
-            ..config
-        });
+        self.spec.rollback = Some(UpdateConfig { failure_action: FailureAction::Pause, ..config });
         Ok(true)
     }
 
     fn set_restart(&mut self, key: &str, value: &str) -> Result<bool> {
-        let mut policy = self
-            .spec
-            .task
-            .restart
-            .clone()
-            .unwrap_or_else(|| RestartPolicy {
-                delay: Some(Duration::from_secs(5)),
-                ..RestartPolicy::default()
-            });
+        let mut policy = self.spec.task.restart.clone().unwrap_or_else(|| RestartPolicy {
+            delay: Some(Duration::from_secs(5)),
+            ..RestartPolicy::default()
+        });
         match key {
             "restart" => {
                 policy.condition = match value {

@@ -20,9 +20,7 @@ pub(crate) fn mount(word: &str) -> Mount {
     let name = parts.next().unwrap_or_default();
     let mut mount = Mount {
         kind: MountKind::Volume,
-        source: name
-            .replace("SLOT", "{{.Task.Slot}}")
-            .replace("NODE", "{{.Node.ID}}"),
+        source: name.replace("SLOT", "{{.Task.Slot}}").replace("NODE", "{{.Node.ID}}"),
         target: format!("/{}", name.trim_start_matches('/')),
         ..Mount::default()
     };
@@ -35,11 +33,7 @@ pub(crate) fn mount(word: &str) -> Mount {
                 driver.name = "local".to_owned();
                 driver.options.insert("type".to_owned(), "nfs".to_owned());
             }
-            (key, value) => {
-                _ = options
-                    .labels
-                    .insert(format!("swarm.volume.{key}"), value.into())
-            }
+            (key, value) => _ = options.labels.insert(format!("swarm.volume.{key}"), value.into()),
         }
     }
     match name.starts_with('/') {
@@ -78,9 +72,7 @@ pub(crate) fn run(world: &mut World, words: &[String]) -> Outcome {
                 allow_empty: flags.contains(&"allow-empty"),
                 all_slots: flags.contains(&"all-slots"),
             };
-            edit(world, |draft, entropy| {
-                volume::pin(draft, &request, entropy)
-            })?;
+            edit(world, |draft, entropy| volume::pin(draft, &request, entropy))?;
         }
         ["rm", name, ref flags @ ..] => {
             let request = pb::ReleaseVolumeRequest {

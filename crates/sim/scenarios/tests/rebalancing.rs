@@ -29,10 +29,7 @@ fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
     let mut world = new_world();
     command(&mut world, "nodes 2");
     for (at, shape) in shapes.iter().enumerate() {
-        command(
-            &mut world,
-            &format!("service create s{at} {}", words(shape)),
-        );
+        command(&mut world, &format!("service create s{at} {}", words(shape)));
     }
     world.run(Duration::from_secs(60)).unwrap();
     for (at, _) in shapes.iter().enumerate() {
@@ -51,11 +48,8 @@ fn is_balanced(world: &World, shapes: &[Shape], overall: bool) -> bool {
     let all = || world.state.services().iter();
     let auto = |name: &str| shapes[name[1..].parse::<usize>().unwrap()].3;
     let services = all().filter(|s| overall || auto(&s.spec.annotations.name));
-    let scope = Scope {
-        services: Some(services.map(|s| s.id).collect()),
-        overall,
-        moves_max: usize::MAX,
-    };
+    let scope =
+        Scope { services: Some(services.map(|s| s.id).collect()), overall, moves_max: usize::MAX };
     plan(&world.state, &scope, world.now).moves.is_empty()
 }
 
@@ -64,10 +58,7 @@ fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
     let mut world = new_world();
     command(&mut world, "nodes 2");
     command(&mut world, "cluster history=1");
-    command(
-        &mut world,
-        "service create s0 replicas=4 parallelism=1 rebalance=auto",
-    );
+    command(&mut world, "service create s0 replicas=4 parallelism=1 rebalance=auto");
     world.run(Duration::from_secs(60)).unwrap();
     let nodes: Vec<_> = world.state.nodes().iter().map(|n| n.id).collect();
     for _ in 0..6 {

@@ -18,10 +18,7 @@ use types::{Annotations, Cluster, NodeId, Service, ServiceId, ServiceMode, Servi
 const FIRST_STRICT_LEVEL: u32 = 4;
 
 fn spec_with(carrier: Carrier, key: &str, value: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("old"),
-        ..<_>::default()
-    };
+    let mut spec = ServiceSpec { annotations: Annotations::named("old"), ..<_>::default() };
     let labels = [(key.to_owned(), value.to_owned())].into();
     let container = spec.task.container_mut().unwrap();
     container.image = "app:1".into();
@@ -32,21 +29,14 @@ fn spec_with(carrier: Carrier, key: &str, value: &str) -> ServiceSpec {
             kind: MountKind::Volume,
             source: "data".into(),
             target: "/data".into(),
-            volume: Some(VolumeOptions {
-                labels,
-                ..<_>::default()
-            }),
+            volume: Some(VolumeOptions { labels, ..<_>::default() }),
             ..<_>::default()
         }),
-        Carrier::PortName => spec
-            .endpoint
-            .get_or_insert_default()
-            .ports
-            .push(PortConfig {
-                name: key.into(),
-                target_port: 80,
-                ..<_>::default()
-            }),
+        Carrier::PortName => spec.endpoint.get_or_insert_default().ports.push(PortConfig {
+            name: key.into(),
+            target_port: 80,
+            ..<_>::default()
+        }),
     }
     spec
 }
@@ -78,30 +68,20 @@ fn run(world: &mut World) -> Vec<TaskId> {
 }
 
 fn poll_level(world: &World) -> Option<Action> {
-    let member = MemberLevel {
-        node: NodeId::MIN,
-        level_max: Some(NEWEST),
-    };
+    let member = MemberLevel { node: NodeId::MIN, level_max: Some(NEWEST) };
     LevelRaiser::new(Duration::ZERO).poll(&world.state, &[member], world.now)
 }
 
 fn send(world: &mut World, update: ServiceUpdate) {
     let now = world.now;
-    world
-        .write(|draft, _| service::update(draft, update, now))
-        .unwrap();
+    world.write(|draft, _| service::update(draft, update, now)).unwrap();
 }
 
 /// Sends a spec through the API's conversions with a new replica count, and expects as many tasks.
 fn scale(world: &mut World, mut spec: ServiceSpec, replicas: usize) {
-    spec.mode = ServiceMode::Replicated {
-        replicas: replicas as u64,
-    };
+    spec.mode = ServiceMode::Replicated { replicas: replicas as u64 };
     let spec = service::spec(Some((&spec).into())).unwrap();
-    send(
-        world,
-        ServiceUpdate::to(world.service("old").unwrap(), spec),
-    );
+    send(world, ServiceUpdate::to(world.service("old").unwrap(), spec));
     assert_eq!(run(world).len(), replicas);
 }
 
@@ -128,10 +108,7 @@ fn survives_the_upgrade(level: u32, original: &ServiceSpec) {
     world.leader.restart(world.now);
     let now_running = run(&mut world);
     assert_eq!(now_running.len(), 1);
-    assert!(
-        running.is_empty() || running == now_running,
-        "a task was replaced"
-    );
+    assert!(running.is_empty() || running == now_running, "a task was replaced");
     assert_eq!(numbers(&world), port);
     assert_no_setting(&world);
 
@@ -152,19 +129,9 @@ fn survives_the_upgrade(level: u32, original: &ServiceSpec) {
 
 #[test]
 fn every_setting_can_have_been_stored_before_its_level() {
-    let carriers = [
-        Carrier::ContainerLabel,
-        Carrier::VolumeLabel,
-        Carrier::PortName,
-    ];
-    for row in SETTINGS
-        .iter()
-        .filter(|row| carriers.contains(&row.carrier))
-    {
-        let (level, is_strict) = (
-            row.level.number(),
-            matches!(row.level, Level::IgnoredBelow(..)),
-        );
+    let carriers = [Carrier::ContainerLabel, Carrier::VolumeLabel, Carrier::PortName];
+    for row in SETTINGS.iter().filter(|row| carriers.contains(&row.carrier)) {
+        let (level, is_strict) = (row.level.number(), matches!(row.level, Level::IgnoredBelow(..)));
         assert!(
             is_strict || (OLDEST + 1..FIRST_STRICT_LEVEL).contains(&level),
             "{} needs `Level::IgnoredBelow`; see \"A new reserved name\" in design/checklists.md",
@@ -177,10 +144,7 @@ fn every_setting_can_have_been_stored_before_its_level() {
         // A valid value of the other rows counts as a setting. Only a target's name is always one.
         let values = ["any words", "true", "1"];
         let values = if is_strict { &values[..] } else { &values[..1] };
-        for value in values
-            .iter()
-            .filter(|_| row.key != types::backup::label::TARGET)
-        {
+        for value in values.iter().filter(|_| row.key != types::backup::label::TARGET) {
             println!("{key}={value}");
             survives_the_upgrade(level - 1, &spec_with(row.carrier, &key, value));
         }

@@ -8,9 +8,7 @@ fn scripts() -> Vec<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let entries = std::fs::read_dir(dir).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths
-        .filter(|p| p.extension().is_some_and(|e| e == "swarm"))
-        .collect();
+    let mut paths: Vec<_> = paths.filter(|p| p.extension().is_some_and(|e| e == "swarm")).collect();
     paths.sort();
     paths
 }
@@ -39,8 +37,5 @@ fn every_script_matches_its_recording() {
             ));
         }
     }
-    assert!(
-        failed.is_empty(),
-        "{failed}(UPDATE_EXPECT=1 records them anew)"
-    );
+    assert!(failed.is_empty(), "{failed}(UPDATE_EXPECT=1 records them anew)");
 }

@@ -37,15 +37,12 @@ fn published(publish_mode: PublishMode) -> World {
     update(&mut world, |spec| {
         let labels = &mut spec.annotations.labels;
         labels.insert(types::naming::STACK_LABEL.into(), "shop".into());
-        spec.endpoint
-            .get_or_insert_default()
-            .ports
-            .push(PortConfig {
-                target_port: 80,
-                published_port: PORT,
-                publish_mode,
-                ..<_>::default()
-            });
+        spec.endpoint.get_or_insert_default().ports.push(PortConfig {
+            target_port: 80,
+            published_port: PORT,
+            publish_mode,
+            ..<_>::default()
+        });
     });
     let user = pb::AddUserRequest {
         name: "ci".into(),
@@ -54,21 +51,14 @@ fn published(publish_mode: PublishMode) -> World {
         ..<_>::default()
     };
     world.write(|d, e| users::add(d, &user, e)).unwrap();
-    let request = pb::GrantRequest {
-        add_ports: vec![PORT],
-        adopt: true,
-        ..<_>::default()
-    };
+    let request = pb::GrantRequest { add_ports: vec![PORT], adopt: true, ..<_>::default() };
     grant(&mut world, request);
     assert_eq!(serving(&world), 3);
     world
 }
 
 fn withdraw(world: &mut World) {
-    let request = pb::GrantRequest {
-        remove_ports: vec![PORT],
-        ..<_>::default()
-    };
+    let request = pb::GrantRequest { remove_ports: vec![PORT], ..<_>::default() };
     grant(world, request);
 }
 

@@ -132,12 +132,7 @@ impl Agent {
         match write {
             Write::Task { task, assigned } => {
                 let status = self.db.remove(&task.id).and_then(|t| t.status);
-                let stored = StoredTask {
-                    task: task.clone(),
-                    status,
-                    assigned,
-                    incomplete: false,
-                };
+                let stored = StoredTask { task: task.clone(), status, assigned, incomplete: false };
                 self.db.insert(task.id, stored);
             }
             Write::Status { task, status } => {
@@ -154,17 +149,11 @@ impl World {
     pub(crate) fn new_agent(&mut self, node: NodeId) -> usize {
         let at = self.agents.len();
         let renew_at = self.renewal_time(node);
-        let resources = Resources {
-            nano_cpus: 4_000_000_000,
-            memory_bytes: 8 << 30,
-            generic: Vec::new(),
-        };
+        let resources =
+            Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, generic: Vec::new() };
         let description = NodeDescription {
             hostname: format!("a{at}"),
-            platform: Platform {
-                architecture: "amd64".into(),
-                os: "linux".into(),
-            },
+            platform: Platform { architecture: "amd64".into(), os: "linux".into() },
             resources,
             engine: own_engine(self.traffic_keys.is_enabled),
             tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
@@ -199,10 +188,7 @@ impl World {
     }
 
     pub(crate) fn boot_agent(&mut self, at: usize) {
-        if self
-            .host_on(at)
-            .is_some_and(|h| self.hosts[h].keyring.is_locked())
-        {
+        if self.host_on(at).is_some_and(|h| self.hosts[h].keyring.is_locked()) {
             return;
         }
         let agent = &mut self.agents[at];
@@ -311,11 +297,9 @@ impl World {
         };
         for effect in worker.handle(input, now) {
             match effect {
-                Effect::Execute {
-                    task,
-                    attempt,
-                    command,
-                } => self.launch(at, task, PendingCommand { attempt, command }),
+                Effect::Execute { task, attempt, command } => {
+                    self.launch(at, task, PendingCommand { attempt, command })
+                }
                 Effect::Persist(write) => {
                     let agent = &mut self.agents[at];
                     agent.unsynced.push(write);
@@ -346,12 +330,7 @@ impl World {
         if self.agents[at].link.is_some() || self.agents[at].removed {
             return;
         }
-        let known: Vec<_> = self
-            .hosts
-            .iter()
-            .filter(|h| !h.gone)
-            .map(|h| h.at)
-            .collect();
+        let known: Vec<_> = self.hosts.iter().filter(|h| !h.gone).map(|h| h.at).collect();
         let Some(chosen) = self.rng.pick(&known) else {
             return;
         };
@@ -372,11 +351,7 @@ impl World {
             arrives_there: 0,
         });
         let description = self.agents[at].description.clone();
-        self.call(
-            at,
-            Some(PendingCall::Session),
-            ToManager::Open(at, description),
-        );
+        self.call(at, Some(PendingCall::Session), ToManager::Open(at, description));
     }
 
     /// Sends a call to the agent's manager. With `waits`, the agent expects a response, and
@@ -447,9 +422,7 @@ impl World {
         };
         if link.session.is_some() {
             self.agents[at].backoff.reset();
-            self.note(("a", at), 14, || {
-                format!("lost its session with m{}", link.manager)
-            });
+            self.note(("a", at), 14, || format!("lost its session with m{}", link.manager));
             self.feed_worker(at, Input::Disconnected);
             if self.bug == Some(Bug::StopWhenAlone) {
                 self.forget_everything(at);
@@ -478,12 +451,7 @@ impl World {
             let wait = agent.paused_until - self.now;
             return self.after(wait, Event::ToAgent(at, link, Box::new(answer)));
         }
-        if let ToAgent::Assignments {
-            generation,
-            version,
-            message,
-        } = answer
-        {
+        if let ToAgent::Assignments { generation, version, message } = answer {
             if self.is_current(at, (link, generation)) {
                 self.apply_assignments(at, version, message);
             }
@@ -511,8 +479,7 @@ impl World {
             }
             ToAgent::Reported(report, _) if report > u64::MAX / 2 => {}
             ToAgent::Reported(report, accepted) => {
-                side.open_calls
-                    .retain(|_, w| *w != PendingCall::Report(report));
+                side.open_calls.retain(|_, w| *w != PendingCall::Report(report));
                 self.feed_worker(at, Input::Reported { report, accepted });
             }
             ToAgent::Refused(why) => {
@@ -590,11 +557,7 @@ impl World {
     fn heartbeat(&mut self, at: usize, link: u64) {
         let current = self.agents[at].link.as_ref().is_some_and(|l| l.id == link);
         if let Some(session) = self.session_name(at).filter(|_| current) {
-            self.call(
-                at,
-                Some(PendingCall::Heartbeat),
-                ToManager::Heartbeat(session),
-            );
+            self.call(at, Some(PendingCall::Heartbeat), ToManager::Heartbeat(session));
         }
     }
 
@@ -613,11 +576,7 @@ impl World {
             let accepted = true;
             return self.feed_worker(at, Input::Reported { report, accepted });
         }
-        self.call(
-            at,
-            Some(waits),
-            ToManager::Report(session, report, statuses),
-        );
+        self.call(at, Some(waits), ToManager::Report(session, report, statuses));
     }
 
     /// Repeats the agent's last report, and adds a status for an unknown task.
@@ -629,10 +588,7 @@ impl World {
         if let Some((_, status)) = statuses.first().cloned() {
             statuses.push((TaskId::random(&mut self.rng), status));
         }
-        self.mark_if(
-            !statuses.is_empty(),
-            "reports repeated, and of an unknown task",
-        );
+        self.mark_if(!statuses.is_empty(), "reports repeated, and of an unknown task");
         let report = u64::MAX - self.number();
         self.call(at, None, ToManager::Report(session, report, statuses));
     }
@@ -665,9 +621,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
         types::ingress::plugin(),
         types::ingress::middleware_plugin(),
     ]);
-    engine
-        .plugins
-        .extend(can_encrypt.then(types::data_path::plugin));
+    engine.plugins.extend(can_encrypt.then(types::data_path::plugin));
     engine
 }
 

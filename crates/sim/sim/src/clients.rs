@@ -56,9 +56,7 @@ impl World {
         let leads = |h: &crate::manager::host::Host| {
             h.paused_until <= now && h.process.as_ref().is_some_and(|p| p.leadership.is_some())
         };
-        let leaders: Vec<_> = (0..self.hosts.len())
-            .filter(|at| leads(&self.hosts[*at]))
-            .collect();
+        let leaders: Vec<_> = (0..self.hosts.len()).filter(|at| leads(&self.hosts[*at])).collect();
         self.mark_if(leaders.len() > 1, "read while two believe to lead");
         for at in leaders {
             self.read_from(at);
@@ -115,12 +113,8 @@ impl World {
         let up = self.hosts[watcher.at].process.is_some();
         let moves = !up || start != watcher.start || self.rng.chance(500);
         if moves {
-            let up: Vec<_> = self
-                .hosts
-                .iter()
-                .filter(|h| h.process.is_some())
-                .map(|h| h.at)
-                .collect();
+            let up: Vec<_> =
+                self.hosts.iter().filter(|h| h.process.is_some()).map(|h| h.at).collect();
             let Some(to) = self.rng.pick(&up) else { return };
             (watcher.at, watcher.start) = (to, self.hosts[to].start);
             self.mark("watch goes on at another manager");

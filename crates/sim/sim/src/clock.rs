@@ -26,13 +26,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new(wall: i64, drift: i64) -> Self {
-        Self {
-            wall,
-            drift,
-            frozen_until: 0,
-            at_start: wall,
-            start: 0,
-        }
+        Self { wall, drift, frozen_until: 0, at_start: wall, start: 0 }
     }
 
     /// Reads the wall clock again, as a process does when it starts.
@@ -98,10 +92,7 @@ mod tests {
             for _ in 0..5 {
                 now += clock.until(target, now);
             }
-            assert!(
-                clock.at(now) >= target && clock.at(now - 5) < target,
-                "{drift}"
-            );
+            assert!(clock.at(now) >= target && clock.at(now - 5) < target, "{drift}");
         }
     }
 }

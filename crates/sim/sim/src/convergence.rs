@@ -98,10 +98,7 @@ impl World {
                 if let (ContainerState::Running, Some(slot)) = (instance.lifecycle, instance.slot)
                     && counts(slot)
                 {
-                    running
-                        .entry(slot)
-                        .or_default()
-                        .push(format!("{task} on a{at}"));
+                    running.entry(slot).or_default().push(format!("{task} on a{at}"));
                 }
             }
         }
@@ -162,16 +159,10 @@ impl World {
             let text = "an operator has not taken back yet what he did for a while";
             return Err(Violation::new("L1", text));
         }
-        let leadership = self.hosts[leader]
-            .process
-            .as_ref()
-            .and_then(|p| p.leadership.as_ref());
+        let leadership = self.hosts[leader].process.as_ref().and_then(|p| p.leadership.as_ref());
         let head = leadership.and_then(|r| r.at_rest(self.clock(leader)));
         if head.is_none_or(|head| head.version() != state.version()) {
-            return Err(Violation::new(
-                "L1",
-                "the leader has not planned all there is",
-            ));
+            return Err(Violation::new("L1", "the leader has not planned all there is"));
         }
         check_converged(state)?;
         self.check_rebalanced(self.clock(leader))?;
@@ -194,10 +185,7 @@ impl World {
             if let Some(record) = record
                 .filter(|r| role != Some(r.role) || r.certificate.state == IssuanceState::Rotate)
             {
-                let text = format!(
-                    "a{at} has a certificate as {role:?} and is {:?}",
-                    record.role
-                );
+                let text = format!("a{at} has a certificate as {role:?} and is {:?}", record.role);
                 return Err(Violation::new("X2", text));
             }
             let wanted = must_run(state, agent.node);
@@ -275,10 +263,8 @@ impl World {
             let manages = node.role == types::NodeRole::Manager;
             if manages != votes && !lost {
                 let runs = host.map(|h| (h.at, h.process.as_ref().map(|p| p.consensus.status())));
-                let text = format!(
-                    "node {} is {:?} and votes: {votes}; {runs:?}",
-                    node.id, node.role
-                );
+                let text =
+                    format!("node {} is {:?} and votes: {votes}; {runs:?}", node.id, node.role);
                 return Err(Violation::new("L1", text));
             }
         }

@@ -33,12 +33,7 @@ impl World {
 
     /// Resolves a step's `who` to an existing manager.
     pub(crate) fn manager(&self, who: u64) -> Option<usize> {
-        let there: Vec<_> = self
-            .hosts
-            .iter()
-            .filter(|h| !h.gone)
-            .map(|h| h.at)
-            .collect();
+        let there: Vec<_> = self.hosts.iter().filter(|h| !h.gone).map(|h| h.at).collect();
         let chosen = usize::try_from(who % there.len().max(1) as u64).unwrap_or(0);
         let leader = self.leader().filter(|_| who == LEADER);
         leader.or_else(|| there.get(chosen).copied())
@@ -75,8 +70,7 @@ impl World {
             }
             Act::HideLeader => {
                 let leader = self.leader().unwrap_or(at);
-                self.agent_cut
-                    .extend((0..self.agents.len()).map(|a| (a, leader)));
+                self.agent_cut.extend((0..self.agents.len()).map(|a| (a, leader)));
                 self.mark("agents reach everybody but the leader");
             }
             Act::OldLeader => {
@@ -117,9 +111,7 @@ impl World {
             Act::RestoreCopy => self.copy_state(at, us),
             Act::JumpClock => {
                 let ns = i64::try_from(us * 1_000).unwrap_or(0);
-                self.hosts[at]
-                    .clock
-                    .jump(if how % 2 == 1 { -ns } else { ns });
+                self.hosts[at].clock.jump(if how % 2 == 1 { -ns } else { ns });
                 self.mark("clock of a manager jumps");
             }
             Act::FreezeClock => {
@@ -191,11 +183,7 @@ impl World {
                 }
             }
         }
-        self.mark(if bridge.is_some() {
-            "managers split but for one"
-        } else {
-            "managers split"
-        });
+        self.mark(if bridge.is_some() { "managers split but for one" } else { "managers split" });
     }
 
     /// Pauses a manager. A second pause never shortens the first, or new events would overtake the

@@ -209,11 +209,7 @@ impl World {
             let services = head.services().iter();
             let counts = services.filter_map(|s| Some((s.id, edits::replicas(s)?)));
             self.operator.before = counts.collect();
-            self.operator
-                .before
-                .iter()
-                .map(|(id, _)| (*id, 0))
-                .collect()
+            self.operator.before.iter().map(|(id, _)| (*id, 0)).collect()
         };
         self.mark_if(!back, "every service scaled to zero");
         if !back {
@@ -266,9 +262,7 @@ impl World {
         let members = self.log_members(at);
         let (id, version, mut spec) = (node.id.to_string(), node.meta.version, node.spec.clone());
         edit(&mut spec);
-        self.edit(at, |draft| {
-            control::node::update(draft, &id, version, spec, &members).map(drop)
-        });
+        self.edit(at, |draft| control::node::update(draft, &id, version, spec, &members).map(drop));
     }
 
     // Nodes that join, leave and change roles.
@@ -307,10 +301,7 @@ impl World {
         let Some(given) = self.first_certificate(at, &token) else {
             return;
         };
-        let (id, role) = (
-            given.certificate.subject.node_id,
-            given.certificate.subject.role,
-        );
+        let (id, role) = (given.certificate.subject.node_id, given.certificate.subject.role);
         let mut new = node(id, role, rng);
         if self.identities.trust.is_some() {
             new.certificate = self.identities.record(given);
@@ -324,11 +315,7 @@ impl World {
         if role == NodeRole::Manager {
             self.new_host(id);
         }
-        self.mark(if role == NodeRole::Manager {
-            "a manager joins"
-        } else {
-            "a worker joins"
-        });
+        self.mark(if role == NodeRole::Manager { "a manager joins" } else { "a worker joins" });
     }
 
     fn join_token(&self, at: usize, role: NodeRole) -> Option<String> {
@@ -365,11 +352,7 @@ impl World {
         let manages = |n: &&Arc<Node>| n.spec.desired_role == NodeRole::Manager;
         let managers: Vec<_> = head.nodes().iter().filter(manages).cloned().collect();
         let chosen = rng.pick(&managers).filter(|_| managers.len() > 1)?;
-        let host = self
-            .hosts
-            .iter()
-            .find(|h| h.node == chosen.id && !h.gone)?
-            .at;
+        let host = self.hosts.iter().find(|h| h.node == chosen.id && !h.gone)?.at;
         if !self.may_lose(host) || self.agent_on(host).is_none() {
             return None;
         }
@@ -397,9 +380,7 @@ impl World {
             head.services().iter().any(|s| edits::is_updating(s)),
             "node removed during an update",
         );
-        self.edit(at, |draft| {
-            control::node::remove(draft, &id, true, &members, clock).map(drop)
-        });
+        self.edit(at, |draft| control::node::remove(draft, &id, true, &members, clock).map(drop));
     }
 
     fn set_availability(&mut self, at: usize, rng: &mut Rng) {
@@ -430,15 +411,11 @@ impl World {
         let Ok(asked) = RebalanceOptions::read(&head, &RebalanceRequest::default()) else {
             return;
         };
-        let moves = control::service::rebalance::plan(&head, asked, clock)
-            .moves
-            .len();
+        let moves = control::service::rebalance::plan(&head, asked, clock).moves.len();
         let moves = u32::try_from(moves).unwrap_or(u32::MAX);
         if moves > 0 {
             self.mark("an operator has tasks moved");
-            self.edit(at, |draft| {
-                control::service::rebalance::start(draft, asked, moves, clock)
-            });
+            self.edit(at, |draft| control::service::rebalance::start(draft, asked, moves, clock));
         }
     }
 
@@ -447,9 +424,7 @@ impl World {
         self.rotate_tokens(at, rng);
         for node in self.head(at).nodes().iter() {
             let id = node.id.to_string();
-            self.edit(at, |draft| {
-                control::node::rotate_certificate(draft, &id).map(drop)
-            });
+            self.edit(at, |draft| control::node::rotate_certificate(draft, &id).map(drop));
         }
         self.mark("tokens and all certificates rotated");
     }
@@ -473,19 +448,14 @@ impl World {
         let mut cluster = Cluster::clone(self.leading(at)?.core.head().cluster()?);
         let labels = &mut cluster.spec.annotations.labels;
         labels.insert("fresh".into(), serial.to_string());
-        self.edit(at, |draft| {
-            crud::update(draft, cluster, State::clusters).map(drop)
-        });
+        self.edit(at, |draft| crud::update(draft, cluster, State::clusters).map(drop));
         Some(())
     }
 }
 
 fn node(id: NodeId, role: NodeRole, rng: &mut Rng) -> Node {
-    let mut spec = NodeSpec {
-        membership: Membership::Accepted,
-        desired_role: role,
-        ..NodeSpec::default()
-    };
+    let mut spec =
+        NodeSpec { membership: Membership::Accepted, desired_role: role, ..NodeSpec::default() };
     let zone = rng.one_of(&["one", "two"]);
     spec.annotations.labels.insert("zone".into(), zone.into());
     Node {

@@ -172,10 +172,7 @@ impl Oracle {
         }
         let differs = rows_differ(commit, state, &record.state);
         if let Some(what) = differs {
-            return Err(Violation::new(
-                "R7",
-                format!("at version {version}: {what}"),
-            ));
+            return Err(Violation::new("R7", format!("at version {version}: {what}")));
         }
         if version.is_multiple_of(FULL_COMPARISON_EVERY) {
             same("R7", state, &record.state)?;
@@ -189,11 +186,7 @@ impl Oracle {
         let record = index_of(version).and_then(|v| self.records.get_mut(v));
         let Some(record) = record else {
             let text = format!("version {version} never was");
-            return if version == 0 {
-                Ok(())
-            } else {
-                Err(Violation::new("R8", text))
-            };
+            return if version == 0 { Ok(()) } else { Err(Violation::new("R8", text)) };
         };
         let known = record.replayed.as_mut().filter(|r| r.state == *state);
         if known.as_ref().is_none_or(|r| !r.compared) {
@@ -213,11 +206,7 @@ impl Oracle {
     /// Discards the history after a backup, and continues from the restored state.
     pub(crate) fn rewind(&mut self, backup: &Backup, restored: &State) {
         let (version, lost) = (backup.cluster_state.version(), self.state().clone());
-        assert_eq!(
-            restored.version(),
-            version + 1,
-            "B1: a restore is one write"
-        );
+        assert_eq!(restored.version(), version + 1, "B1: a restore is one write");
         let orders = |task: &Task| {
             // A global service's task has a node before it is assigned.
             let is_assigned = task.status.state >= TaskState::Assigned;
@@ -228,10 +217,8 @@ impl Oracle {
             newest.is_none_or(|newest| orders(newest) != orders(task))
         };
         let tasks = backup.cluster_state.tasks().iter();
-        self.overtaken
-            .extend(tasks.filter(is_overtaken).map(|t| t.id));
-        self.records
-            .truncate(index_of(version).map_or(0, |at| at + 1));
+        self.overtaken.extend(tasks.filter(is_overtaken).map(|t| t.id));
+        self.records.truncate(index_of(version).map_or(0, |at| at + 1));
         self.records.push(CommitRecord {
             hash: 0,
             state: restored.clone(),
@@ -258,10 +245,7 @@ impl Oracle {
             let text = format!("a watch that has seen {seen} is shown {version}");
             return Err(Violation::new("R11", text));
         }
-        if self
-            .record(version)
-            .is_none_or(|f| f.seen != seen_of(commit))
-        {
+        if self.record(version).is_none_or(|f| f.seen != seen_of(commit)) {
             let text = format!("a watch is shown something else than version {version}");
             return Err(Violation::new("R11", text));
         }

@@ -14,12 +14,7 @@ pub(crate) struct Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self {
-            order: BinaryHeap::new(),
-            items: Vec::new(),
-            free: Vec::new(),
-            count: 0,
-        }
+        Self { order: BinaryHeap::new(), items: Vec::new(), free: Vec::new(), count: 0 }
     }
 }
 
@@ -64,9 +59,7 @@ mod tests {
         let next = |queue: &mut Queue<char>| queue.pop_until(5);
         assert_eq!(next(&mut queue), Some((3, 'a')));
         queue.push(3, 'x');
-        let rest: String = std::iter::from_fn(|| next(&mut queue))
-            .map(|t| t.1)
-            .collect();
+        let rest: String = std::iter::from_fn(|| next(&mut queue)).map(|t| t.1).collect();
         assert_eq!(rest, "bxcde");
         assert_eq!((queue.count(), queue.pop_until(9)), (7, Some((9, 'f'))));
     }

@@ -66,14 +66,9 @@ fn specs(variant: u64, version: u64) -> Vec<ServiceSpec> {
         });
     });
     let mut migrate = spec("migrate", "stable", version);
-    migrate.mode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 1,
-    };
-    migrate.task.restart = Some(RestartPolicy {
-        condition: RestartCondition::None,
-        ..RestartPolicy::default()
-    });
+    migrate.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    migrate.task.restart =
+        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     migrate.options.depends_on = needs("db", DependencyCondition::Healthy);
     let web_image = match variant {
         3 => "crash",
@@ -89,17 +84,12 @@ fn specs(variant: u64, version: u64) -> Vec<ServiceSpec> {
 }
 
 fn caller() -> Caller {
-    Caller {
-        name: "operator".to_owned(),
-        principal: Principal::Unrestricted,
-    }
+    Caller { name: "operator".to_owned(), principal: Principal::Unrestricted }
 }
 
 fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
-    let to_release = |spec: &ServiceSpec| pb::ServiceToRelease {
-        spec: Some(spec.into()),
-        keeps_failure: false,
-    };
+    let to_release =
+        |spec: &ServiceSpec| pb::ServiceToRelease { spec: Some(spec.into()), keeps_failure: false };
     let specs = specs(step.how % VARIANTS, step.at);
     let newest = draft.state().releases_of(STACK).first().map(|r| r.number);
     let request = pb::StartReleaseRequest {
@@ -118,10 +108,7 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
 }
 
 fn roll_back(draft: &mut Draft, rng: &mut Rng) -> Edited {
-    let request = pb::RollbackReleaseRequest {
-        stack: STACK.to_owned(),
-        ..<_>::default()
-    };
+    let request = pb::RollbackReleaseRequest { stack: STACK.to_owned(), ..<_>::default() };
     release::roll_back(draft, &request, &caller(), rng).map(drop)
 }
 
@@ -179,9 +166,6 @@ impl World {
             ReleaseState::Interrupted => "a release is interrupted",
         });
         let is_kept = (new.members.iter()).any(|m| m.state == MemberState::KeptForData);
-        self.mark_if(
-            is_kept && !new.is_active(),
-            "a rollback keeps an upgraded database",
-        );
+        self.mark_if(is_kept && !new.is_active(), "a rollback keeps an upgraded database");
     }
 }

@@ -70,10 +70,7 @@ pub struct Options {
 /// # Errors
 /// The first invariant that did not hold.
 pub fn run(seed: u64, bug: Option<Bug>) -> Result<RunOutcome, Failure> {
-    let options = Options {
-        bug,
-        ..Options::default()
-    };
+    let options = Options { bug, ..Options::default() };
     run_with(seed, &options, None)
 }
 
@@ -117,12 +114,7 @@ pub fn run_scenario(
         }
         (Ok(Ok(())), None) => "nothing was run".into(),
     };
-    Err(Failure {
-        seed: scenario.seed,
-        ticks: options.ticks,
-        at: now,
-        what,
-    })
+    Err(Failure { seed: scenario.seed, ticks: options.ticks, at: now, what })
 }
 
 fn outcome(world: World) -> RunOutcome {

@@ -21,10 +21,7 @@ pub(crate) fn action(action: &Action) -> String {
             format!("new {id} of {service}/{slot}{node} spec {version} wanted {wanted}")
         }
         Action::Attach { task, addresses } => {
-            let addresses: Vec<_> = addresses
-                .iter()
-                .map(|(_, address)| address.as_str())
-                .collect();
+            let addresses: Vec<_> = addresses.iter().map(|(_, address)| address.as_str()).collect();
             format!("attach {} at {}", short(task), addresses.join(", "))
         }
         Action::Allocate { task } => format!("allocate {}", short(task)),
@@ -58,12 +55,7 @@ fn object_name(object: &Object) -> String {
 pub(crate) fn assignments(message: &Assignments) -> String {
     let one = |change: &AssignmentChange| match change {
         AssignmentChange::Update(Item::Task(t)) => {
-            format!(
-                "{} {} wanted {}",
-                short(t.id),
-                t.status.state,
-                t.desired_state
-            )
+            format!("{} {} wanted {}", short(t.id), t.status.state, t.desired_state)
         }
         AssignmentChange::Remove(ItemId::Task(id)) => format!("no more {}", short(id)),
         _ => "another thing".into(),

@@ -322,9 +322,7 @@ impl World {
     /// Returns the microseconds until a true time, or 0 if it has passed.
     pub(crate) fn until(&self, at: Timestamp) -> u64 {
         // Round up, so that a timer never fires early.
-        let us =
-            at.0.saturating_sub(EPOCH_SECS * 1_000_000_000)
-                .div_ceil(1_000);
+        let us = at.0.saturating_sub(EPOCH_SECS * 1_000_000_000).div_ceil(1_000);
         us.saturating_sub(self.now)
     }
 
@@ -335,14 +333,7 @@ impl World {
     /// Schedules a fault or an operator action after `us`.
     pub(crate) fn act_later(&mut self, us: u64, act: Act, how: u64) {
         let at = self.now.saturating_add(us);
-        let step = Step {
-            at,
-            act,
-            who: 0,
-            ms: 0,
-            how,
-            text: String::new(),
-        };
+        let step = Step { at, act, who: 0, ms: 0, how, text: String::new() };
         self.queue.push(at, Event::Act(Box::new(step)));
     }
 
@@ -354,10 +345,7 @@ impl World {
     pub(crate) fn mark(&mut self, name: &'static str) {
         // Use the string's address as the key. Comparing the names would be slow, because they are
         // long and similar, and this runs millions of times.
-        self.counts
-            .entry(name.as_ptr() as usize)
-            .or_insert((name, 0))
-            .1 += 1;
+        self.counts.entry(name.as_ptr() as usize).or_insert((name, 0)).1 += 1;
     }
 
     pub(crate) fn marks(&self) -> Marks {

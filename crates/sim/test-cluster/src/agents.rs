@@ -104,12 +104,7 @@ impl Agents {
             if is_up(state, task) && *self.due.entry((id, next)).or_insert(now.plus(delay)) <= now {
                 self.due.retain(|(other, _), _| *other != id);
                 let error = self.reports_errors.then(|| error(task, next));
-                steps.push(Step::unguarded(status_report(
-                    task,
-                    next,
-                    error.as_deref(),
-                    now,
-                )));
+                steps.push(Step::unguarded(status_report(task, next, error.as_deref(), now)));
             } else {
                 waiting.push(id);
             }
@@ -127,12 +122,7 @@ impl Agents {
         let (state, desired) = (task.status.state, task.desired_state);
         let timing = self.timings.get(image(task)).unwrap_or(&self.timing);
         let may_start = state == Ready || (state < Ready && self.skips_ready);
-        match self
-            .behaviours
-            .get(image(task))
-            .copied()
-            .unwrap_or_default()
-        {
+        match self.behaviours.get(image(task)).copied().unwrap_or_default() {
             _ if desired >= Shutdown => Some((Shutdown, timing.stop)),
             Behaviour::Slow => (state < Preparing).then_some((Preparing, Duration::ZERO)),
             Behaviour::Missing if state < Ready => Some((Rejected, Duration::ZERO)),

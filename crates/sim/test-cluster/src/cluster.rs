@@ -156,10 +156,7 @@ impl<L: Leader> TestCluster<L> {
         if self.state.version() != version {
             return Some(self.now);
         }
-        timer
-            .into_iter()
-            .chain(self.agents.next_due(self.now))
-            .min()
+        timer.into_iter().chain(self.agents.next_due(self.now)).min()
     }
 
     /// Runs rounds until nothing is due at the current time. Returns when the next one is due.

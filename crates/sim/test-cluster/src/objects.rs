@@ -16,11 +16,7 @@ pub fn cluster_object(id: ClusterId) -> Cluster {
         task_history_retention_limit: types::defaults::TASK_HISTORY_RETENTION_LIMIT,
         ..ClusterSpec::default()
     };
-    Cluster {
-        subnet_size: 24,
-        feature_level: types::level::NEWEST,
-        ..Cluster::new(id, spec)
-    }
+    Cluster { subnet_size: 24, feature_level: types::level::NEWEST, ..Cluster::new(id, spec) }
 }
 
 /// Returns a node that accepts tasks.
@@ -41,17 +37,9 @@ pub fn overlay_engine() -> EngineDescription {
 
 /// Returns the action that reports a task's state. Without `error`, the task keeps its error.
 pub fn status_report(task: &Task, state: TaskState, error: Option<&str>, now: Timestamp) -> Action {
-    let mut status = TaskStatus {
-        state,
-        timestamp: now,
-        applied_at: now,
-        ..task.status.clone()
-    };
+    let mut status = TaskStatus { state, timestamp: now, applied_at: now, ..task.status.clone() };
     if let Some(error) = error {
         status.err = error.into();
     }
-    Action::Report {
-        task: task.id,
-        status: Box::new(status),
-    }
+    Action::Report { task: task.id, status: Box::new(status) }
 }

@@ -51,10 +51,7 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
     for (rest, cause) in [
         ("store", "an absolute path"),
         ("s3:http://127.0.0.1:1", "a server and a bucket"),
-        (
-            "s3:http://a:b@127.0.0.1:1/c",
-            "must not contain credentials",
-        ),
+        ("s3:http://a:b@127.0.0.1:1/c", "must not contain credentials"),
         ("s3:http://127.0.0.1:1/c", "needs AWS_ACCESS_KEY_ID"),
         ("/a --keep daily=0", "keep no backup"),
         ("/a --cron nightly", "not a cron expression"),
@@ -66,10 +63,7 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
     install(cluster, "echo restic 0.14.0 compiled with go1.19")?;
     assert_has(refused(&add)?, "restic has version \"0.14.0\"");
     install(cluster, "echo restic 0.18.0")?;
-    assert_has(
-        refused(&format!("{add}/typo"))?,
-        "does not exist on this node",
-    );
+    assert_has(refused(&format!("{add}/typo"))?, "does not exist on this node");
 
     let stderr = refused("cluster backup --target a")?;
     let list = advice("`swarmctl backup target ls` lists the targets").printed_in(&stderr)?;
@@ -86,25 +80,16 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
     let often = ["backup", "target", "update", "disk", "--cron=*/5 * * * * *"];
     cluster.ctl_ok(0, &[&often[..], &["--keep=last=1"]].concat())?;
     cluster.wait("a backup to hang", SLOW, |cluster| {
-        Ok(ctl(cluster, "backup ps")?
-            .ok()?
-            .contains("running")
-            .then_some(()))
+        Ok(ctl(cluster, "backup ps")?.ok()?.contains("running").then_some(()))
     })?;
     let output = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
     let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").printed_in(&output)?;
     cancel.run(cluster, 0)?;
-    assert_has(
-        ctl(cluster, "cluster status")?.err,
-        "the cluster state failed: it was canceled",
-    );
+    assert_has(ctl(cluster, "cluster status")?.err, "the cluster state failed: it was canceled");
     let output = ctl(cluster, "alert ls --format json")?.ok()?;
     let status = advice("`swarmctl cluster status` shows the cause").printed_in(&output)?;
     status.run(cluster, 0)?;
-    let scrape = format!(
-        "curl -s --noproxy '*' {}:9323/metrics",
-        cluster.node(0).address
-    );
+    let scrape = format!("curl -s --noproxy '*' {}:9323/metrics", cluster.node(0).address);
     assert_has(sh(cluster, &scrape)?, "target=\"disk\",kind=\"failed\"} 1");
     Ok(())
 }
@@ -142,41 +127,26 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     ctl(cluster, "backup target update disk --cluster-state=false")?.ok()?;
     cluster.wait("the last backup to end", SLOW, |cluster| {
         let states = ctl(cluster, states)?.ok()?;
-        Ok(states
-            .lines()
-            .all(|s| s == "done" || s == "failed")
-            .then_some(()))
+        Ok(states.lines().all(|s| s == "done" || s == "failed").then_some(()))
     })?;
     let kept = ctl(cluster, "backup ls -q")?.ok()?;
-    ensure!(
-        kept.lines().count() == 2 && kept.ends_with(&by_hand),
-        "{kept}"
-    );
+    ensure!(kept.lines().count() == 2 && kept.ends_with(&by_hand), "{kept}");
     assert_eq!(ctl(cluster, "cluster status")?.err, "");
 
     let dump = "restic --no-cache -r store/cluster dump latest /_data/cluster.backup > file";
-    sh(
-        cluster,
-        &format!("RESTIC_PASSWORD={} {dump}", password.trim()),
-    )?;
+    sh(cluster, &format!("RESTIC_PASSWORD={} {dump}", password.trim()))?;
     let (drill, file) = (cluster.add(&[]), cluster.dir().join("file"));
     cluster.start(drill, &["restore", "--drill", &file.display().to_string()])?;
     cluster.ready(drill)?;
     assert_has(cluster.ctl_ok(drill, &["network", "ls"])?, "kept");
-    assert_has(
-        cluster.ctl_ok(drill, &["backup", "target", "ls"])?,
-        "read-only",
-    );
+    assert_has(cluster.ctl_ok(drill, &["backup", "target", "ls"])?, "read-only");
 
     // Existing backups open only with their password.
     ctl(cluster, "backup target rm disk")?.ok()?;
     let add = format!("backup target add again {store}");
     assert_has(ctl(cluster, &add)?.refused(1)?, "--password-file");
     std::fs::write(&file, format!("\u{feff}{}\r\n", password.trim()))?;
-    let added = ctl(
-        cluster,
-        &format!("{add} --password-file {}", file.display()),
-    )?;
+    let added = ctl(cluster, &format!("{add} --password-file {}", file.display()))?;
     advice("still does, run `swarmctl backup target update {name} --read-only`")
         .printed_in(&added.err)?
         .run(cluster, 0)?;

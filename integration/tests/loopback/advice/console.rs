@@ -51,10 +51,7 @@ fn the_commands_on_empty_pages_work() -> Result<()> {
 
     let event = first_line(&cluster, &advice("swarmctl events --follow"))?;
     ensure!(event.contains(" info "), "{event}");
-    let link = first_line(
-        &cluster,
-        &advice("the link that `swarmctl console` printed"),
-    )?;
+    let link = first_line(&cluster, &advice("the link that `swarmctl console` printed"))?;
     ensure!(link.contains(".localhost:"), "{link}");
     Ok(())
 }
@@ -109,11 +106,8 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     for (node, remove) in [(3, advice("`swarmctl node rm {name}`")), (2, manager)] {
         cluster.kill(node)?;
         let output = cluster.wait("the node to be down", SOON * 3, |cluster| {
-            let output = ctl(
-                cluster,
-                "alert ls --filter kind=node-down --format {{.Hint}}",
-            )?
-            .ok()?;
+            let output =
+                ctl(cluster, "alert ls --filter kind=node-down --format {{.Hint}}")?.ok()?;
             Ok(output.contains("gone for good").then_some(output))
         })?;
         if node == 3 {
@@ -132,9 +126,7 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     cluster.kill(1)?;
     let hint = cluster.wait("the quorum to be lost", SOON * 3, |cluster| {
         let output = ctl(cluster, "alert ls --format json")?.ok()?;
-        advice("that are down; `swarmctl cluster status` lists them")
-            .printed_in(&output)
-            .map(Some)
+        advice("that are down; `swarmctl cluster status` lists them").printed_in(&output).map(Some)
     })?;
     assert_has(hint.run(cluster, 0)?, "n2");
     Ok(())

@@ -17,10 +17,7 @@ pub(crate) const PORTS: &str = "--http-port=18080 --https-port=18443";
 
 pub(crate) fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     let mut command = Command::new("sh");
-    let done = command
-        .args(["-ec", script])
-        .current_dir(cluster.dir())
-        .output()?;
+    let done = command.args(["-ec", script]).current_dir(cluster.dir()).output()?;
     ensure!(done.status.success(), "{done:?}");
     Ok(String::from_utf8(done.stdout)?)
 }
@@ -47,9 +44,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     let mut own = Cluster::loopback("process")?;
     own.form(1, 1)?;
     let (cluster, dir) = (&own, own.dir().display().to_string());
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     sh(cluster, "mkdir www; echo hello >www/page")?;
     let create = format!(
         "service create -d --name web --constraint node.role==worker \
@@ -60,10 +55,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     assert_has(ctl(cluster, &create)?.err, "the ingress is off");
     assert_has(ctl(cluster, "route ls")?.ok()?, "the ingress is disabled");
     assert_has(ctl(cluster, "ingress ca")?.refused(1)?, "no local CA");
-    assert_has(
-        ctl(cluster, &format!("ingress enable {PORTS}"))?.ok()?,
-        "of 2 nodes",
-    );
+    assert_has(ctl(cluster, &format!("ingress enable {PORTS}"))?.ok()?, "of 2 nodes");
     ctl(cluster, "ingress disable")?.ok()?;
     advice("routes have no effect until you run `swarmctl ingress enable`").run(&mut own, 0)?;
     advice("swarmctl ingress enable").run(&mut own, 0)?;
@@ -75,35 +67,14 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     advice("`swarmctl ingress status` shows every proxy").run(&mut own, 0)?;
     advice("`swarmctl route ls` shows the certificate of every route").run(&mut own, 0)?;
     let cluster = &own;
-    std::fs::write(
-        cluster.dir().join("ca.pem"),
-        ctl(cluster, "ingress ca")?.ok()?,
-    )?;
-    assert_eq!(
-        ctl(cluster, "route ls --format {{.Tasks}}")?.ok()?.trim(),
-        "0"
-    );
+    std::fs::write(cluster.dir().join("ca.pem"), ctl(cluster, "ingress ca")?.ok()?)?;
+    assert_eq!(ctl(cluster, "route ls --format {{.Tasks}}")?.ok()?.trim(), "0");
     sh(cluster, "touch www/up")?;
     let page = "https://web.localhost:18443/app/page";
     expect(cluster, "ca.pem", page, "hello\n200")?;
-    expect(
-        cluster,
-        "ca.pem",
-        "http://web.localhost:18080/app/page",
-        &format!("308 {page}"),
-    )?;
-    expect(
-        cluster,
-        "ca.pem",
-        "https://www.localhost:18443/app/page",
-        &format!("308 {page}"),
-    )?;
-    expect(
-        cluster,
-        "ca.pem",
-        "https://web.localhost:18443/apple",
-        "404",
-    )?;
+    expect(cluster, "ca.pem", "http://web.localhost:18080/app/page", &format!("308 {page}"))?;
+    expect(cluster, "ca.pem", "https://www.localhost:18443/app/page", &format!("308 {page}"))?;
+    expect(cluster, "ca.pem", "https://web.localhost:18443/apple", "404")?;
     assert_has(ctl(cluster, "service inspect web")?.ok()?, "start-first");
     a_certificate_comes_from_a_secret(cluster, port)?;
     conflicts_are_refused(cluster)?;
@@ -127,28 +98,13 @@ fn a_certificate_comes_from_a_secret(cluster: &Cluster, port: u16) -> Result<()>
          -addext 'subjectAltName=DNS:*.example.com' -keyout own.key -out own.crt
          cat own.crt own.key >own.pem",
     )?;
-    ctl(
-        cluster,
-        &format!("secret create own {}/own.pem", cluster.dir().display()),
-    )?
-    .ok()?;
+    ctl(cluster, &format!("secret create own {}/own.pem", cluster.dir().display()))?.ok()?;
     let add = |host| {
-        ctl(
-            cluster,
-            &format!("service update -d --route-add {host}:{port},certificate=own web"),
-        )
+        ctl(cluster, &format!("service update -d --route-add {host}:{port},certificate=own web"))
     };
-    assert_has(
-        add("example.org")?.refused(1)?,
-        "certificate for example.org",
-    );
+    assert_has(add("example.org")?.refused(1)?, "certificate for example.org");
     add("*.example.com")?.ok()?;
-    expect(
-        cluster,
-        "own.crt",
-        "https://any.example.com:18443/page",
-        "hello\n200",
-    )?;
+    expect(cluster, "own.crt", "https://any.example.com:18443/page", "hello\n200")?;
     assert_has(ctl(cluster, "route ls")?.ok()?, "secret own, until");
     assert_has(ctl(cluster, "secret rm own")?.refused(1)?, "web");
     ctl(cluster, "service update -d --route-rm *.example.com web")?.ok()?;
@@ -156,20 +112,9 @@ fn a_certificate_comes_from_a_secret(cluster: &Cluster, port: u16) -> Result<()>
 }
 
 fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
-    let create = |flag| {
-        ctl(
-            cluster,
-            &format!("service create -d --name other {flag} none true"),
-        )
-    };
-    assert_has(
-        create("--route WEB.localhost/app/:80")?.refused(1)?,
-        "belongs to service \"web\"",
-    );
-    assert_has(
-        create("--publish 18443:80")?.refused(1)?,
-        "belongs to the ingress",
-    );
+    let create = |flag| ctl(cluster, &format!("service create -d --name other {flag} none true"));
+    assert_has(create("--route WEB.localhost/app/:80")?.refused(1)?, "belongs to service \"web\"");
+    assert_has(create("--publish 18443:80")?.refused(1)?, "belongs to the ingress");
     assert_has(
         create("--route web.localhost/app:80,weight=1")?.refused(1)?,
         "give both routes a weight",

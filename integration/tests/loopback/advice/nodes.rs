@@ -25,14 +25,9 @@ fn state_dir(cluster: &Cluster, node: usize) -> String {
 fn hints_for_a_leaving_manager_work() -> Result<()> {
     let cluster = &mut sim_cluster(2, 0)?;
     assert_has(ctl(cluster, "cluster status")?.ok()?, "can lose no manager");
-    assert_has(
-        ctl(cluster, "node ls --format={{.Agent}}")?.ok()?,
-        "swarmd ",
-    );
+    assert_has(ctl(cluster, "node ls --format={{.Agent}}")?.ok()?, "swarmd ");
     let dirs = [0, 1].map(|node| state_dir(cluster, node));
-    let stderr = cluster
-        .ctl(1, &["leave", "--force", &dirs[0]])?
-        .refused(1)?;
+    let stderr = cluster.ctl(1, &["leave", "--force", &dirs[0]])?.refused(1)?;
     assert_has(stderr, "is not the state directory");
     let stderr = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
     let demote = advice("demote it first with `swarmctl node demote {}`");
@@ -105,42 +100,21 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
     let foreign = format!("SWMTKN-1-{}{}", "0".repeat(50), &old[59..]);
     ctl(cluster, "join-token --rotate worker")?.ok()?;
     for (token, print, args) in [
-        (
-            "secret",
-            advice("print one with `swarmctl join-token worker`"),
-            &["-q"][..],
-        ),
-        (
-            &foreign,
-            advice("cluster's token with `swarmctl join-token`"),
-            &["-q", "worker"],
-        ),
-        (
-            &old,
-            advice("current one with `swarmctl join-token`"),
-            &["-q", "worker"],
-        ),
+        ("secret", advice("print one with `swarmctl join-token worker`"), &["-q"][..]),
+        (&foreign, advice("cluster's token with `swarmctl join-token`"), &["-q", "worker"]),
+        (&old, advice("current one with `swarmctl join-token`"), &["-q", "worker"]),
     ] {
         let output = cluster.swarmd(node, &["join", "--token", token, &seed])?;
-        let printed = print
-            .printed_in(&output.refused(1)?)?
-            .with(args)
-            .run(cluster, 0)?;
+        let printed = print.printed_in(&output.refused(1)?)?.with(args).run(cluster, 0)?;
         assert_eq!(printed.trim(), cluster.token(0, Role::Worker)?);
     }
 
     let dir = state_dir(cluster, node);
-    let key = cluster
-        .node(node)
-        .state_dir
-        .join("certificates/swarm-node.key");
+    let key = cluster.node(node).state_dir.join("certificates/swarm-node.key");
     for (line, leave) in [
         ("init", advice("leave with `swarmd leave`, or choose")),
         ("leave", advice("a stopped node leaves with `swarmd leave`")),
-        (
-            "run",
-            advice("restore the file, or leave with `swarmd leave`"),
-        ),
+        ("run", advice("restore the file, or leave with `swarmd leave`")),
     ] {
         join_again(cluster, node)?;
         cluster.stop(node)?;
@@ -162,13 +136,9 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
     let again = advice("to start over, `swarmd leave` and `swarmd join` again");
     again.with(&[&token, &seed]).run(cluster, node)?;
     let pid = cluster.pid(node)?.to_string();
-    advice("`kill -9 {pid}` ends it")
-        .with(&[&pid])
-        .run(cluster, node)?;
+    advice("`kill -9 {pid}` ends it").with(&[&pid]).run(cluster, node)?;
     cluster.ended(node, SOON)?;
-    advice("is left; `swarmd leave` removes it")
-        .run(cluster, node)
-        .map(drop)
+    advice("is left; `swarmd leave` removes it").run(cluster, node).map(drop)
 }
 
 #[test]
@@ -231,9 +201,7 @@ fn hints_for_quorum_loss_work() -> Result<()> {
     let mut recover = Command::new(Binaries::built()?.swarmd());
     let output = recover.args(["recover", &state_dir(cluster, 0)]).output()?;
     let force = advice("There, `swarmd run --force-new-cluster`");
-    force
-        .printed_in(&String::from_utf8(output.stdout)?)?
-        .run(cluster, 0)?;
+    force.printed_in(&String::from_utf8(output.stdout)?)?.run(cluster, 0)?;
     write(cluster, 0, "again")
 }
 
@@ -275,9 +243,7 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     cluster.start(0, &["init"])?;
     cluster.ready(0)?;
     cluster.stop(0)?;
-    advice("start it with `swarmd run --standby`")
-        .printed_in(&stderr)?
-        .run(cluster, 0)?;
+    advice("start it with `swarmd run --standby`").printed_in(&stderr)?.run(cluster, 0)?;
 
     let stderr = docker.sh("docker swarm init")?.refused(1)?;
     let leave = advice("Leave it first with `docker swarm leave`").printed_in(&stderr)?;

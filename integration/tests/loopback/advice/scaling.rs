@@ -27,22 +27,14 @@ fn a_canary_waits_through_a_restart_to_be_promoted_or_rolled_back() -> Result<()
     cluster.form(1, 0)?;
     let create = "service create -q --name web --replicas 2 --update-monitor 100ms none sleep 600";
     ctl(&cluster, create)?.ok()?;
-    assert_has(
-        ctl(&cluster, "service promote web")?.refused(1)?,
-        "no canary",
-    );
+    assert_has(ctl(&cluster, "service promote web")?.refused(1)?, "no canary");
     let update = ctl(&cluster, "service update --canary 1 --env-add V=2 web")?;
-    assert_has(
-        update.err.clone() + &update.ok()?,
-        "the canary runs on 1 of 2 tasks",
-    );
+    assert_has(update.err.clone() + &update.ok()?, "the canary runs on 1 of 2 tasks");
     cluster.stop(0)?;
     cluster.resume(0)?;
     let inspect = "service inspect web";
     wait_output(&cluster, 0, inspect, "waits to be promoted")?;
-    advice("`swarmctl service promote {name}` continues")
-        .with(&["web"])
-        .run(&mut cluster, 0)?;
+    advice("`swarmctl service promote {name}` continues").with(&["web"]).run(&mut cluster, 0)?;
     assert_has(ctl(&cluster, inspect)?.ok()?, "update completed");
     ctl(&cluster, "service update -q --env-add V=3 web")?.ok()?;
     advice("continues, `swarmctl service rollback {name}` goes back")
@@ -67,45 +59,24 @@ fn replicas_follow_the_cpu_use_of_tasks() -> Result<()> {
     let work = format!("while [ ! -e {dir}/calm ]; do :; done; exec sleep 600");
     std::fs::write(cluster.dir().join("work"), work)?;
     let policy = "--autoscale max=2,cpu=0.02,cooldown=5s";
-    ctl(
-        &cluster,
-        &format!("service create -d --name worker {policy} none sh {dir}/work"),
-    )?
-    .ok()?;
+    ctl(&cluster, &format!("service create -d --name worker {policy} none sh {dir}/work"))?.ok()?;
     wait_output(&cluster, 0, "service autoscale", "at the maximum")?;
     cluster.wait_running(0, "worker", 2, SLOW)?;
     std::fs::write(cluster.dir().join("calm"), "")?;
-    wait_output(
-        &cluster,
-        0,
-        "service autoscale worker",
-        "1 would have been enough",
-    )
+    wait_output(&cluster, 0, "service autoscale worker", "1 would have been enough")
 }
 
 fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
     let volume = "--mount type=volume,src=data,dst=/d";
-    let exclusive = format!(
-        "{volume},volume-label={}=true",
-        types::claim::EXCLUSIVE_LABEL
-    );
+    let exclusive = format!("{volume},volume-label={}=true", types::claim::EXCLUSIVE_LABEL);
     for (flags, cause) in [
         ("--autoscale min=0,max=1", "needs a route"),
         ("--rollback-on-errors 5%", "needs a route"),
         ("--mode global --canary 1", "only a replicated service"),
-        (
-            "--mode global --autoscale max=2,cpu=1",
-            "only a replicated service",
-        ),
+        ("--mode global --autoscale max=2,cpu=1", "only a replicated service"),
         ("--limit-cpu 1 --autoscale max=2,cpu=1", "lower the target"),
-        (
-            &format!("{volume} --autoscale max=2,cpu=1"),
-            "different data",
-        ),
-        (
-            &format!("{exclusive} --autoscale max=2,cpu=1"),
-            "is exclusive",
-        ),
+        (&format!("{volume} --autoscale max=2,cpu=1"), "different data"),
+        (&format!("{exclusive} --autoscale max=2,cpu=1"), "is exclusive"),
         (&format!("{exclusive} --canary 1"), "is exclusive"),
     ] {
         let create = format!("service create -d --name other {flags} none true");
@@ -122,9 +93,7 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
     }
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 0)?;
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let dir = cluster.dir().display().to_string();
     let file = format!(
         "networks: {{host: {{external: true}}}}\n\
@@ -137,10 +106,7 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
     let enable = "ingress enable --http-port=18080 --https-port=18443 --access-log \
                   --constraint node.hostname==n1";
     assert_has(ctl(&cluster, enable)?.ok()?, "of 1 node");
-    std::fs::write(
-        cluster.dir().join("ca.pem"),
-        ctl(&cluster, "ingress ca")?.ok()?,
-    )?;
+    std::fs::write(cluster.dir().join("ca.pem"), ctl(&cluster, "ingress ca")?.ok()?)?;
     let deploy = format!("stack deploy -d --resolve-image=never -c {dir}/compose.yaml shop");
     ctl(&cluster, &deploy)?.ok()?;
     let page = "https://web.localhost:18443/page";
@@ -159,12 +125,7 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
         let answer = sh(&cluster, &once)?;
         println!("{answer}");
         assert_has(answer, "hello ");
-        wait_output(
-            &cluster,
-            0,
-            "service autoscale shop_web",
-            "a request is waiting",
-        )?;
+        wait_output(&cluster, 0, "service autoscale shop_web", "a request is waiting")?;
     }
     wait_output(&cluster, 0, "route ls --format {{.Errors}}", "0")?;
     let log = sh(&cluster, "cat $(find . -name access.log)")?;

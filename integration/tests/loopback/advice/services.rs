@@ -51,12 +51,7 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
         cluster.wait_running(0, &format!("s{n}"), 1 + n / 5, SOON)?;
     }
 
-    let output = create_pending(
-        cluster,
-        "db",
-        "--constraint=node.labels.a==b",
-        "--label-add",
-    )?;
+    let output = create_pending(cluster, "db", "--constraint=node.labels.a==b", "--label-add")?;
     let after = create_pending(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
     let hint = advice("waits for (`swarmctl service ps {other}`)");
     assert_has(hint.printed_in(&after)?.run(cluster, 0)?, "db.1");
@@ -69,17 +64,9 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
 
     ctl(cluster, &format!("{CREATE} --name=low --reserve-cpu=7 a"))?.ok()?;
     cluster.wait_running(0, "low", 1, SOON)?;
-    let output = create_pending(
-        cluster,
-        "high",
-        "--reserve-cpu=7 --priority=9",
-        "--preemption",
-    )?;
+    let output = create_pending(cluster, "high", "--reserve-cpu=7 --priority=9", "--preemption")?;
     let join = advice("another machine (`swarmctl join-token worker`");
-    assert_has(
-        join.printed_in(&output)?.run(cluster, 0)?,
-        "swarmd join --token",
-    );
+    assert_has(join.printed_in(&output)?.run(cluster, 0)?, "swarmd join --token");
     let displace = advice("`swarmctl cluster update --preemption on`");
     displace.printed_in(&output)?.run(cluster, 0)?;
     cluster.wait_running(0, "high", 1, SOON).map(drop)
@@ -96,11 +83,7 @@ fn hints_of_failed_service_commands_work() -> Result<()> {
     let stderr = ctl(cluster, "exec idle true")?.refused(1)?;
     let hint = advice("(`swarmctl service ps {name}` shows why)");
     assert_has(hint.printed_in(&stderr)?.run(cluster, 0)?, "idle.1");
-    let stderr = ctl(
-        cluster,
-        "service update --check-version=1 --replicas=2 idle",
-    )?
-    .refused(1)?;
+    let stderr = ctl(cluster, "service update --check-version=1 --replicas=2 idle")?.refused(1)?;
     let plan = advice("look at `swarmctl service plan` again").printed_in(&stderr)?;
     let plan = plan.with(&["--replicas=2", "idle"]).run(cluster, 0)?;
     assert_has(plan, "--check-version");
@@ -144,9 +127,7 @@ fn a_task_failure_reason_survives_a_leader_restart() -> Result<()> {
     cluster.stop(0)?;
     cluster.resume(0)?;
     let force = advice("`swarmctl service update --force {service}` replaces");
-    force
-        .printed_in(&wait_explained(&cluster, &task, "--force")?)?
-        .run(&mut cluster, 0)?;
+    force.printed_in(&wait_explained(&cluster, &task, "--force")?)?.run(&mut cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
 
@@ -158,39 +139,14 @@ fn suggested_equivalents_of_docker_commands_work() -> Result<()> {
     let web = "-d --no-resolve-image --name=web a";
     let stack = format!("-d --no-resolve-image -c {file} shop");
     for (docker_command, suggestion, args, shows) in [
-        (
-            "swarm join-token",
-            advice("swarmctl join-token"),
-            "worker",
-            "SWMTKN",
-        ),
-        (
-            "swarm update",
-            advice("swarmctl cluster update"),
-            "--task-history-limit=2",
-            "",
-        ),
+        ("swarm join-token", advice("swarmctl join-token"), "worker", "SWMTKN"),
+        ("swarm update", advice("swarmctl cluster update"), "--task-history-limit=2", ""),
         ("info", advice("swarmctl cluster status"), "", "Leader"),
         ("run", advice("swarmctl service create"), web, ""),
         ("ls", advice("swarmctl service ls"), "", "web"),
-        (
-            "scale",
-            advice("swarmctl service scale"),
-            "-d web=2",
-            "scaled to 2",
-        ),
-        (
-            "inspect",
-            advice("swarmctl service inspect"),
-            "web",
-            "Replicas",
-        ),
-        (
-            "restart",
-            advice("swarmctl service update --force"),
-            "-d web",
-            "web",
-        ),
+        ("scale", advice("swarmctl service scale"), "-d web=2", "scaled to 2"),
+        ("inspect", advice("swarmctl service inspect"), "web", "Replicas"),
+        ("restart", advice("swarmctl service update --force"), "-d web", "web"),
         ("ps", advice("swarmctl task ls"), "", "NODE"),
         ("rm", advice("swarmctl service rm"), "web", "web"),
         (
@@ -203,13 +159,7 @@ fn suggested_equivalents_of_docker_commands_work() -> Result<()> {
     ] {
         let stderr = ctl(cluster, docker_command)?.refused(2)?;
         let args: Vec<_> = args.split_whitespace().collect();
-        assert_has(
-            suggestion
-                .printed_in(&stderr)?
-                .with(&args)
-                .run(cluster, 0)?,
-            shows,
-        );
+        assert_has(suggestion.printed_in(&stderr)?.with(&args).run(cluster, 0)?, shows);
     }
     Ok(())
 }
@@ -229,41 +179,17 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
             "web",
             "web.1",
         ),
-        (
-            advice("`swarmctl service update --limit-memory SIZE {service}`"),
-            "1G web",
-            "web",
-        ),
+        (advice("`swarmctl service update --limit-memory SIZE {service}`"), "1G web", "web"),
         (
             advice("`swarmctl service update --health-start-period DURATION {service}`"),
             "1m web",
             "web",
         ),
-        (
-            advice("restart tasks with `swarmctl service update --force`"),
-            "web",
-            "web",
-        ),
-        (
-            advice("(`swarmctl cluster rebalance --plan` shows them)"),
-            "",
-            "nothing to move",
-        ),
-        (
-            advice("(`swarmctl cluster rebalance --stop` ends that)"),
-            "",
-            "",
-        ),
-        (
-            advice("end that with `swarmctl cluster rebalance --stop`"),
-            "",
-            "",
-        ),
-        (
-            advice("`swarmctl cluster status` explains it"),
-            "",
-            "Leader",
-        ),
+        (advice("restart tasks with `swarmctl service update --force`"), "web", "web"),
+        (advice("(`swarmctl cluster rebalance --plan` shows them)"), "", "nothing to move"),
+        (advice("(`swarmctl cluster rebalance --stop` ends that)"), "", ""),
+        (advice("end that with `swarmctl cluster rebalance --stop`"), "", ""),
+        (advice("`swarmctl cluster status` explains it"), "", "Leader"),
         (advice("use one of `swarmctl network ls`"), "", "NETWORK ID"),
         (
             advice("{needed}; upgrade all managers, and see `swarmctl cluster status`"),
@@ -271,11 +197,7 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
             "Features",
         ),
         (advice("`swarmctl node ls` tells which"), "", "n1"),
-        (
-            advice("swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'"),
-            "",
-            "n1 \n",
-        ),
+        (advice("swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'"), "", "n1 \n"),
         (advice("  swarmctl node ls"), "", "n1"),
         (advice("  swarmctl service ps {}"), "web", "web.1"),
         (advice("  swarmctl service logs {}"), "web", ""),

@@ -120,10 +120,7 @@ fn every_suggested_command_is_run_by_a_test() -> Result<()> {
     assert!(wrong.is_empty(), "see `advice` in advice.rs:\n{wrong}");
 
     // A new message is detected even if a covered message has the same command.
-    messages.extend(literals(
-        "new.rs",
-        "f('\"', \"go; `swarmd \\\n   run` helps\")",
-    ));
+    messages.extend(literals("new.rs", "f('\"', \"go; `swarmd \\\n   run` helps\")"));
     assert_eq!(findings(&messages, &quotes).len(), 1);
     Ok(())
 }

@@ -14,11 +14,7 @@ fn with_database() -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
     ctl(&cluster, "volume pin data n2")?.ok()?;
-    ctl(
-        &cluster,
-        &format!("{CREATE} --name=db --mount=src=data,dst=/d a"),
-    )?
-    .ok()?;
+    ctl(&cluster, &format!("{CREATE} --name=db --mount=src=data,dst=/d a"))?.ok()?;
     wait_on(&cluster, "db", "n2")?;
     Ok(cluster)
 }
@@ -47,11 +43,7 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
     assert_has(&drained.err, "task db.1 will stop and wait for node n2");
     drained.ok()?;
     let reason = "volume \"data\" is on node n2, whose availability is drain";
-    wait_output(
-        cluster,
-        "service ps --no-trunc db",
-        "is on node n2, whose availability is drain",
-    )?;
+    wait_output(cluster, "service ps --no-trunc db", "is on node n2, whose availability is drain")?;
     wait_output(cluster, "cluster status", reason)?;
     let output = wait_output(cluster, "task explain db", reason)?;
     advice("copy the data to another node and run `swarmctl volume pin {volume} NODE`")
@@ -69,14 +61,8 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
         wait_output(cluster, line, reason)?;
     }
     wait_output(cluster, "service ls", "0/1")?;
-    assert_has(
-        &ctl(cluster, "node rm n2")?.refused(1)?,
-        "pinned volumes: data\nhint: ",
-    );
-    assert_has(
-        &ctl(cluster, "volume rm data")?.refused(1)?,
-        "n2, which is unavailable",
-    );
+    assert_has(&ctl(cluster, "node rm n2")?.refused(1)?, "pinned volumes: data\nhint: ");
+    assert_has(&ctl(cluster, "volume rm data")?.refused(1)?, "n2, which is unavailable");
     let output = wait_output(cluster, "cluster status", reason)?;
     advice("start empty, run `swarmctl node recover --allow-empty {host}`")
         .printed_in(&output)?
@@ -121,10 +107,7 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     let cluster = &mut with_database()?;
     ctl(cluster, "cluster update --volumes=warn")?.ok()?;
     let drained = ctl(cluster, "node drain n2")?.err;
-    assert_has(
-        &drained,
-        "task db.1 will leave node n2 without the data of volume",
-    );
+    assert_has(&drained, "task db.1 will leave node n2 without the data of volume");
     wait_on(cluster, "db", "n1")?;
     ctl(cluster, "node update --availability=active n2")?.ok()?;
     let output = wait_output(cluster, "cluster status", "its earlier data is on node n2")?;
@@ -161,9 +144,7 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
 #[test]
 fn the_commands_for_a_superseded_copy_work() -> Result<()> {
     let cluster = &mut with_database()?;
-    advice("`swarmctl volume pin {volume} {node}`")
-        .with(&["data", "n1"])
-        .run(cluster, 0)?;
+    advice("`swarmctl volume pin {volume} {node}`").with(&["data", "n1"]).run(cluster, 0)?;
     wait_on(cluster, "db", "n1")?;
     let copies =
         advice("`swarmctl volume ls` shows the copies, and how to continue").run(cluster, 0)?;

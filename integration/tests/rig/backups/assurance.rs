@@ -40,11 +40,7 @@ fn ok(cluster: &Cluster, line: &str) -> Result<String> {
 
 fn sh(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     let line = format!("cd /var/lib/docker/volumes; {script}");
-    Ok(cluster
-        .rig()?
-        .on(host, &["sh", "-ec", &line])?
-        .trim()
-        .to_owned())
+    Ok(cluster.rig()?.on(host, &["sh", "-ec", &line])?.trim().to_owned())
 }
 
 /// Deploys the counter with these settings of its volumes.
@@ -57,10 +53,7 @@ fn deploy(cluster: &Cluster, a: &str, b: &str) -> Result<()> {
 
 /// Creates the volume `data` on a host, runs a script in its directory, and pins it.
 fn pinned_volume(cluster: &Cluster, host: usize, script: &str) -> Result<()> {
-    cluster
-        .rig()?
-        .docker(host, &["volume", "create", "data"])?
-        .ok()?;
+    cluster.rig()?.docker(host, &["volume", "create", "data"])?.ok()?;
     sh(cluster, host, &format!("cd data/_data; {script}"))?;
     wait_listed(cluster, 0, "volume ls -q", "data")?;
     ok(cluster, &format!("volume pin data n{host}")).map(drop)
@@ -70,10 +63,7 @@ fn pinned_volume(cluster: &Cluster, host: usize, script: &str) -> Result<()> {
 fn assert_one_moment(cluster: &Cluster, copy: &str) -> Result<()> {
     let mut counts = Vec::new();
     for volume in ["a", "b"] {
-        ok(
-            cluster,
-            &format!("volume restore shop_{volume} --as {copy}_{volume}"),
-        )?;
+        ok(cluster, &format!("volume restore shop_{volume} --as {copy}_{volume}"))?;
         let count = sh(cluster, 1, &format!("wc -l < {copy}_{volume}/_data/count"))?;
         counts.push(count.parse::<i64>()?);
     }
@@ -96,10 +86,7 @@ fn adding_backups_restarts_nothing_and_captures_a_task_at_once_and_at_one_moment
     deploy(cluster, settings, settings)?;
     wait_listed(cluster, 0, STATUS, "shop_a=ok\nshop_b=ok")?;
     assert_one_moment(cluster, "scheduled")?;
-    assert_eq!(
-        ok(cluster, "volume backup shop_a shop_b")?.lines().count(),
-        2
-    );
+    assert_eq!(ok(cluster, "volume backup shop_a shop_b")?.lines().count(), 2);
     assert_one_moment(cluster, "requested")?;
 
     deploy(cluster, "{x-backup: {to: disk, cron: '@monthly'}}", "{}")?;
@@ -140,44 +127,20 @@ fn damage_is_reported_and_the_next_backup_is_whole() -> Result<()> {
     let old = ok(cluster, "backup verify data")?;
 
     // Only reading the data finds a changed file.
-    let pack = std::fs::File::options()
-        .write(true)
-        .open(largest_pack(cluster)?)?;
+    let pack = std::fs::File::options().write(true).open(largest_pack(cluster)?)?;
     pack.write_all_at(&[0; 8], 5_000)?;
-    cluster.ctl_ok(
-        0,
-        &[
-            "backup",
-            "target",
-            "update",
-            "disk",
-            "--check-cron=* * * * * *",
-        ],
-    )?;
+    cluster.ctl_ok(0, &["backup", "target", "update", "disk", "--check-cron=* * * * * *"])?;
     wait_listed(cluster, 0, "alert ls", "backup-damaged")?;
     ok(cluster, "backup target update disk --check-cron=off")?;
     sh(cluster, 1, &format!("cd data/_data; {fill}"))?;
-    assert_has(
-        ctl(cluster, 0, "volume backup data")?.err,
-        "only older snapshots",
-    );
+    assert_has(ctl(cluster, 0, "volume backup data")?.err, "only older snapshots");
     ok(cluster, "backup verify data")?;
     let verify = format!("backup verify data --snapshot {}", old.trim());
     assert_has(ctl(cluster, 0, &verify)?.refused(1)?, "cannot be restored");
-    assert_eq!(
-        cluster
-            .rig()?
-            .docker(1, &["volume", "ls", "-q"])?
-            .ok()?
-            .trim(),
-        "data"
-    );
+    assert_eq!(cluster.rig()?.docker(1, &["volume", "ls", "-q"])?.ok()?.trim(), "data");
 
     std::fs::remove_dir_all(cluster.dir().join("store/volumes/data"))?;
-    assert_has(
-        ctl(cluster, 0, "volume backup data")?.err,
-        "the repository was gone",
-    );
+    assert_has(ctl(cluster, 0, "volume backup data")?.err, "the repository was gone");
     assert_has(ok(cluster, STATUS)?, "data=damaged");
     Ok(())
 }
@@ -221,14 +184,11 @@ fn a_backup_that_waits_says_for_what_and_a_foreign_lock_is_explained() -> Result
     let fifo = cluster.dir().join("fifo");
     ensure!(Command::new("mkfifo").arg(&fifo).status()?.success());
     let mut restic = Command::new("restic");
-    restic
-        .args(["--no-cache", "key", "passwd", "--new-password-file"])
-        .arg(fifo);
+    restic.args(["--no-cache", "key", "passwd", "--new-password-file"]).arg(fifo);
     restic.env("RESTIC_PASSWORD", password.trim());
     let mut holder = restic.env("RESTIC_REPOSITORY", &repository).spawn()?;
-    let locked = cluster.wait("the lock", SLOW, |_| {
-        Ok(repository.join("locks").read_dir()?.next().map(drop))
-    });
+    let locked = cluster
+        .wait("the lock", SLOW, |_| Ok(repository.join("locks").read_dir()?.next().map(drop)));
     holder.kill()?;
     holder.wait()?;
     locked?;
@@ -259,18 +219,11 @@ fn a_sparse_volume_is_restored_on_a_small_disk_and_moved_off_a_full_one() -> Res
     pinned_volume(cluster, 2, "truncate -s 100M f; echo end >> f")?;
     let sum = sh(cluster, 2, "cksum data/_data/f")?;
     let sparse = ok(cluster, "volume backup data")?;
-    sh(
-        cluster,
-        2,
-        "head -c 25000000 /dev/urandom > data/_data/dense",
-    )?;
+    sh(cluster, 2, "head -c 25000000 /dev/urandom > data/_data/dense")?;
     ok(cluster, "volume backup --live data")?;
     let refused = ctl(cluster, 0, "volume restore data")?.refused(1)?;
     assert_has(refused, "not enough disk space");
-    ok(
-        cluster,
-        &format!("volume restore data --snapshot {}", sparse.trim()),
-    )?;
+    ok(cluster, &format!("volume restore data --snapshot {}", sparse.trim()))?;
 
     let journals = cluster.node(1).state_dir.join("worker/operations");
     let fill = format!(

@@ -150,10 +150,8 @@ impl Service {
             None => crate::support::IMAGE,
         };
         let entry = |mount: &Mount| {
-            let (target, mode) = (
-                mount.place.target(),
-                if mount.is_writable { "rw" } else { "ro" },
-            );
+            let (target, mode) =
+                (mount.place.target(), if mount.is_writable { "rw" } else { "ro" });
             let source = mount.place.source(project);
             source.map_or(target.clone(), |source| format!("{source}:{target}:{mode}"))
         };
@@ -162,11 +160,7 @@ impl Service {
         writeln!(yaml, "  {}:\n    image: {image}", self.name)?;
         writeln!(yaml, "    command: {COMMAND}\n    restart: always")?;
         writeln!(yaml, "    network_mode: none")?;
-        writeln!(
-            yaml,
-            "    labels: {{test.service: {project}-{}}}",
-            self.name
-        )?;
+        writeln!(yaml, "    labels: {{test.service: {project}-{}}}", self.name)?;
         writeln!(yaml, "    environment: {{REVISION: '{}'}}", self.revision)?;
         writeln!(yaml, "    deploy: {{replicas: {}}}", self.replicas)?;
         writeln!(yaml, "    volumes: {volumes:?}")
@@ -194,10 +188,7 @@ impl Project {
             service.write_yaml(&self.name, &mut yaml)?;
         }
         let options = format!("{{type: none, o: bind, device: {}}}", self.data_disk());
-        writeln!(
-            yaml,
-            "volumes: {{named: {{}}, disk: {{driver_opts: {options}}}}}"
-        )?;
+        writeln!(yaml, "volumes: {{named: {{}}, disk: {{driver_opts: {options}}}}}")?;
         Ok(yaml)
     }
 }

@@ -27,10 +27,7 @@ fn with_name_servers() -> Result<Option<Cluster>> {
     let secondary = rig.address(SECONDARY);
     rig.client(&[&script, &dir, "primary", &primary, &secondary])?;
     resolves(&cluster, "mail.example.org A", &["192.0.2.25"])?;
-    rig.on(
-        SECONDARY,
-        &[&script, &dir, "secondary", &secondary, &primary],
-    )?;
+    rig.on(SECONDARY, &[&script, &dir, "secondary", &secondary, &primary])?;
     // The command does not wait for the proxies of nodes that simulate their tasks.
     cluster.ctl(0, &["ingress", "enable"])?;
     let states = "ingress status --format {{.State}}";
@@ -43,9 +40,7 @@ fn with_name_servers() -> Result<Option<Cluster>> {
 
 fn add_zone(cluster: &Cluster, zone: &str, flags: &str) -> Result<String> {
     let server = cluster.rig()?.client_address();
-    Ok(format!(
-        "ingress dns add {zone} --provider rfc2136 --server {server} {flags}"
-    ))
+    Ok(format!("ingress dns add {zone} --provider rfc2136 --server {server} {flags}"))
 }
 
 /// Creates a service whose hosts the proxies answer themselves, with a redirect.
@@ -100,18 +95,9 @@ fn records_at_knot_leave_a_dead_leader_and_a_drained_node() -> Result<()> {
         ensure!(!text.contains(SECRET));
     }
     // A wildcard answers for the last two, but they have no records of their own.
-    let own = [
-        "example.org",
-        "*.apps.example.org",
-        "a.apps.example.org",
-        "a.parked.example.org",
-    ];
+    let own = ["example.org", "*.apps.example.org", "a.apps.example.org", "a.parked.example.org"];
     route(&cluster, "web", &own)?;
-    route(
-        &cluster,
-        "foreign",
-        &["mail.example.org", "old.example.org"],
-    )?;
+    route(&cluster, "foreign", &["mail.example.org", "old.example.org"])?;
     let flags = "--credentials key --manage-records";
     ctl(&cluster, 1, &add_zone(&cluster, "example.org", flags)?)?;
     for name in own {
@@ -170,9 +156,7 @@ fn start_pebble(cluster: &Cluster, program: &str, lifetime_secs: u32) -> Result<
     let root = format!(
         "cd {dir}; curl -fsS --noproxy '*' --cacert api.pem -o root.pem https://{own}:15000/roots/0"
     );
-    cluster.wait("Pebble", SLOW, |_| {
-        rig.client(&["sh", "-c", &root]).map(Some)
-    })?;
+    cluster.wait("Pebble", SLOW, |_| rig.client(&["sh", "-c", &root]).map(Some))?;
     for name in ["binding", "wrong-binding"] {
         ctl(cluster, 0, &format!("secret create {name} {dir}/{name}"))?;
     }
@@ -204,18 +188,10 @@ fn dns_01_gives_wildcards_although_the_leader_dies_and_a_secondary_lags() -> Res
         return Ok(());
     };
     let enable = start_pebble(&cluster, "pebble", 86_400)?;
-    route(
-        &cluster,
-        "web",
-        &["*.example.org", "example.org,challenge=dns"],
-    )?;
+    route(&cluster, "web", &["*.example.org", "example.org,challenge=dns"])?;
     ctl(&cluster, 0, &enable)?;
     shows(&cluster, 0, "route ls", "challenge=dns needs a DNS zone")?;
-    ctl(
-        &cluster,
-        0,
-        &add_zone(&cluster, "example.org", "--credentials acme-key")?,
-    )?;
+    ctl(&cluster, 0, &add_zone(&cluster, "example.org", "--credentials acme-key")?)?;
     shows(&cluster, 0, "route ls", "--acme-eab-kid")?;
     let bind = "ingress enable --acme-eab-kid ops --acme-eab-key";
     ctl(&cluster, 0, &format!("{bind} wrong-binding"))?;
@@ -225,13 +201,7 @@ fn dns_01_gives_wildcards_although_the_leader_dies_and_a_secondary_lags() -> Res
     // The leader dies while both values are in the zone, beside a foreign one.
     let (rig, dead) = (cluster.rig()?, cluster.leader(0)?);
     let server = format!("@{}", rig.client_address());
-    let dig = [
-        "kdig",
-        "+short",
-        &server,
-        "_acme-challenge.example.org",
-        "TXT",
-    ];
+    let dig = ["kdig", "+short", &server, "_acme-challenge.example.org", "TXT"];
     cluster.wait("three values", SLOW, |_| {
         Ok((rig.client(&dig)?.matches('"').count() == 6).then_some(()))
     })?;
@@ -269,12 +239,7 @@ fn challenges_follow_a_cname(cluster: &Cluster) -> Result<()> {
     })?;
     is_served(cluster, 0, "a.inner.example.org")?;
     // Pebble asks Knot, which does not follow a CNAME into another zone as a resolver would.
-    shows(
-        cluster,
-        0,
-        "route ls",
-        "the CA does not find the TXT record",
-    )?;
+    shows(cluster, 0, "route ls", "the CA does not find the TXT record")?;
     for name in [name, "inner.acme.example.org"] {
         resolves(cluster, &format!("{name} TXT"), &[""; 0])?;
     }
@@ -282,12 +247,7 @@ fn challenges_follow_a_cname(cluster: &Cluster) -> Result<()> {
     shows(cluster, 0, "route ls", "local CA")?;
     for host in ["*.example.net", "cdn.example.net"] {
         let ordered = format!("ordered a certificate host={host:?}");
-        ensure!(
-            cluster
-                .nodes()
-                .iter()
-                .all(|n| !n.logged().contains(&ordered))
-        );
+        ensure!(cluster.nodes().iter().all(|n| !n.logged().contains(&ordered)));
     }
     Ok(())
 }

@@ -85,23 +85,14 @@ fn the_ingress_and_a_published_port_answer_again_after_a_power_cut() -> Result<(
     let url = format!("http://{address}:8080/");
     cluster.wait("the published port", SLOW, |cluster| {
         let curl = ["curl", "-fsS", "-m5", "--noproxy", "*", &url];
-        Ok(cluster
-            .rig()?
-            .client(&curl)?
-            .contains("hello")
-            .then_some(()))
+        Ok(cluster.rig()?.client(&curl)?.contains("hello").then_some(()))
     })?;
 
     let event = format!("{address} to {}: ", name(&cluster, second));
     shows(&cluster, second, "events --filter type=address", &event)?;
 
     cluster.power_on(first)?;
-    shows(
-        &cluster,
-        second,
-        "ingress address ls",
-        &format!("{} is down", name(&cluster, first)),
-    )?;
+    shows(&cluster, second, "ingress address ls", &format!("{} is down", name(&cluster, first)))?;
     wait_all_eligible(&cluster, second)?;
     assert_eq!(holder(&cluster, second, &address)?, second);
     ensure!(!has(&cluster, first, &address)?);
@@ -116,12 +107,7 @@ fn an_ipv6_address_survives_a_drain_and_a_power_cut_of_the_leader() -> Result<()
     };
     add_ipv6_subnet(&cluster, 3)?;
     let taken = format!("ingress address add {SUBNET_V6}254");
-    refused(
-        &cluster,
-        0,
-        &taken,
-        "another machine (02:52:49:47:00:fe) has it",
-    )?;
+    refused(&cluster, 0, &taken, "another machine (02:52:49:47:00:fe) has it")?;
     ctl(&cluster, 0, "ingress address add [2001:2:0::50]")?;
     let first = holder(&cluster, 0, ADDRESS_V6)?;
     let route = ["ip", "route", "get", &format!("{SUBNET_V6}254")];
@@ -177,10 +163,7 @@ fn a_restart_a_shutdown_and_a_drain_fail_no_new_connection() -> Result<()> {
     let second = successor(&cluster, other(first), &address, first)?;
     visitor.kept_connecting(&cluster, "a shutdown")?;
 
-    let drain = format!(
-        "node update --availability drain {}",
-        name(&cluster, second)
-    );
+    let drain = format!("node update --availability drain {}", name(&cluster, second));
     ctl(&cluster, second, &drain)?;
     let third = successor(&cluster, second, &address, second)?;
     wait_released(&cluster, second, &address)?;
@@ -221,10 +204,7 @@ fn the_visitor_is_served_during_and_after_partitions() -> Result<()> {
 
     // The visitor's cache names the old holder when the partition heals, and that node lets go.
     let mac = rig.on(second + 1, &["cat", "/sys/class/net/eth0/address"])?;
-    let stale = format!(
-        "ip neigh replace {address} lladdr {} dev br0 nud reachable",
-        mac.trim()
-    );
+    let stale = format!("ip neigh replace {address} lladdr {} dev br0 nud reachable", mac.trim());
     rig.heal()?;
     wait_released(&cluster, second, &address)?;
     rig.client(&["sh", "-c", &stale])?;
@@ -244,12 +224,7 @@ fn the_loss_of_the_quorum_changes_nothing() -> Result<()> {
     let others = [other(first), other(other(first))];
     cluster.cut_power(others[0])?;
     let what_if = format!("cluster what-if {}", name(&cluster, first));
-    shows(
-        &cluster,
-        first,
-        &what_if,
-        "stops answering: the cluster has no quorum",
-    )?;
+    shows(&cluster, first, &what_if, "stops answering: the cluster has no quorum")?;
     cluster.cut_power(others[1])?;
     // Each period takes two seconds or more, so these outlast every timer of the holder.
     for _ in 0..8 {
@@ -301,30 +276,14 @@ fn an_address_that_cannot_work_is_refused_and_the_holder_stays() -> Result<()> {
     };
     let (rig, (address, first)) = (cluster.rig()?, add(&cluster)?);
     let (second_own, dropped) = (rig.address(102), rig.address(60));
-    rig.on(
-        2,
-        &[
-            "ip",
-            "addr",
-            "add",
-            &format!("{second_own}/24"),
-            "dev",
-            "eth0",
-        ],
-    )?;
+    rig.on(2, &["ip", "addr", "add", &format!("{second_own}/24"), "dev", "eth0"])?;
     let filter = format!("add rule bridge rig lossy ip saddr {dropped} drop");
     rig.client(&["nft", &filter])?;
     for (bad, cause) in [
-        (
-            rig.client_address(),
-            "another machine (02:52:49:47:00:fe) has it",
-        ),
+        (rig.client_address(), "another machine (02:52:49:47:00:fe) has it"),
         (rig.address(3), "is an address of node n3"),
         (second_own, "is an address of node n2"),
-        (
-            "198.19.255.7".to_owned(),
-            "has no connected interface in its subnet",
-        ),
+        ("198.19.255.7".to_owned(), "has no connected interface in its subnet"),
         (rig.address(255), "has no connected interface in its subnet"),
         (dropped.clone(), "use --provider"),
     ] {
@@ -352,12 +311,7 @@ fn a_worker_of_the_last_release_never_becomes_the_holder() -> Result<()> {
     let (address, first) = add(&cluster)?;
     assert_eq!(first, 0);
     ctl(&cluster, 0, "node update --availability drain n1")?;
-    shows(
-        &cluster,
-        0,
-        "cluster status",
-        "n1 is drained, and no other node",
-    )?;
+    shows(&cluster, 0, "cluster status", "n1 is drained, and no other node")?;
     ensure!(has(&cluster, 0, &address)?);
 
     cluster.stop(worker)?;

@@ -47,10 +47,7 @@ fn hetzner_cloud_follows_the_holder_despite_pages_and_a_rate_limit() -> Result<(
         let flags = format!("--provider hetzner-cloud --credentials {secret} --url {url}/v1");
         format!("ingress address add {address} {flags}")
     };
-    let (assigned, limited) = (
-        cluster.dir().join("assigned"),
-        cluster.dir().join("limited"),
-    );
+    let (assigned, limited) = (cluster.dir().join("assigned"), cluster.dir().join("limited"));
     std::fs::write(&assigned, "1")?;
     for (line, cause) in [
         (add(ADDRESS, "revoked"), "invalid or was revoked"),
@@ -75,12 +72,7 @@ fn hetzner_cloud_follows_the_holder_despite_pages_and_a_rate_limit() -> Result<(
     cluster.start(copy, &["restore", "--drill", &file])?;
     cluster.ready(copy)?;
     shows(&cluster, copy, "ingress address ls", "paused")?;
-    refused(
-        &cluster,
-        copy,
-        &add(ADDRESS, "writing"),
-        "not a connected node",
-    )?;
+    refused(&cluster, copy, &add(ADDRESS, "writing"), "not a connected node")?;
     cluster.stop(copy)?;
     visitor.noticed_nothing(&cluster, "a restored copy")?;
 
@@ -117,11 +109,7 @@ fn a_webhook_is_called_until_it_confirms_the_new_holder() -> Result<()> {
     // While the webhook fails, the drained node keeps serving.
     let limited = cluster.dir().join("limited");
     std::fs::write(&limited, "")?;
-    ctl(
-        &cluster,
-        0,
-        &format!("node update --availability drain n{}", first + 1),
-    )?;
+    ctl(&cluster, 0, &format!("node update --availability drain n{}", first + 1))?;
     let status = shows(&cluster, 0, "ingress status", "429 Too Many Requests")?;
     std::fs::remove_file(&limited)?;
     let second = successor(&cluster, 0, ADDRESS, first)?;
@@ -131,23 +119,12 @@ fn a_webhook_is_called_until_it_confirms_the_new_holder() -> Result<()> {
     assert_no_token(&cluster, &(error + &status));
 
     let calls = calls(&cluster)?;
-    let accepted = calls
-        .lines()
-        .filter_map(|l| l.strip_prefix("200 POST /hook "));
-    let mut events: Vec<Value> = accepted
-        .map(serde_json::from_str)
-        .collect::<Result<_, _>>()?;
+    let accepted = calls.lines().filter_map(|l| l.strip_prefix("200 POST /hook "));
+    let mut events: Vec<Value> = accepted.map(serde_json::from_str).collect::<Result<_, _>>()?;
     events.dedup();
     let field = |event: &Value| Some((event["counter"].as_u64()?, event["node"].to_string()));
-    let seen: Vec<_> = events
-        .iter()
-        .map(field)
-        .collect::<Option<_>>()
-        .context(calls.clone())?;
-    ensure!(
-        seen.len() == 3 && seen.is_sorted_by(|a, b| a.0 < b.0),
-        "{calls}"
-    );
+    let seen: Vec<_> = events.iter().map(field).collect::<Option<_>>().context(calls.clone())?;
+    ensure!(seen.len() == 3 && seen.is_sorted_by(|a, b| a.0 < b.0), "{calls}");
     assert_eq!(seen[1].1, format!("\"n{}\"", second + 1));
     assert_eq!(events[0]["address"], ADDRESS);
     Ok(())

@@ -70,11 +70,7 @@ pub(super) fn redirecting(managers: usize, hosts: usize) -> Result<Option<Cluste
     ctl(&cluster, 0, "ingress enable")?;
     let route = "--route shop.internal,redirect=www.shop.internal";
     let flags = "--detach --no-resolve-image --replicas 0 --name web";
-    ctl(
-        &cluster,
-        0,
-        &format!("service create {flags} {route} none true"),
-    )?;
+    ctl(&cluster, 0, &format!("service create {flags} {route} none true"))?;
     Ok(Some(cluster))
 }
 
@@ -162,10 +158,8 @@ impl Visitor {
             ca.display()
         );
         cluster.rig()?.client(&["sh", "-ec", &script])?;
-        let mut visitor = Self {
-            log: cluster.dir().join(format!("{address}.load")),
-            since: now_ms(),
-        };
+        let mut visitor =
+            Self { log: cluster.dir().join(format!("{address}.load")), since: now_ms() };
         visitor.served(cluster, "the start")?;
         Ok(visitor)
     }
@@ -200,11 +194,7 @@ impl Visitor {
             Ok(end.filter(|_| is_steady && is_complete).zip(Some(requests)))
         })?;
         let count = |outcome: &str| requests.iter().filter(|r| r.2 == outcome).count();
-        let mut ends: Vec<_> = requests
-            .iter()
-            .filter(|r| r.2 == "ok")
-            .map(|r| r.1)
-            .collect();
+        let mut ends: Vec<_> = requests.iter().filter(|r| r.2 == "ok").map(|r| r.1).collect();
         ends.push(self.since);
         ends.sort_unstable();
         let outage = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
@@ -230,10 +220,7 @@ impl Visitor {
     /// Checks that no request failed.
     pub(super) fn noticed_nothing(&mut self, cluster: &Cluster, event: &str) -> Result<()> {
         let period = self.served(cluster, event)?;
-        ensure!(
-            period.unconnected + period.broken == 0,
-            "{event}: {period:?}"
-        );
+        ensure!(period.unconnected + period.broken == 0, "{event}: {period:?}");
         Ok(())
     }
 

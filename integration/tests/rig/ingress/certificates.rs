@@ -10,15 +10,8 @@ const RELAY_PORT: u16 = 14_001;
 
 /// The requests of an order as Pebble names them: for the account, the order, its status, its
 /// authorization, the challenge, the signing request, and the certificate.
-const STEPS: [&str; 7] = [
-    "sign-me-up",
-    "order-plz",
-    "my-order",
-    "authZ",
-    "chalZ",
-    "finalize-order",
-    "certZ",
-];
+const STEPS: [&str; 7] =
+    ["sign-me-up", "order-plz", "my-order", "authZ", "chalZ", "finalize-order", "certZ"];
 
 /// Starts Pebble and its DNS server on host 1, for the lifetime of the rig. All names resolve to
 /// host 2, except `closed.example.com` and `unknown.example.com`. Returns the paths of the root
@@ -53,9 +46,7 @@ fn pebble(cluster: &Cluster) -> Result<(String, String)> {
          curl -fsS --noproxy '*' http://{own}:8055/add-a \
            -d '{{\"host\": \"closed.example.com\", \"addresses\": [\"{closed}\"]}}'"
     );
-    cluster.wait("Pebble", SLOW, |_| {
-        rig.client(&["sh", "-ec", &prepare]).map(Some)
-    })?;
+    cluster.wait("Pebble", SLOW, |_| rig.client(&["sh", "-ec", &prepare]).map(Some))?;
     Ok((format!("{dir}/api.pem"), format!("{dir}/root.pem")))
 }
 
@@ -95,9 +86,7 @@ fn leaders_that_die_at_each_step_of_an_order_leave_one_certificate_that_is_renew
     enabling.wait()?;
     wait_listed(&cluster, 0, "ACME, until")?;
     let served = |host| {
-        cluster.wait("a page", SLOW, |c| {
-            fetch(c, "shop.example.com", host, &root).map(Some)
-        })
+        cluster.wait("a page", SLOW, |c| fetch(c, "shop.example.com", host, &root).map(Some))
     };
     let first = served(1)?;
     assert_eq!([served(2)?, served(3)?], [first.clone(), first.clone()]);
@@ -163,12 +152,7 @@ fn the_published_console_has_a_certificate_from_acme_or_from_a_secret() -> Resul
     ctl(&cluster, 0, "user add eye --role viewer")?;
     for (name, flags, listed, ca) in [
         ("console.example.com", "", "ACME, until", root),
-        (
-            "own.example.com",
-            "--cert own",
-            "secret own",
-            format!("{dir}/own.crt"),
-        ),
+        ("own.example.com", "--cert own", "secret own", format!("{dir}/own.crt")),
     ] {
         ctl(&cluster, 0, &format!("console publish {name} {flags}"))?;
         wait_listed(&cluster, 0, listed)?;

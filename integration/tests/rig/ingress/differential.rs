@@ -34,29 +34,15 @@ fn the_manual_lists_every_difference_from_nginx_and_traefik() -> Result<()> {
     let mut cluster = Cluster::on_rig_with(rig, Binaries::built()?, "process")?;
     cluster.form(1, 0)?;
     ctl(&cluster, 0, "ingress enable")?;
-    ctl(
-        &cluster,
-        0,
-        "service create -d --name web --route web.test:8000 none sleep 900",
-    )?;
-    let (script, dir) = (
-        format!("{SCRIPTS}/differential.py"),
-        cluster.dir().display(),
-    );
+    ctl(&cluster, 0, "service create -d --name web --route web.test:8000 none sleep 900")?;
+    let (script, dir) = (format!("{SCRIPTS}/differential.py"), cluster.dir().display());
     let address = &cluster.node(0).address;
     let line = format!("python3 {script} {dir} {address} 1 8 2>{dir}/details");
     let found = cluster.rig()?.on(1, &["sh", "-c", &line]);
-    println!(
-        "{}",
-        std::fs::read_to_string(cluster.dir().join("details"))?
-    );
-    assert_eq!(
-        found?.lines().collect::<Vec<_>>(),
-        LISTED.map(|(feature, _)| feature)
-    );
-    let (_, section) = GUIDE
-        .split_once("## Differences from nginx and Traefik")
-        .unwrap_or_default();
+    println!("{}", std::fs::read_to_string(cluster.dir().join("details"))?);
+    assert_eq!(found?.lines().collect::<Vec<_>>(), LISTED.map(|(feature, _)| feature));
+    let (_, section) =
+        GUIDE.split_once("## Differences from nginx and Traefik").unwrap_or_default();
     for (feature, words) in LISTED {
         assert!(section.contains(words), "the manual lacks {feature}");
     }

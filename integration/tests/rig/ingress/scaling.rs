@@ -33,11 +33,7 @@ fn deploy(cluster: &Cluster, services: &[(&str, &str, &str)]) -> Result<String> 
         );
     }
     let compose = file(cluster, "compose.yaml", &compose)?;
-    ctl(
-        cluster,
-        0,
-        &format!("stack deploy --resolve-image=never -c {compose} shop"),
-    )
+    ctl(cluster, 0, &format!("stack deploy --resolve-image=never -c {compose} shop"))
 }
 
 /// Sends requests through a host, and counts the containers that answer.
@@ -64,10 +60,7 @@ fn wait_output(
         ensure!(output.contains(part), "{output}");
         Ok(Some(output))
     })?;
-    output
-        .lines()
-        .filter(|line| line.contains(part))
-        .for_each(|line| println!("{line}"));
+    output.lines().filter(|line| line.contains(part)).for_each(|line| println!("{line}"));
     Ok(())
 }
 
@@ -93,35 +86,19 @@ fn a_canary_that_fails_requests_is_rolled_back_and_a_good_one_is_promoted() -> R
     assert_eq!(count_backends(cluster, 1, "-b jar -c jar")?, 1);
     assert_eq!(count_backends(cluster, 2, "-b jar")?, 1);
     ensure!(version(500)?.contains("the canary runs on 1 of 3 tasks"));
-    let (inspect, load) = ("service inspect shop_web", || {
-        count_backends(cluster, 1, "").map(drop)
-    });
-    wait_output(
-        cluster,
-        inspect,
-        "rollback completed; update rolled back because the new",
-        load,
-    )?;
+    let (inspect, load) = ("service inspect shop_web", || count_backends(cluster, 1, "").map(drop));
+    wait_output(cluster, inspect, "rollback completed; update rolled back because the new", load)?;
     ensure!(version(202)?.contains("the canary runs on 1 of 3 tasks"));
     (0..5).try_for_each(|_| load())?;
     ctl(cluster, 0, "route ls")?;
     ctl(cluster, 0, "service promote shop_web")?;
     wait_output(cluster, inspect, "update completed", || Ok(()))?;
-    let scrape = [
-        "curl",
-        "-fsS",
-        "--noproxy",
-        "*",
-        "http://127.0.0.1:9323/metrics",
-    ];
+    let scrape = ["curl", "-fsS", "--noproxy", "*", "http://127.0.0.1:9323/metrics"];
     let metrics = cluster.rig()?.on(1, &scrape)?;
     let errors =
         r#"swarm_route_requests_total{route="shop.internal",service="shop_web",code="5xx"} "#;
     let errors = metrics.lines().find_map(|line| line.strip_prefix(errors));
-    ensure!(
-        errors.context(metrics.clone())?.parse::<u64>()? >= 5,
-        "{metrics}"
-    );
+    ensure!(errors.context(metrics.clone())?.parse::<u64>()? >= 5, "{metrics}");
     println!("{metrics}");
     Ok(())
 }

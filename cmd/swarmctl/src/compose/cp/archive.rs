@@ -39,10 +39,7 @@ pub(super) fn pack(source: &Path, name: &str, archive: impl Write) -> io::Result
 /// A `root` or `name` of `.` stands for the content of a directory.
 pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str)) -> io::Result<()> {
     if !dir.is_dir() {
-        return Err(io::Error::other(format!(
-            "no such directory: {}",
-            dir.display()
-        )));
+        return Err(io::Error::other(format!("no such directory: {}", dir.display())));
     }
     let target = Target { root, dir, name };
     let mut modes = Vec::new();
@@ -53,11 +50,7 @@ pub(super) fn unpack(archive: impl Read, root: &str, (dir, name): (&Path, &str))
         match path.symlink_metadata().map(|found| found.is_dir()) {
             _ if path == dir && is_dir => {}
             Ok(was_dir) if was_dir != is_dir || path == dir => {
-                let what = if was_dir {
-                    "a directory"
-                } else {
-                    "not a directory"
-                };
+                let what = if was_dir { "a directory" } else { "not a directory" };
                 return Err(io::Error::other(format!("{} is {what}", path.display())));
             }
             Ok(true) => {}
@@ -87,9 +80,7 @@ impl Target<'_> {
             let text = format!("the archive's entry {inside:?} leads outside the destination");
             io::Error::new(ErrorKind::InvalidData, text)
         };
-        let mut parts = inside
-            .components()
-            .filter(|part| *part != Component::CurDir);
+        let mut parts = inside.components().filter(|part| *part != Component::CurDir);
         if self.root != "." && parts.next() != Some(Component::Normal(self.root.as_ref())) {
             return Err(escapes());
         }
@@ -112,10 +103,7 @@ impl Target<'_> {
             EntryType::Regular | EntryType::GNUSparse | EntryType::Symlink => None,
             EntryType::Link => Some(self.resolve(&entry.link_name()?.unwrap_or_default())?),
             _ => {
-                out::note(&format!(
-                    "warning: skipped the special file {}",
-                    path.display()
-                ));
+                out::note(&format!("warning: skipped the special file {}", path.display()));
                 return Ok(());
             }
         };
@@ -163,17 +151,10 @@ mod tests {
         let done = unpack(&archive(entries)[..], "src", (&dir, "copy"));
         let after = secret.metadata().unwrap();
         assert_eq!(fs::read_to_string(&secret).unwrap(), "old", "{entries:?}");
-        assert_eq!(
-            std::os::unix::fs::MetadataExt::nlink(&after),
-            1,
-            "{entries:?}"
-        );
+        assert_eq!(std::os::unix::fs::MetadataExt::nlink(&after), 1, "{entries:?}");
         assert_eq!(fs::read_dir(home.path()).unwrap().count(), 2, "{entries:?}");
         let mut created = fs::read_dir(&dir).unwrap();
-        assert!(
-            created.all(|it| it.unwrap().file_name() == "copy"),
-            "{entries:?}"
-        );
+        assert!(created.all(|it| it.unwrap().file_name() == "copy"), "{entries:?}");
         done
     }
 
@@ -186,27 +167,15 @@ mod tests {
             &[src, (Regular, "../secret", "")],
             &[src, (Regular, "/src/file", "")],
             &[src, (Regular, "other", "")],
-            &[
-                src,
-                (Symlink, "src/up", "../.."),
-                (Regular, "src/up/secret", ""),
-            ],
+            &[src, (Symlink, "src/up", "../.."), (Regular, "src/up/secret", "")],
             &[(Symlink, "src", ".."), (Regular, "src/secret", "")],
             &[src, (Link, "src/hard", "../secret")],
-            &[
-                src,
-                (Symlink, "src/up", "../.."),
-                (Link, "src/hard", "src/up/secret"),
-            ],
+            &[src, (Symlink, "src/up", "../.."), (Link, "src/hard", "src/up/secret")],
         ] {
             let error = unpack_beside_secret(entries).unwrap_err().to_string();
             assert!(error.contains("leads outside"), "{entries:?}: {error}");
         }
-        let replaced = [
-            src,
-            (Symlink, "src/a", "../../secret"),
-            (Regular, "src/a", ""),
-        ];
+        let replaced = [src, (Symlink, "src/a", "../../secret"), (Regular, "src/a", "")];
         unpack_beside_secret(&replaced).unwrap();
     }
 
@@ -256,10 +225,7 @@ mod tests {
             assert_eq!(fs::read_to_string(copy.join("run me")).unwrap(), "data");
             let mode = copy.join("run me").metadata().unwrap().permissions().mode();
             assert_eq!(mode & 0o7777, 0o750);
-            assert_eq!(
-                fs::read_link(copy.join("link")).unwrap(),
-                Path::new("/nowhere")
-            );
+            assert_eq!(fs::read_link(copy.join("link")).unwrap(), Path::new("/nowhere"));
             assert!(copy.join("empty").is_dir());
         }
     }

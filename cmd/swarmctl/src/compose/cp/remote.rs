@@ -33,13 +33,8 @@ impl Stat {
         let header = headers.find(|header| header.name.eq_ignore_ascii_case(STAT_HEADER))?;
         let stat: Value = serde_json::from_slice(&STANDARD.decode(&header.value).ok()?).ok()?;
         let mode = stat["mode"].as_u64()?;
-        let target = stat["linkTarget"]
-            .as_str()
-            .filter(|_| mode & MODE_SYMLINK != 0);
-        Some(Self {
-            is_dir: mode & MODE_DIR != 0,
-            link_target: target.map(str::to_owned),
-        })
+        let target = stat["linkTarget"].as_str().filter(|_| mode & MODE_SYMLINK != 0);
+        Some(Self { is_dir: mode & MODE_DIR != 0, link_target: target.map(str::to_owned) })
     }
 }
 
@@ -52,11 +47,7 @@ pub(super) struct Container<'a> {
 
 impl<'a> Container<'a> {
     pub(super) fn new(client: &'a Client, service: &'a str, task: &'a Task) -> Self {
-        Self {
-            client,
-            service,
-            task,
-        }
+        Self { client, service, task }
     }
 
     fn attempt(&self, verb: &str, path: &str) -> String {
@@ -66,9 +57,7 @@ impl<'a> Container<'a> {
     async fn open(&self, attempt: &str, method: &str, query: &[(&str, &str)]) -> Result<Channel> {
         let request = EngineRequest {
             task_id: self.task.id.clone(),
-            query: form_urlencoded::Serializer::new(String::new())
-                .extend_pairs(query)
-                .finish(),
+            query: form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish(),
             ..node_engine::request("", method, "archive")
         };
         Channel::open(self.client, attempt.to_owned(), Input::Request(request)).await
@@ -111,11 +100,7 @@ impl<'a> Container<'a> {
         archive: impl AsyncRead + Unpin,
     ) -> Result<()> {
         let (attempt, chown) = (self.attempt("copy to", dir), chown.to_string());
-        let query = [
-            ("path", dir),
-            ("noOverwriteDirNonDir", "true"),
-            ("copyUIDGID", &chown),
-        ];
+        let query = [("path", dir), ("noOverwriteDirNonDir", "true"), ("copyUIDGID", &chown)];
         let channel = self.open(&attempt, "PUT", &query).await?;
         let mut body = Vec::new();
         match channel.pump(archive, &mut body).await?.status {
@@ -126,9 +111,6 @@ impl<'a> Container<'a> {
 }
 
 fn refusal(attempt: &str, body: Vec<u8>) -> CliError {
-    let response = EngineResponse {
-        body,
-        ..<_>::default()
-    };
+    let response = EngineResponse { body, ..<_>::default() };
     CliError::Failed(format!("cannot {attempt}: {}", response.message()))
 }

@@ -43,11 +43,7 @@ pub(super) struct Job<'a> {
 
 impl<'a> Job<'a> {
     pub(super) fn new(client: &'a Client, service: Service, quiet: bool) -> Self {
-        Self {
-            client,
-            service,
-            quiet,
-        }
+        Self { client, service, quiet }
     }
 
     /// Waits until the command has started. A job that cannot start is removed.
@@ -169,10 +165,7 @@ impl<'a> Job<'a> {
     }
 
     async fn task(&self) -> Result<Option<Task>> {
-        let filters = Filters {
-            service_ids: vec![self.service.id.clone()],
-            ..Filters::default()
-        };
+        let filters = Filters { service_ids: vec![self.service.id.clone()], ..Filters::default() };
         Ok(list::tasks(self.client, &filters, true).await?.pop())
     }
 
@@ -208,19 +201,14 @@ impl<'a> Job<'a> {
     /// Removes the job, and waits until its task has stopped.
     async fn remove(&self) {
         let (id, name) = (&self.service.id, self.service.name());
-        let request = RemoveServiceRequest {
-            service_id: id.clone(),
-        };
+        let request = RemoveServiceRequest { service_id: id.clone() };
         let (attempt, mut control) = (format!("remove job {name}"), self.client.control());
         match call(&attempt, control.remove_service(request)).await {
             Err(why) if !why.is_not_found() => return out::note(&format!("warning: {why}")),
             _ => {}
         }
         let tasks = removal::Tasks::OfServices(vec![id.clone()]);
-        let wait = WaitArgs {
-            quiet: true,
-            ..WaitArgs::default()
-        };
+        let wait = WaitArgs { quiet: true, ..WaitArgs::default() };
         let _stops_anyway = removal::wait_until_stopped(self.client, &tasks, "", &wait).await;
     }
 }
@@ -285,11 +273,7 @@ fn outcome(task: &Task) -> Result<()> {
         }
         (TaskState::Shutdown, _) => Err(CliError::Failed(format!(
             "the cluster stopped the command before it ended{}",
-            if why.is_empty() {
-                String::new()
-            } else {
-                format!(": {why}")
-            }
+            if why.is_empty() { String::new() } else { format!(": {why}") }
         ))),
         _ => Err(CliError::Failed(format!("cannot run the command: {why}"))),
     }

@@ -96,10 +96,7 @@ fn certificate(name: &str, node: &Examination, report: &mut DoctorReport) {
         let at = Timestamp(expires);
         let fix = "restore the quorum and any external CA, then run \
                    `swarmctl node rotate-certificate NODE`";
-        found.warn(
-            format!("the certificate was not renewed, and expires at {at}"),
-            fix,
-        );
+        found.warn(format!("the certificate was not renewed, and expires at {at}"), fix);
     }
 }
 

@@ -37,19 +37,15 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
         let name = name_of(evidence, &node.id);
         let advertised = evidence.examined.get(&node.id).map(|e| &e.advertised_ip);
         if let Some(ip) = advertised.filter(|ip| !ip.is_empty() && **ip != node.ip) {
-            let problem = format!(
-                "the node advertises {ip}, but its tasks' traffic uses {}",
-                node.ip
-            );
+            let problem =
+                format!("the node advertises {ip}, but its tasks' traffic uses {}", node.ip);
             let fix = format!("restart it with --data-path-addr {ip}, or with the address in use");
             report.check(Check::Network, name).warn(problem, &fix);
         }
         if survey.wireguard_port != 0 && node.lacks_wireguard && node.network_problem.is_empty() {
             let problem = "the node cannot encrypt, so it gets no tasks on encrypted networks";
             let fix = format!("it needs {}", types::data_path::REQUIREMENTS);
-            report
-                .check(Check::Network, name)
-                .warn(problem.into(), &fix);
+            report.check(Check::Network, name).warn(problem.into(), &fix);
         }
     }
     let port = match survey.wireguard_port {
@@ -102,10 +98,9 @@ fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut
 /// Adds the problems that a node has reported itself, in the form "problem; fix".
 pub(super) fn reported(name: &str, text: &str, report: &mut DoctorReport) {
     for sentence in text.split("; also: ") {
-        let (problem, fix) = sentence.rsplit_once("; ").unwrap_or((
-            sentence,
-            "see \"Containers cannot reach each other\" in the manual",
-        ));
+        let (problem, fix) = sentence
+            .rsplit_once("; ")
+            .unwrap_or((sentence, "see \"Containers cannot reach each other\" in the manual"));
         report.check(Check::Network, name).fail(problem.into(), fix);
     }
 }
@@ -113,11 +108,7 @@ pub(super) fn reported(name: &str, text: &str, report: &mut DoctorReport) {
 /// How to open a port on a node, with the command of its firewall if that is known.
 fn firewall_hint(evidence: &Evidence, ids: &[&str], port: &str) -> String {
     let firewall = |id: &&str| Some(evidence.examined.get(*id)?.firewall.as_str());
-    let command = match ids
-        .iter()
-        .filter_map(firewall)
-        .find(|name| !name.is_empty())
-    {
+    let command = match ids.iter().filter_map(firewall).find(|name| !name.is_empty()) {
         Some("ufw") => format!(" (`ufw allow from NODE_ADDRESS to any port {}`)", ufw(port)),
         Some("firewalld") => {
             format!(" (`firewall-cmd --permanent --add-port={port} && firewall-cmd --reload`)")
@@ -150,10 +141,7 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
         let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
         let firewall_hint = firewall_hint(evidence, &[id.unwrap_or(addr)], &port);
         let problem = format!("cannot reach the manager at {addr}: {why}");
-        found.fail(
-            problem,
-            &format!("if that manager is running, {firewall_hint}"),
-        );
+        found.fail(problem, &format!("if that manager is running, {firewall_hint}"));
     }
 }
 
@@ -179,9 +167,7 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
         let problem = format!("no answer from {} at {port}", listed(&names));
         let fix = firewall_hint(evidence, &silent, &port);
         let fix = format!("{fix}; overlay networks need it in both directions");
-        report
-            .check(Check::Ports, name)
-            .add(severity, problem, &fix);
+        report.check(Check::Ports, name).add(severity, problem, &fix);
     }
 }
 
@@ -191,10 +177,7 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut D
 /// only if nothing is bound to the data path port. A missing reply therefore counts only if that
 /// port is known to be unused.
 fn is_conclusive(evidence: &Evidence, peer: &SurveyedNode, probe: &PeerProbe) -> bool {
-    let kernel = evidence
-        .examined
-        .get(&peer.id)
-        .and_then(|e| e.kernel.as_ref());
+    let kernel = evidence.examined.get(&peer.id).and_then(|e| e.kernel.as_ref());
     probe.is_tunneled || probe.small_passes || kernel.is_some_and(|k| !k.uses_data_path_port)
 }
 

@@ -20,20 +20,15 @@ fn examination(name: &str) -> Examination {
         large_passes: true,
         large_bytes: 1500,
     };
-    let manager = |other: &&str| ManagerProbe {
-        addr: format!("{other}:2377"),
-        ..ManagerProbe::default()
-    };
+    let manager =
+        |other: &&str| ManagerProbe { addr: format!("{other}:2377"), ..ManagerProbe::default() };
     Examination {
         time_ns: 10 * DAY_NS,
         certificate_begins_ns: DAY_NS,
         certificate_expires_ns: 91 * DAY_NS,
         root_expires_ns: 7_000 * DAY_NS,
         engine: Some(EngineFacts::default()),
-        kernel: Some(KernelFacts {
-            forwards_ipv4: true,
-            ..KernelFacts::default()
-        }),
+        kernel: Some(KernelFacts { forwards_ipv4: true, ..KernelFacts::default() }),
         managers: NAMES.iter().map(manager).collect(),
         peers: NAMES.iter().filter(|n| **n != name).map(peer).collect(),
         ..Examination::default()
@@ -73,11 +68,7 @@ fn finds(expected: &str, fault: impl FnOnce(&mut Evidence)) {
     fault(&mut evidence);
     let report = evaluate(&evidence);
     let text = text(&report);
-    assert_eq!(
-        report.findings.len(),
-        usize::from(!expected.is_empty()),
-        "{text}"
-    );
+    assert_eq!(report.findings.len(), usize::from(!expected.is_empty()), "{text}");
     assert!(text.contains(expected), "{text}");
 }
 
@@ -88,20 +79,15 @@ fn all_checks_pass_when_healthy_and_none_without_a_daemon() {
         daemon_error: Some("gone\n\u{1b}[2J".into()),
         ..Evidence::default()
     }));
-    assert!(
-        !text.contains(" ok\n") && !text.contains('\u{1b}'),
-        "{text}"
-    );
+    assert!(!text.contains(" ok\n") && !text.contains('\u{1b}'), "{text}");
 }
 
 #[test]
 fn a_node_that_cannot_replicate_is_an_error_only_if_it_has_a_copy() {
     let lacks_tools = |evidence: &mut Evidence, name: &str, copies| {
         let unsupported = "drbdadm is not installed\nhint: install drbd-utils".to_owned();
-        node(evidence, name).replication = Some(wire::swarm::v1::ReplicationFacts {
-            unsupported,
-            copies,
-        });
+        node(evidence, name).replication =
+            Some(wire::swarm::v1::ReplicationFacts { unsupported, copies });
     };
     finds("replicated volume, but drbdadm", |e| lacks_tools(e, "b", 1));
     let mut evidence = healthy();
@@ -196,12 +182,8 @@ fn reports_engines_with_known_problems() {
         node(evidence, "b").engine.as_mut().unwrap()
     }
     finds("Podman", |e| engine(e).is_podman = true);
-    finds("nftables", |e| {
-        engine(e).firewall_backend = "nftables".into()
-    });
-    finds("26.1.3 or newer", |e| {
-        engine(e).version = "25.0.5+dfsg".into()
-    });
+    finds("nftables", |e| engine(e).firewall_backend = "nftables".into());
+    finds("26.1.3 or newer", |e| engine(e).version = "25.0.5+dfsg".into());
     finds("", |e| engine(e).version = "26.1.3".into());
 }
 

@@ -12,9 +12,7 @@ use crate::out::{self, human, table};
 pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
     if plan.groups.is_empty() {
         let node = &plan.hostname;
-        out::note(&format!(
-            "node {node} holds no volume that needs a recovery"
-        ));
+        out::note(&format!("node {node} holds no volume that needs a recovery"));
         return Ok(());
     }
     let heading = ["GROUP", "VOLUME", "SERVICES", "NEWEST BACKUP", "ACTION"];
@@ -50,9 +48,7 @@ pub(super) fn plan(plan: &RecoveryPlan, allow_empty: bool) -> Result<()> {
 /// Explains a group of replicated volumes whose primary is the lost node.
 pub(super) fn replicated(group: &MirrorStatus) {
     let (names, trouble) = (replication::names(group), replication::trouble(group));
-    out::note(&format!(
-        "no backup is restored over replicated volume {names}"
-    ));
+    out::note(&format!("no backup is restored over replicated volume {names}"));
     out::note_with_hints(&format!("warning: {trouble}"));
 }
 
@@ -61,9 +57,7 @@ pub(super) fn restored(done: &OperationStatus) {
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
         let volume = &done.volume;
-        out::note(&format!(
-            "restored volume {volume} from snapshot {id:.8} of {time}"
-        ));
+        out::note(&format!("restored volume {volume} from snapshot {id:.8} of {time}"));
     }
     if !outcome.previous_volume.is_empty() {
         let (node, kept) = (&done.hostname, outcome.previous_volume);
@@ -76,9 +70,7 @@ pub(super) fn recovered(group: &RecoveryGroup) {
     out::note(&format!("recovered {names} on node {node}"));
     for (volume, _) in volumes(group).filter(|(_, source)| *source == Source::Empty) {
         let name = &volume.name;
-        out::note(&format!(
-            "warning: volume {name} starts without the data of the lost node"
-        ));
+        out::note(&format!("warning: volume {name} starts without the data of the lost node"));
         if let Some(dump) = &volume.backup {
             let (target, slot, id) = (&dump.target, dump.slot, &dump.snapshot);
             out::note(&format!(

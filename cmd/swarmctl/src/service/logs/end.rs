@@ -23,9 +23,7 @@ pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool 
 }
 
 async fn task_has_ended(client: &Client, id: &str) -> Option<bool> {
-    let request = api::GetTaskRequest {
-        task_id: id.to_owned(),
-    };
+    let request = api::GetTaskRequest { task_id: id.to_owned() };
     match call("look at the task", client.control().get_task(request)).await {
         Ok(answer) => Some(answer.task?.status?.state() > TaskState::Running),
         Err(error) => Some(error.is_not_found()),
@@ -34,10 +32,7 @@ async fn task_has_ended(client: &Client, id: &str) -> Option<bool> {
 
 async fn service_has_ended(client: &Client, id: &str) -> Option<bool> {
     const ATTEMPT: &str = "look at the service";
-    let request = api::GetServiceRequest {
-        service_id: id.to_owned(),
-        insert_defaults: false,
-    };
+    let request = api::GetServiceRequest { service_id: id.to_owned(), insert_defaults: false };
     let spec = match call(ATTEMPT, client.control().get_service(request)).await {
         Ok(answer) => answer.service?.spec?,
         Err(error) => return Some(error.is_not_found()),
@@ -49,14 +44,9 @@ async fn service_has_ended(client: &Client, id: &str) -> Option<bool> {
     if !may_end || options::read(&spec).0.schedule.is_some() {
         return Some(false);
     }
-    let request = WatchServiceRequest {
-        service_id: id.to_owned(),
-        tasks_max: 1,
-        until_settled: true,
-    };
-    let mut updates = call(ATTEMPT, client.cluster().watch_service(request))
-        .await
-        .ok()?;
+    let request =
+        WatchServiceRequest { service_id: id.to_owned(), tasks_max: 1, until_settled: true };
+    let mut updates = call(ATTEMPT, client.cluster().watch_service(request)).await.ok()?;
     let progress = updates.message().await.ok()??;
     let is_settled = matches!(progress.phase(), Phase::Converged | Phase::Failed);
     // A service that is scaled to zero may be scaled up again.

@@ -47,11 +47,7 @@ impl Names {
     /// Returns a line's prefix, padded to the longest one so far.
     pub(super) async fn prefix(&mut self, context: &LogContext, how: Prefix) -> String {
         let id = |id: &str| {
-            if how.whole_ids {
-                id.to_owned()
-            } else {
-                short(id)
-            }
+            if how.whole_ids { id.to_owned() } else { short(id) }
         };
         let (task, node) = if how.ids_only {
             (id(&context.task_id), id(&context.node_id))
@@ -82,9 +78,7 @@ impl Names {
         if let Some(slot) = self.slots.get(id) {
             return *slot;
         }
-        let request = api::GetTaskRequest {
-            task_id: id.to_owned(),
-        };
+        let request = api::GetTaskRequest { task_id: id.to_owned() };
         let answer = call("look up the task", self.client.control().get_task(request)).await;
         let Some(known) = cacheable(answer) else {
             return 0;
@@ -98,15 +92,8 @@ impl Names {
         if let Some(service) = self.services.get(id) {
             return service.clone();
         }
-        let request = api::GetServiceRequest {
-            service_id: id.to_owned(),
-            ..<_>::default()
-        };
-        let answer = call(
-            "look up the service",
-            self.client.control().get_service(request),
-        )
-        .await;
+        let request = api::GetServiceRequest { service_id: id.to_owned(), ..<_>::default() };
+        let answer = call("look up the service", self.client.control().get_service(request)).await;
         let service = cacheable(answer)?.and_then(|a| a.service);
         let service = service.as_ref().map(|s| ListedService::of(s, &[]));
         self.services.insert(id.to_owned(), service.clone());
@@ -117,9 +104,7 @@ impl Names {
         if let Some(name) = self.nodes.get(id) {
             return name.clone();
         }
-        let request = api::GetNodeRequest {
-            node_id: id.to_owned(),
-        };
+        let request = api::GetNodeRequest { node_id: id.to_owned() };
         let answer = call("look up the node", self.client.control().get_node(request)).await;
         let Some(known) = cacheable(answer) else {
             return short(id);

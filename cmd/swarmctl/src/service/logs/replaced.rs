@@ -12,10 +12,8 @@ use crate::out::human;
 
 /// Returns the IDs of the ended tasks that have a successor which has run.
 pub(super) async fn tasks(client: &Client, service_ids: &[String]) -> Result<BTreeSet<String>> {
-    let filters = api::list_tasks_request::Filters {
-        service_ids: service_ids.to_vec(),
-        ..<_>::default()
-    };
+    let filters =
+        api::list_tasks_request::Filters { service_ids: service_ids.to_vec(), ..<_>::default() };
     Ok(among(&list::tasks(client, &filters, true).await?))
 }
 
@@ -26,11 +24,7 @@ fn among(all: &[Task]) -> BTreeSet<String> {
         let created = task.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
         match task.job_iteration {
             Some(run) => (false, run.index, None),
-            None => (
-                state(task) == TaskState::Running,
-                0,
-                Some(human::to_timestamp(created)),
-            ),
+            None => (state(task) == TaskState::Running, 0, Some(human::to_timestamp(created))),
         }
     };
     // The run of a job replaces all tasks of earlier runs. A global service has a task per node.
@@ -68,10 +62,7 @@ mod tests {
                 created_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
                 ..<_>::default()
             }),
-            status: Some(api::TaskStatus {
-                state: state.into(),
-                ..<_>::default()
-            }),
+            status: Some(api::TaskStatus { state: state.into(), ..<_>::default() }),
             ..<_>::default()
         };
         let all: Vec<_> = (1..).zip(tasks).map(task).collect();

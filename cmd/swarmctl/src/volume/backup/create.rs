@@ -84,10 +84,7 @@ fn print_snapshot(done: OperationStatus) -> Result<()> {
     let snapshot = outcome.snapshots.first().cloned().unwrap_or_default();
     let pause = match Duration::from_millis(outcome.paused_ms) {
         Duration::ZERO => String::new(),
-        pause => format!(
-            "; containers were paused for {}",
-            out::human::go_duration(pause)
-        ),
+        pause => format!("; containers were paused for {}", out::human::go_duration(pause)),
     };
     let size = out::human::bytes(snapshot.bytes);
     out::note(&format!("stored {size} on target {}{pause}", done.target));

@@ -61,9 +61,7 @@ pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
     let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
-        out::note(&format!(
-            "restored snapshot {id:.8} of {time} on node {node}"
-        ));
+        out::note(&format!("restored snapshot {id:.8} of {time} on node {node}"));
     }
     if !outcome.previous_volume.is_empty() {
         let kept = outcome.previous_volume;

@@ -145,10 +145,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
 
 /// Describes the age of the latest backup of a volume's copies in `slots`, and any backup problem.
 pub(crate) fn last_backup(all: &[BackupHealth], volume: &str, slots: &[u64]) -> String {
-    let own = || {
-        all.iter()
-            .filter(|h| h.volume == volume && slots.contains(&h.slot))
-    };
+    let own = || all.iter().filter(|h| h.volume == volume && slots.contains(&h.slot));
     let last = own().map(|health| health.last_success_ns).max().map(age);
     match own().find(|health| !health.problem.is_empty()) {
         Some(health) => format!("{} ({})", last.unwrap_or_default(), health.problem),

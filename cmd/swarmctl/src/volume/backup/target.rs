@@ -96,11 +96,7 @@ impl SettingsArgs {
             return Ok(());
         };
         let mut cluster = client.cluster();
-        let status = call(
-            "read the feature level",
-            cluster.status(pb::StatusRequest {}),
-        )
-        .await?;
+        let status = call("read the feature level", cluster.status(pb::StatusRequest {})).await?;
         if status.feature_level < BACKUP_CHECKS {
             let why = format!("it needs feature level {BACKUP_CHECKS}; upgrade all managers");
             return Err(CliError::flag("check-cron", cron, why));
@@ -168,12 +164,7 @@ fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
 
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Add {
-            password_file,
-            settings,
-            name,
-            location,
-        } => {
+        Command::Add { password_file, settings, name, location } => {
             settings.check_level(client).await?;
             let password = password_file.as_deref().map(text_of).transpose()?;
             let request = pb::AddTargetRequest {
@@ -220,9 +211,7 @@ async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
     let found = check(client, &name, &attempt).await?;
     // With a generated password, the repository is that of an earlier attempt.
     if !found.is_empty() && !is_generated && !is_read_only {
-        out::note(&format!(
-            "warning: {found}, and only one cluster may write to it"
-        ));
+        out::note(&format!("warning: {found}, and only one cluster may write to it"));
         out::note(&format!(
             "hint: if another cluster still does, run `swarmctl backup target update {name} \
              --read-only`"
@@ -247,11 +236,8 @@ async fn check(client: &Client, name: &str, attempt: &str) -> Result<String> {
 }
 
 async fn update(client: &Client, name: &str, changes: TargetChanges, confirm: bool) -> Result<()> {
-    let request = pb::UpdateTargetRequest {
-        name: name.to_owned(),
-        settings: Some(changes),
-        confirm,
-    };
+    let request =
+        pb::UpdateTargetRequest { name: name.to_owned(), settings: Some(changes), confirm };
     let attempt = format!("update backup target {name}");
     let updated = call(&attempt, client.backups().update_target(request)).await;
     updated.map(drop)
@@ -263,25 +249,13 @@ async fn repository(
     volume: String,
     slot: u64,
 ) -> Result<pb::Repository> {
-    let request = pb::GetRepositoryRequest {
-        target: name.to_owned(),
-        volume,
-        slot,
-    };
-    call(
-        "read the password",
-        client.backups().get_repository(request),
-    )
-    .await
+    let request = pb::GetRepositoryRequest { target: name.to_owned(), volume, slot };
+    call("read the password", client.backups().get_repository(request)).await
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     let request = pb::ListTargetsRequest {};
-    let all = call(
-        "list backup targets",
-        client.backups().list_targets(request),
-    )
-    .await?;
+    let all = call("list backup targets", client.backups().list_targets(request)).await?;
     let row = |target: pb::TargetSettings| {
         json!({
             "ID": target.name,
@@ -321,10 +295,7 @@ mod tests {
     fn an_unreadable_file_of_credentials_is_refused_without_showing_it() {
         for (text, why) in [
             ("s3cret", "line 1 is not NAME=VALUE"),
-            (
-                "[a]\nk = s3cret\n[b]\nk = s3cret",
-                "line 4 sets a variable for the second time",
-            ),
+            ("[a]\nk = s3cret\n[b]\nk = s3cret", "line 4 sets a variable for the second time"),
             ("# s3cret", "it sets no variable"),
         ] {
             assert_eq!(credentials(text).unwrap_err(), why);

@@ -53,10 +53,7 @@ pub(super) async fn run(client: &Client, args: VerifyArgs) -> Result<()> {
     let done = perform(client, &attempt, request).await?;
     let mut snapshots = done.outcome.unwrap_or_default().snapshots;
     let snapshot = snapshots.pop().unwrap_or_default();
-    let (time, size) = (
-        listing::time(snapshot.time_ns),
-        out::human::bytes(snapshot.bytes),
-    );
+    let (time, size) = (listing::time(snapshot.time_ns), out::human::bytes(snapshot.bytes));
     out::note(&format!(
         "the snapshot of {what} from {time} can be restored; {size} were verified on node {}",
         done.hostname

@@ -57,12 +57,8 @@ pub(super) fn adopt_if_safe(draft: &mut Draft, name: &str) -> Result<Vec<String>
     let hosts = hosts.map(|host| (vec![host], Vec::new()));
     let ports = ports.into_iter().map(|port| (Vec::new(), vec![port]));
     for (add_hosts, add_ports) in hosts.chain(ports) {
-        let request = pb::GrantRequest {
-            stack: name.to_owned(),
-            add_hosts,
-            add_ports,
-            ..<_>::default()
-        };
+        let request =
+            pb::GrantRequest { stack: name.to_owned(), add_hosts, add_ports, ..<_>::default() };
         warnings.extend(change_grants(draft, &request).unwrap_or_else(|why| vec![why.to_string()]));
     }
     Ok(warnings)
@@ -150,10 +146,7 @@ pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
     granted.ports.extend(ports);
     found.extend(services_of(state, stack).filter_map(|service| {
         let why = spec::service(state, &granted, &service.spec).err()?;
-        Some(format!(
-            "deployers cannot update service {}: {why}",
-            service.name()
-        ))
+        Some(format!("deployers cannot update service {}: {why}", service.name()))
     }));
     let node = state.nodes().iter().find(|node| runs_host_processes(node));
     found.extend(node.map(|node| {
@@ -173,39 +166,24 @@ fn take_objects(state: &State, stack: &str, owned: &mut Owned) {
     ) -> Vec<T::Id> {
         let labelled = table.iter().filter(|row| label_of(&***row) == Some(stack));
         let all = labelled.map(|row| row.id());
-        all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none())
-            .collect()
+        all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none()).collect()
     }
     fn free_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
         let mut ids = free(state, stack, table, T::ids);
         ids.retain(|id| {
-            table
-                .get(*id)
-                .is_some_and(|file| files::shared_with(state, &**file).is_none())
+            table.get(*id).is_some_and(|file| files::shared_with(state, &**file).is_none())
         });
         ids
     }
-    owned
-        .services
-        .extend(free(state, stack, state.services(), |o| &o.services));
-    owned
-        .networks
-        .extend(free(state, stack, state.networks(), |o| &o.networks));
-    owned
-        .secrets
-        .extend(free_files(state, stack, state.secrets()));
-    owned
-        .configs
-        .extend(free_files(state, stack, state.configs()));
-    let (own, others): (Vec<_>, Vec<_>) = state
-        .services()
-        .iter()
-        .partition(|s| owned.services.contains(&s.id));
+    owned.services.extend(free(state, stack, state.services(), |o| &o.services));
+    owned.networks.extend(free(state, stack, state.networks(), |o| &o.networks));
+    owned.secrets.extend(free_files(state, stack, state.secrets()));
+    owned.configs.extend(free_files(state, stack, state.configs()));
+    let (own, others): (Vec<_>, Vec<_>) =
+        state.services().iter().partition(|s| owned.services.contains(&s.id));
     for service in own {
         for name in plain_volumes(&service.spec) {
-            let mut mounts = others
-                .iter()
-                .flat_map(|s| volume_claims::named_volumes(&s.spec));
+            let mut mounts = others.iter().flat_map(|s| volume_claims::named_volumes(&s.spec));
             let is_shared = mounts.any(|mount| mount.source == *name);
             if !is_shared && owner(state, |o| o.volumes.contains(name)).is_none() {
                 owned.volumes.insert(name.clone());

@@ -315,14 +315,8 @@ fn describe_removal(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let (had, has, kept_ports) = (&old.options, &new.options, ports(new));
     let routes = had.routes.iter();
     let routes = routes.filter(|(name, _)| !has.routes.contains_key(*name));
-    let mut parts: Vec<_> = routes
-        .map(|(_, route)| format!("route {}", route.address()))
-        .collect();
-    parts.extend(
-        ports(old)
-            .difference(&kept_ports)
-            .map(|port| format!("port {port}")),
-    );
+    let mut parts: Vec<_> = routes.map(|(_, route)| format!("route {}", route.address())).collect();
+    parts.extend(ports(old).difference(&kept_ports).map(|port| format!("port {port}")));
     parts.extend((had.autoscale != has.autoscale).then(|| "autoscaling".to_owned()));
     parts.extend((had.error_margin != has.error_margin).then(|| "the rollback on errors".into()));
     let name = &old.annotations.name;
@@ -364,7 +358,5 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Option<String> {
     };
     let stacks = state.stacks().iter().filter(is_other);
     let (kind, value, other) = granted_to(stacks, spec, |stack, host| stack.hosts.contains(host))?;
-    Some(format!(
-        "{kind} {value} is granted to stack {other}, whose deployers may use it too"
-    ))
+    Some(format!("{kind} {value} is granted to stack {other}, whose deployers may use it too"))
 }

@@ -81,9 +81,7 @@ pub(super) fn without_location(text: &str, location: &str) -> String {
     let url = location.strip_prefix("s3:").unwrap_or(location);
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let (authority, path) = address.split_at(address.find('/').unwrap_or(address.len()));
-    let host = authority
-        .rsplit_once(':')
-        .map_or(authority, |(host, _)| host);
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let parts = [location, url, address, authority, host, path].into_iter();
     let parts = parts.filter(|part| part.len() > 1);
     parts.fold(text.to_owned(), |text, part| text.replace(part, HIDDEN))

@@ -110,13 +110,7 @@ pub(super) fn check(state: &State, old: Option<&Service>, service: &Service) -> 
         return Ok(());
     }
     let kept = old.map_or(Vec::new(), |old| deployer_content(state, &old.spec));
-    for Content {
-        stack,
-        kind,
-        name,
-        id,
-    } in deployer_content(state, new)
-    {
+    for Content { stack, kind, name, id } in deployer_content(state, new) {
         let is_kept = kept.iter().any(|kept| kept.kind == kind && kept.id == id)
             && old.is_some_and(|old| privilege(state, stack, &old.spec).is_some());
         if !is_kept && let Some(why) = privilege(state, stack, new) {

@@ -93,16 +93,12 @@ pub fn is_name_exposed(state: &State, reference: &str) -> bool {
     };
     let stacks = state.stacks().iter();
     let others = stacks.filter(|stack| !belongs_to(state, stack, repository));
-    others
-        .flat_map(|stack| services_of(state, stack))
-        .any(|service| {
-            // A rollback returns to the previous spec, and a task restarts with its own.
-            let tasks = state.tasks().of_service(service.id);
-            let specs = std::iter::once(&service.spec).chain(&service.previous_spec);
-            specs
-                .chain(tasks.map(|task| &task.service_spec))
-                .any(has_name)
-        })
+    others.flat_map(|stack| services_of(state, stack)).any(|service| {
+        // A rollback returns to the previous spec, and a task restarts with its own.
+        let tasks = state.tasks().of_service(service.id);
+        let specs = std::iter::once(&service.spec).chain(&service.previous_spec);
+        specs.chain(tasks.map(|task| &task.service_spec)).any(has_name)
+    })
 }
 
 /// Returns a hint for deployers if a repository is named after their stack, but only an admin has

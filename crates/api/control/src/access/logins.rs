@@ -54,8 +54,5 @@ pub fn log_in(
         expires_at: now.plus(SESSION_LIFETIME),
     });
     crud::run(draft, Action::Update(user.into()))?;
-    Ok(pb::LogInResponse {
-        secret,
-        lifetime_secs: SESSION_LIFETIME.as_secs(),
-    })
+    Ok(pb::LogInResponse { secret, lifetime_secs: SESSION_LIFETIME.as_secs() })
 }

@@ -87,10 +87,7 @@ pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> C
             _ => return None,
         })
     });
-    Commit {
-        changes: changes.collect(),
-        ..*commit
-    }
+    Commit { changes: changes.collect(), ..*commit }
 }
 
 struct Mask<'a> {
@@ -107,11 +104,7 @@ impl<'a> Mask<'a> {
         let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
         let own: Vec<_> = stacks.collect();
         Self {
-            own_services: own
-                .iter()
-                .flat_map(|s| &s.owned.services)
-                .copied()
-                .collect(),
+            own_services: own.iter().flat_map(|s| &s.owned.services).copied().collect(),
             state,
             own,
             specs: Specs::new(),
@@ -129,20 +122,14 @@ impl<'a> Mask<'a> {
     }
 
     fn is_own_file(&self, file: &impl File) -> bool {
-        self.own
-            .iter()
-            .any(|stack| files::belongs_to(self.state, stack, file))
+        self.own.iter().any(|stack| files::belongs_to(self.state, stack, file))
     }
 
     fn image_without_tasks(&mut self, state: &State) -> StateBuilder {
         let mut image = StateBuilder::new();
         for item in state.snapshot_items_without_tasks() {
             let item = match item {
-                SnapshotItem::Revision {
-                    service,
-                    version,
-                    spec,
-                } => Some(SnapshotItem::Revision {
+                SnapshotItem::Revision { service, version, spec } => Some(SnapshotItem::Revision {
                     service,
                     version,
                     spec: self.spec(Some(service), &spec),
@@ -187,12 +174,7 @@ impl<'a> Mask<'a> {
         if !is_own {
             task.log_driver = None;
         }
-        if !is_own
-            && task
-                .networks
-                .iter()
-                .any(|n| !n.driver_attachment_opts.is_empty())
-        {
+        if !is_own && task.networks.iter().any(|n| !n.driver_attachment_opts.is_empty()) {
             let attachments = Arc::make_mut(&mut task.networks).iter_mut();
             attachments.for_each(|attachment| hide_options(&mut attachment.driver_attachment_opts));
         }
@@ -201,10 +183,7 @@ impl<'a> Mask<'a> {
 
     fn operation(&self, row: &Operation) -> Operation {
         let mut operation = row.clone();
-        let is_own = self
-            .own
-            .iter()
-            .any(|s| s.owned.volumes.contains(&row.volume));
+        let is_own = self.own.iter().any(|s| s.owned.volumes.contains(&row.volume));
         let message = &mut operation.outcome.message;
         match self.state.target(&row.target) {
             _ if message.is_empty() => {}
@@ -312,15 +291,11 @@ impl<'a> Mask<'a> {
 }
 
 fn hide_options(options: &mut Labels) {
-    options
-        .values_mut()
-        .for_each(|value| HIDDEN.clone_into(value));
+    options.values_mut().for_each(|value| HIDDEN.clone_into(value));
 }
 
 fn hide_traefik_labels(labels: &mut Labels) {
-    let sensitive = labels
-        .iter_mut()
-        .filter(|(key, _)| traefik_labels::is_sensitive(key));
+    let sensitive = labels.iter_mut().filter(|(key, _)| traefik_labels::is_sensitive(key));
     sensitive.for_each(|(_, value)| HIDDEN.clone_into(value));
 }
 
@@ -359,10 +334,7 @@ fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let words = container.command.iter_mut().chain(&mut container.args);
     words.chain(checks).for_each(hide);
     for volume in container.mounts.iter_mut().flat_map(|m| &mut m.volume) {
-        let options = volume
-            .driver
-            .iter_mut()
-            .flat_map(|d| d.options.values_mut());
+        let options = volume.driver.iter_mut().flat_map(|d| d.options.values_mut());
         let command = volume.labels.get_mut(types::backup::label::COMMAND);
         options.chain(command).for_each(hide);
         let escaped = format!("{}{}", escaped::PREFIX, types::backup::label::COMMAND);

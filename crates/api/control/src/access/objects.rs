@@ -22,10 +22,7 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
     } = spec;
     labels(&annotations.labels, stack, |_| false)?;
     admin_only(*ingress, "the routing mesh's network")?;
-    admin_only(
-        config_from.is_some(),
-        "the configuration of a node's network",
-    )?;
+    admin_only(config_from.is_some(), "the configuration of a node's network")?;
     if let Some(Driver { name, options }) = driver {
         admin_only(
             !["", OVERLAY].contains(&name.as_str()),
@@ -49,21 +46,12 @@ pub(super) fn network(stack: &Stack, spec: &NetworkSpec) -> Verdict {
 // A template reads only the secrets and configs of its task, which belong to the same stack.
 
 pub(super) fn secret(stack: &Stack, spec: &SecretSpec) -> Verdict {
-    let SecretSpec {
-        annotations,
-        driver,
-        data: _,
-        templating: _,
-    } = spec;
+    let SecretSpec { annotations, driver, data: _, templating: _ } = spec;
     admin_only(driver.is_some(), "a secret driver")?;
     labels(&annotations.labels, stack, |_| false)
 }
 
 pub(super) fn config(stack: &Stack, spec: &ConfigSpec) -> Verdict {
-    let ConfigSpec {
-        annotations,
-        data: _,
-        templating: _,
-    } = spec;
+    let ConfigSpec { annotations, data: _, templating: _ } = spec;
     labels(&annotations.labels, stack, |_| false)
 }

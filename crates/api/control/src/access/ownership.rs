@@ -42,23 +42,15 @@ pub fn authorize(
         return Ok(());
     }
     let changes = draft.changes()[from..].to_vec();
-    let mut authorizer = Authorizer {
-        draft,
-        before,
-        principal,
-    };
-    changes
-        .iter()
-        .try_for_each(|change| authorizer.change(change))
+    let mut authorizer = Authorizer { draft, before, principal };
+    changes.iter().try_for_each(|change| authorizer.change(change))
 }
 
 /// Rejects a spec that has admin-only settings.
 pub(super) fn confined(state: &State, stack: &Stack, spec: &ServiceSpec) -> Result<()> {
     spec::service(state, stack, spec).or_else(|why| {
         let name = &spec.annotations.name;
-        forbid(format!(
-            "service {name:?} has settings that are for admins: {why}"
-        ))
+        forbid(format!("service {name:?} has settings that are for admins: {why}"))
     })
 }
 
@@ -95,14 +87,7 @@ pub(super) fn record(draft: &mut Draft, stack: &str, edit: impl FnOnce(&mut Owne
     if new == **old {
         return Ok(());
     }
-    let Owned {
-        services,
-        networks,
-        secrets,
-        configs,
-        volumes,
-        images,
-    } = &mut new.owned;
+    let Owned { services, networks, secrets, configs, volumes, images } = &mut new.owned;
     services.retain(|id| state.services().contains(*id));
     networks.retain(|id| state.networks().contains(*id));
     secrets.retain(|id| state.secrets().contains(*id));
@@ -178,9 +163,9 @@ impl Authorizer<'_> {
                 record(self.draft, stack, |owned| _ = ids_mut(owned).insert(id))?;
                 Ok(Some(stack.to_owned()))
             }
-            None if principal.is_confined() => forbid(format!(
-                "{kind} {name:?} is not in any of your stacks; name it STACK_NAME"
-            )),
+            None if principal.is_confined() => {
+                forbid(format!("{kind} {name:?} is not in any of your stacks; name it STACK_NAME"))
+            }
             None => Ok(None),
         }
     }
@@ -195,9 +180,7 @@ impl Authorizer<'_> {
             }
             // A relabeled file is no longer shared, and must not lose its stack.
             (Some(stack), None) if diff.new.is_some() => {
-                record(self.draft, stack.name(), |o| {
-                    _ = T::ids_mut(o).insert(file.id())
-                })?;
+                record(self.draft, stack.name(), |o| _ = T::ids_mut(o).insert(file.id()))?;
                 stack
             }
             (Some(stack), _) => stack,
@@ -270,10 +253,8 @@ impl Authorizer<'_> {
             ));
         }
         // Otherwise the deployer could trigger a rollback to the admin's spec, with their own data.
-        if let Some((old, stack)) = diff
-            .old
-            .as_ref()
-            .zip(stack.as_ref().and_then(|s| state.stack(s)))
+        if let Some((old, stack)) =
+            diff.old.as_ref().zip(stack.as_ref().and_then(|s| state.stack(s)))
         {
             confined(before, stack, &old.spec)?;
         }
@@ -316,15 +297,13 @@ impl Authorizer<'_> {
             (None, ImageKind::Untagged | ImageKind::Copy) => Ok(()),
             (Some(_), ImageKind::Tagged) if principal.is_confined() => {
                 let stack = push::authorize(self.before, principal, &image.manifest)?;
-                record(self.draft, stack.name(), |o| {
-                    _ = o.images.insert(repository)
-                })
+                record(self.draft, stack.name(), |o| _ = o.images.insert(repository))
             }
             (Some(_), ImageKind::Tagged) => {
                 match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
-                    Some(stack) => record(self.draft, stack.name(), |o| {
-                        _ = o.images.remove(&repository)
-                    }),
+                    Some(stack) => {
+                        record(self.draft, stack.name(), |o| _ = o.images.remove(&repository))
+                    }
                     None => Ok(()),
                 }
             }
@@ -341,19 +320,14 @@ impl Authorizer<'_> {
 
     /// Records a shared repository that a deployer's service stops using, so the stack keeps it.
     fn keep_repository(&mut self, diff: &Diff<Service>) -> Result<()> {
-        let [old, new] = [&diff.old, &diff.new].map(|service| {
-            service
-                .as_ref()
-                .map_or("", |s| image::repository(image_of(&s.spec)))
-        });
+        let [old, new] = [&diff.old, &diff.new]
+            .map(|service| service.as_ref().map_or("", |s| image::repository(image_of(&s.spec))));
         if self.principal.is_confined()
             && old != new
             && image::is_stored(old)
             && let Ok(stack) = push::require_writable(self.before, self.principal, old)
         {
-            record(self.draft, stack.name(), |o| {
-                _ = o.images.insert(old.into())
-            })?;
+            record(self.draft, stack.name(), |o| _ = o.images.insert(old.into()))?;
         }
         Ok(())
     }
@@ -412,10 +386,7 @@ impl Authorizer<'_> {
         let is_gone = |name: &String| {
             name.starts_with(prefix)
                 && !is_in_use(before, name)
-                && !before
-                    .operations()
-                    .iter()
-                    .any(|o| o.spare_volume() == *name)
+                && !before.operations().iter().any(|o| o.spare_volume() == *name)
         };
         record(self.draft, stack.name(), |owned| {
             owned.volumes.retain(|name| !is_gone(name));

@@ -31,9 +31,7 @@ pub(super) fn authorize<'a>(
     }
     let repository = repository_of(manifest);
     let name = repository.trim_start_matches(image::PREFIX);
-    forbid(format!(
-        "image {name:?} is an image of another stack under a new name"
-    ))
+    forbid(format!("image {name:?} is an image of another stack under a new name"))
 }
 
 /// Returns the deployer's stack if they may change what the tags of a repository mean.

@@ -82,10 +82,9 @@ fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
         ServiceMode::Replicated { replicas } => {
             spec.options.autoscale.map_or(replicas, |policy| policy.max)
         }
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => max_concurrent.min(total_completions),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            max_concurrent.min(total_completions)
+        }
         // Nodes that are down or drained count, because they return without a write to the stack.
         ServiceMode::Global | ServiceMode::GlobalJob => {
             let placement = spec.task.placement.as_ref();
@@ -155,11 +154,7 @@ fn total(state: &State, stack: &Stack, resource: Resource) -> u64 {
 /// Returns what a stack's services count against its quota.
 pub(super) fn used(state: &State, stack: &Stack) -> Quota {
     let [tasks, nano_cpus, memory_bytes] = Resource::ALL.map(|r| total(state, stack, r));
-    Quota {
-        tasks,
-        nano_cpus,
-        memory_bytes,
-    }
+    Quota { tasks, nano_cpus, memory_bytes }
 }
 
 /// Rejects a service that grows beyond the quota. `state` has the new service. A stack that already

@@ -64,15 +64,13 @@ pub(super) fn stays_in_stack(state: &State, stack: &Stack, spec: &ServiceSpec) -
             peers.push(peer);
         }
     }
-    peers
-        .into_iter()
-        .try_for_each(|peer| match own_privilege(state, stack, peer) {
-            None => Ok(()),
-            Some(why) => Err(format!(
-                "only an admin may share the network namespace of service {:?}: {why}",
-                peer.annotations.name
-            )),
-        })
+    peers.into_iter().try_for_each(|peer| match own_privilege(state, stack, peer) {
+        None => Ok(()),
+        Some(why) => Err(format!(
+            "only an admin may share the network namespace of service {:?}: {why}",
+            peer.annotations.name
+        )),
+    })
 }
 
 /// Warns if a member brings privileges into a namespace that has been open to deployers.

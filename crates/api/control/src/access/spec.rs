@@ -28,25 +28,13 @@ use crate::ingress::auth_service;
 pub(crate) type Verdict = Result<(), String>;
 
 /// Label prefixes that managers, nodes or engines interpret.
-const RESERVED: [&str; 5] = [
-    "swarm.",
-    "escaped.swarm.",
-    "swarmd.",
-    "com.docker.swarm.",
-    "io.docker.",
-];
+const RESERVED: [&str; 5] =
+    ["swarm.", "escaped.swarm.", "swarmd.", "com.docker.swarm.", "io.docker."];
 
 /// Log drivers that only write to the node's disk. The others connect from the node's network.
 const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
-const LOG_OPTIONS: [&str; 7] = [
-    "max-size",
-    "max-file",
-    "compress",
-    "mode",
-    "max-buffer-size",
-    "tag",
-    "labels",
-];
+const LOG_OPTIONS: [&str; 7] =
+    ["max-size", "max-file", "compress", "mode", "max-buffer-size", "tag", "labels"];
 
 /// What the engine gives every container, so that `cap_drop: ALL` can be followed by `cap_add`.
 const DEFAULT_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
@@ -66,9 +54,8 @@ const SYSCTLS: [&str; 4] = [
     "net.ipv4.tcp_keepalive_",
 ];
 
-const TMPFS_OPTIONS: [&str; 10] = [
-    "exec", "noexec", "nosuid", "nodev", "rw", "ro", "uid", "gid", "size", "mode",
-];
+const TMPFS_OPTIONS: [&str; 10] =
+    ["exec", "noexec", "nosuid", "nodev", "rw", "ro", "uid", "gid", "size", "mode"];
 
 pub(super) fn admin_only(is_used: bool, what: &str) -> Verdict {
     match is_used {
@@ -130,16 +117,9 @@ fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
         return admin_only(true, "a runtime other than containers");
     };
     container(state, stack, &annotations.name, container_spec)?;
-    let ResourceRequirements {
-        limits,
-        reservations,
-        swap_bytes: _,
-        memory_swappiness: _,
-    } = resources;
-    let has_generic = limits
-        .iter()
-        .chain(reservations)
-        .any(|r| !r.generic.is_empty());
+    let ResourceRequirements { limits, reservations, swap_bytes: _, memory_swappiness: _ } =
+        resources;
+    let has_generic = limits.iter().chain(reservations).any(|r| !r.generic.is_empty());
     admin_only(has_generic, "generic resources")?;
     admin_only(!resource_references.is_empty(), "resource references")?;
     log_driver.iter().try_for_each(logging)?;
@@ -158,30 +138,17 @@ fn own_settings(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdict {
 }
 
 fn logging(Driver { name, options }: &Driver) -> Verdict {
-    admin_only(
-        !LOG_DRIVERS.contains(&name.as_str()),
-        &format!("the log driver {name:?}"),
-    )?;
+    admin_only(!LOG_DRIVERS.contains(&name.as_str()), &format!("the log driver {name:?}"))?;
     let mut keys = options.keys();
     keys.try_for_each(|key| {
-        admin_only(
-            !LOG_OPTIONS.contains(&key.as_str()),
-            &format!("the log option {key:?}"),
-        )
+        admin_only(!LOG_OPTIONS.contains(&key.as_str()), &format!("the log option {key:?}"))
     })
 }
 
 fn network(state: &State, stack: &Stack, attachment: &NetworkAttachmentConfig) -> Verdict {
-    let NetworkAttachmentConfig {
-        target,
-        driver_attachment_opts,
-        aliases: _,
-        addresses: _,
-    } = attachment;
-    admin_only(
-        !driver_attachment_opts.is_empty(),
-        "driver options of a network attachment",
-    )?;
+    let NetworkAttachmentConfig { target, driver_attachment_opts, aliases: _, addresses: _ } =
+        attachment;
+    admin_only(!driver_attachment_opts.is_empty(), "driver options of a network attachment")?;
     match state.attached_network(target) {
         Some(found) => {
             let is_owned = stack.owned.networks.contains(&found.id);
@@ -200,17 +167,8 @@ fn not_granted(stack: &Stack, what: &str, value: &dyn std::fmt::Display) -> Verd
 }
 
 fn port(stack: &Stack, port: &PortConfig) -> Verdict {
-    let PortConfig {
-        published_port,
-        name: _,
-        protocol: _,
-        target_port: _,
-        publish_mode: _,
-    } = port;
-    admin_only(
-        *published_port == 0,
-        "a published port that the cluster chooses",
-    )?;
+    let PortConfig { published_port, name: _, protocol: _, target_port: _, publish_mode: _ } = port;
+    admin_only(*published_port == 0, "a published port that the cluster chooses")?;
     match stack.ports.contains(published_port) {
         true => Ok(()),
         false => not_granted(stack, "port", published_port),
@@ -299,17 +257,12 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
         pids_limit: _, capability_drop: _, read_only: _, isolation: _, pull_options: _,
     } = spec;
     image(state, stack, reference)?;
-    labels(given, stack, |key| {
-        settings::deployers_may_set(Carrier::ContainerLabel, key)
-    })?;
+    labels(given, stack, |key| settings::deployers_may_set(Carrier::ContainerLabel, key))?;
     let options = RunOptions::read(given).map_err(|error| error.to_string())?;
     options.iter().try_for_each(run)?;
     for key in sysctls.keys() {
         let is_safe = SYSCTLS.iter().any(|safe| key.starts_with(safe)) && !key.contains("..");
-        admin_only(
-            !is_safe || key.contains('/'),
-            &format!("the sysctl {key:?}"),
-        )?;
+        admin_only(!is_safe || key.contains('/'), &format!("the sysctl {key:?}"))?;
     }
     for added in capability_add {
         let name = added.to_ascii_uppercase();
@@ -322,34 +275,12 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
     }
     admin_only(*oom_score_adj < 0, "a negative OOM score adjustment")?;
     privileges.iter().try_for_each(security)?;
-    mounts
-        .iter()
-        .try_for_each(|one| mount(state, stack, service, one))?;
-    for SecretReference {
-        secret_id,
-        secret_name,
-        file: _,
-    } in secrets
-    {
-        owned(
-            has_file(state, stack, state.secrets(), *secret_id),
-            "secret",
-            secret_name,
-            stack,
-        )?;
+    mounts.iter().try_for_each(|one| mount(state, stack, service, one))?;
+    for SecretReference { secret_id, secret_name, file: _ } in secrets {
+        owned(has_file(state, stack, state.secrets(), *secret_id), "secret", secret_name, stack)?;
     }
-    for ConfigReference {
-        config_id,
-        config_name,
-        target: _,
-    } in configs
-    {
-        owned(
-            has_file(state, stack, state.configs(), *config_id),
-            "config",
-            config_name,
-            stack,
-        )?;
+    for ConfigReference { config_id, config_name, target: _ } in configs {
+        owned(has_file(state, stack, state.configs(), *config_id), "config", config_name, stack)?;
     }
     Ok(())
 }
@@ -376,16 +307,11 @@ fn image(state: &State, stack: &Stack, reference: &str) -> Verdict {
     let is_id = repository == "sha256" || reference.bytes().all(|b| b.is_ascii_hexdigit());
     admin_only(is_id, "the ID of an image instead of its name")?;
     let is_stored = reference.to_lowercase().contains(types::image::PREFIX);
-    owned(
-        !is_stored || images::belongs_to(state, stack, repository),
-        "image",
-        repository,
-        stack,
-    )
-    .map_err(|why| match images::sharing_hint(state, stack, repository) {
-        Some(hint) => format!("{why}\n{hint}"),
-        None => why,
-    })
+    owned(!is_stored || images::belongs_to(state, stack, repository), "image", repository, stack)
+        .map_err(|why| match images::sharing_hint(state, stack, repository) {
+            Some(hint) => format!("{why}\n{hint}"),
+            None => why,
+        })
 }
 
 fn run(options: &RunOptions) -> Verdict {
@@ -425,27 +351,12 @@ fn security(privileges: &Privileges) -> Verdict {
     } = privileges;
     admin_only(credential_spec.is_some(), "a credential spec")?;
     admin_only(selinux_context.is_some(), "an SELinux context")?;
-    admin_only(
-        !matches!(seccomp, None | Some(Seccomp::Default)),
-        "a seccomp profile",
-    )?;
-    admin_only(
-        *apparmor_disabled == Some(true),
-        "a container without AppArmor",
-    )
+    admin_only(!matches!(seccomp, None | Some(Seccomp::Default)), "a seccomp profile")?;
+    admin_only(*apparmor_disabled == Some(true), "a container without AppArmor")
 }
 
 fn mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict {
-    let Mount {
-        kind,
-        source,
-        bind,
-        volume,
-        tmpfs,
-        target: _,
-        readonly: _,
-        consistency: _,
-    } = mount;
+    let Mount { kind, source, bind, volume, tmpfs, target: _, readonly: _, consistency: _ } = mount;
     if let Some(bind) = mount.original_bind() {
         return admin_only(true, &format!("a bind mount ({:?})", bind.source));
     }
@@ -458,38 +369,20 @@ fn mount(state: &State, stack: &Stack, service: &str, mount: &Mount) -> Verdict 
         MountKind::Volume => Ok(()),
     }?;
     admin_only(bind.is_some(), "bind options")?;
-    if let Some(TmpfsOptions {
-        options,
-        size_bytes: _,
-        mode: _,
-    }) = tmpfs
-    {
+    if let Some(TmpfsOptions { options, size_bytes: _, mode: _ }) = tmpfs {
         for option in options.split(',').filter(|option| !option.is_empty()) {
             let name = option.split('=').next().unwrap_or_default();
-            admin_only(
-                !TMPFS_OPTIONS.contains(&name),
-                &format!("the tmpfs option {option:?}"),
-            )?;
+            admin_only(!TMPFS_OPTIONS.contains(&name), &format!("the tmpfs option {option:?}"))?;
         }
     }
-    volume
-        .iter()
-        .try_for_each(|options| volume_options(stack, service, options))?;
+    volume.iter().try_for_each(|options| volume_options(stack, service, options))?;
     if source.is_empty() {
         return Ok(());
     }
     admin_only(source.contains("{{"), "a template in the name of a volume")?;
-    owned(
-        stack.owned.volumes.contains(source),
-        "volume",
-        source,
-        stack,
-    )?;
+    owned(stack.owned.volumes.contains(source), "volume", source, stack)?;
     // Such a volume may be a directory of the node, whatever this mount says.
-    let has_options = state
-        .inventories()
-        .iter()
-        .any(|i| i.shared.contains(source));
+    let has_options = state.inventories().iter().any(|i| i.shared.contains(source));
     admin_only(has_options, "a volume that was created with driver options")
 }
 
@@ -501,22 +394,12 @@ pub(super) fn has_driver(options: &VolumeOptions) -> bool {
 
 fn volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verdict {
     // The engine resolves a subpath inside the volume.
-    let VolumeOptions {
-        labels: given,
-        driver: _,
-        nocopy: _,
-        subpath: _,
-    } = options;
+    let VolumeOptions { labels: given, driver: _, nocopy: _, subpath: _ } = options;
     admin_only(has_driver(options), "a volume driver or driver options")?;
     labels(given, stack, |key| {
         settings::deployers_may_set(Carrier::VolumeLabel, key)
             || escaped::original(Carrier::VolumeLabel, key).is_some()
     })?;
-    let is_elsewhere = given
-        .get(backup::SERVICE)
-        .is_some_and(|name| name != service);
-    admin_only(
-        is_elsewhere,
-        "a backup command that runs in another service",
-    )
+    let is_elsewhere = given.get(backup::SERVICE).is_some_and(|name| name != service);
+    admin_only(is_elsewhere, "a backup command that runs in another service")
 }

@@ -42,26 +42,18 @@ fn deployer(stack: &str) -> Principal {
 }
 
 fn volume(source: &str, labels: &[(&str, &str)]) -> Mount {
-    let labels = labels
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+    let labels = labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
     Mount {
         kind: MountKind::Volume,
         source: source.to_owned(),
         target: "/data".to_owned(),
-        volume: Some(VolumeOptions {
-            labels: labels.collect(),
-            ..<_>::default()
-        }),
+        volume: Some(VolumeOptions { labels: labels.collect(), ..<_>::default() }),
         ..Mount::default()
     }
 }
 
 fn plain(name: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named(name),
-        ..<_>::default()
-    };
+    let mut spec = ServiceSpec { annotations: Annotations::named(name), ..<_>::default() };
     container_mut(&mut spec).image = "busybox:latest".to_owned();
     container_mut(&mut spec).env = vec![format!("PASSWORD=of-{name}")];
     spec
@@ -86,32 +78,18 @@ fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 }
 
 fn manifest(name: &str, content: u8) -> Manifest {
-    let config = Blob {
-        digest: Sha256([content; 32]),
-        size_bytes: 1,
-    };
-    Manifest {
-        name: name.to_owned(),
-        platform: <_>::default(),
-        config,
-        layers: Vec::new(),
-    }
+    let config = Blob { digest: Sha256([content; 32]), size_bytes: 1 };
+    Manifest { name: name.to_owned(), platform: <_>::default(), config, layers: Vec::new() }
 }
 
 impl World {
     fn new() -> Self {
-        let cluster = api::Cluster {
-            id: types::ClusterId::MIN.to_string(),
-            ..<_>::default()
-        };
+        let cluster = api::Cluster { id: types::ClusterId::MIN.to_string(), ..<_>::default() };
         let mut cluster = types::Cluster::try_from(cluster).unwrap();
         cluster.feature_level = types::level::NEWEST;
         let state =
             crate::testing::state_with(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
-        let mut world = Self {
-            state,
-            entropy: SeededEntropy::new(1),
-        };
+        let mut world = Self { state, entropy: SeededEntropy::new(1) };
         for stack in ["shop", "blog"] {
             let user = pb::AddUserRequest {
                 name: stack.to_owned(),
@@ -119,29 +97,18 @@ impl World {
                 stacks: vec![stack.to_owned()],
                 ..<_>::default()
             };
-            world
-                .edit(&Principal::Unrestricted, |d, e| users::add(d, &user, e))
-                .unwrap();
+            world.edit(&Principal::Unrestricted, |d, e| users::add(d, &user, e)).unwrap();
             let (who, annotations) = (deployer(stack), Annotations::named(format!("{stack}_x")));
             let secret = SecretSpec {
                 annotations: annotations.clone(),
                 data: SecretBytes::new(*b"s"),
                 ..<_>::default()
             };
-            world
-                .edit(&who, |d, e| secret::create(d, secret, e))
-                .unwrap();
-            let network = NetworkSpec {
-                annotations,
-                ..<_>::default()
-            };
-            world
-                .edit(&who, |d, e| network::create(d, network, e))
-                .unwrap();
+            world.edit(&who, |d, e| secret::create(d, secret, e)).unwrap();
+            let network = NetworkSpec { annotations, ..<_>::default() };
+            world.edit(&who, |d, e| network::create(d, network, e)).unwrap();
             let mut db = plain(&format!("{stack}_db"));
-            container_mut(&mut db)
-                .mounts
-                .push(volume(&format!("{stack}_data"), &[]));
+            container_mut(&mut db).mounts.push(volume(&format!("{stack}_data"), &[]));
             world.create(&who, db).unwrap();
         }
         world
@@ -193,17 +160,12 @@ impl World {
     }
 
     fn push(&mut self, who: &Principal, name: &str, content: u8) -> Result<String> {
-        self.edit(who, |d, e| {
-            image::commit(d, manifest(name, content), ImageKind::Tagged, e)
-        })
+        self.edit(who, |d, e| image::commit(d, manifest(name, content), ImageKind::Tagged, e))
     }
 
     /// Changes the grants of a stack, and returns the warnings.
     fn grant(&mut self, stack: &str, edit: impl FnOnce(&mut pb::GrantRequest)) -> Result<String> {
-        let mut request = pb::GrantRequest {
-            stack: stack.into(),
-            ..<_>::default()
-        };
+        let mut request = pb::GrantRequest { stack: stack.into(), ..<_>::default() };
         edit(&mut request);
         let grants = self.edit(&ADMIN, |d, _| users::grant(d, &request))?;
         Ok(grants.warnings.join("\n"))
@@ -218,10 +180,7 @@ impl World {
 
     fn set_update_state(&mut self, name: &str, state: UpdateState) {
         let mut service = Service::clone(&self.service(name));
-        service.update_status = Some(UpdateStatus {
-            state,
-            ..<_>::default()
-        });
+        service.update_status = Some(UpdateStatus { state, ..<_>::default() });
         self.store(Action::Update(service.into()));
     }
 
@@ -229,17 +188,13 @@ impl World {
     fn fail_update(&mut self, name: &str) {
         self.set_update_state(name, UpdateState::Updating);
         let step = orchestrator::abort(&self.state, &self.service(name), Timestamp::ZERO, "");
-        step.unwrap()
-            .actions
-            .into_iter()
-            .for_each(|action| self.store(action));
+        step.unwrap().actions.into_iter().for_each(|action| self.store(action));
     }
 
     /// Returns the kind and the object of each violation.
     fn violations(&self) -> Vec<String> {
         let all = violations::list(&self.state).into_iter();
-        all.map(|one| format!("{} {}", one.kind, one.object.1))
-            .collect()
+        all.map(|one| format!("{} {}", one.kind, one.object.1)).collect()
     }
 
     fn service(&self, name: &str) -> Arc<Service> {
@@ -274,28 +229,18 @@ fn scale(spec: &mut ServiceSpec, replicas: u64) {
 type Edit = fn(&mut ServiceSpec);
 
 fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
-    container_mut(spec)
-        .labels
-        .insert(key.to_owned(), value.to_owned());
+    container_mut(spec).labels.insert(key.to_owned(), value.to_owned());
 }
 
 fn attach(spec: &mut ServiceSpec, target: &str) {
-    spec.task.networks.push(NetworkAttachmentConfig {
-        target: target.to_owned(),
-        ..<_>::default()
-    });
+    spec.task
+        .networks
+        .push(NetworkAttachmentConfig { target: target.to_owned(), ..<_>::default() });
 }
 
 fn publish(spec: &mut ServiceSpec, published_port: u32) {
-    let ports = vec![PortConfig {
-        target_port: 80,
-        published_port,
-        ..<_>::default()
-    }];
-    spec.endpoint = Some(EndpointSpec {
-        ports,
-        ..<_>::default()
-    });
+    let ports = vec![PortConfig { target_port: 80, published_port, ..<_>::default() }];
+    spec.endpoint = Some(EndpointSpec { ports, ..<_>::default() });
 }
 
 const FOR_ADMINS: [(&str, Edit); 22] = [
@@ -306,36 +251,20 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
             ..<_>::default()
         })
     }),
-    ("volume \"blog_data\"", |s| {
-        container_mut(s).mounts.push(volume("blog_data", &[]))
-    }),
-    ("volume \"blog_new\"", |s| {
-        container_mut(s).mounts.push(volume("blog_new", &[]))
-    }),
-    ("template", |s| {
-        container_mut(s)
-            .mounts
-            .push(volume("{{.Service.Name}}", &[]))
-    }),
+    ("volume \"blog_data\"", |s| container_mut(s).mounts.push(volume("blog_data", &[]))),
+    ("volume \"blog_new\"", |s| container_mut(s).mounts.push(volume("blog_new", &[]))),
+    ("template", |s| container_mut(s).mounts.push(volume("{{.Service.Name}}", &[]))),
     ("must-exist", |s| {
-        container_mut(s)
-            .mounts
-            .push(volume("shop_v", &[("swarm.volume.must-exist", "true")]))
+        container_mut(s).mounts.push(volume("shop_v", &[("swarm.volume.must-exist", "true")]))
     }),
     ("driver options", |s| {
         let mut mount = volume("shop_v", &[]);
         let options = [("o".to_owned(), "bind".to_owned())].into();
-        mount.volume.as_mut().unwrap().driver = Some(Driver {
-            name: "local".into(),
-            options,
-        });
+        mount.volume.as_mut().unwrap().driver = Some(Driver { name: "local".into(), options });
         container_mut(s).mounts.push(mount);
     }),
     ("tmpfs option", |s| {
-        let tmpfs = Some(TmpfsOptions {
-            options: "dev".into(),
-            ..<_>::default()
-        });
+        let tmpfs = Some(TmpfsOptions { options: "dev".into(), ..<_>::default() });
         container_mut(s).mounts.push(Mount {
             kind: MountKind::Tmpfs,
             target: "/t".into(),
@@ -345,39 +274,21 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
     }),
     ("network \"host\"", |s| attach(s, "host")),
     ("network \"blog_x\"", |s| attach(s, "blog_x")),
-    ("capability", |s| {
-        container_mut(s).capability_add.push("CAP_SYS_ADMIN".into())
-    }),
-    ("capability", |s| {
-        container_mut(s).capability_add.push("ALL".into())
-    }),
+    ("capability", |s| container_mut(s).capability_add.push("CAP_SYS_ADMIN".into())),
+    ("capability", |s| container_mut(s).capability_add.push("ALL".into())),
     ("privileged", |s| label(s, "swarmd.run.privileged", "true")),
     ("host namespaces", |s| label(s, "swarmd.run.pid", "host")),
-    ("security options", |s| {
-        label(s, "swarmd.run.security-opt", "seccomp=unconfined")
-    }),
+    ("security options", |s| label(s, "swarmd.run.security-opt", "seccomp=unconfined")),
     ("runtime", |s| label(s, "swarmd.run.runtime", "other")),
     ("label", |s| label(s, "swarmd.task", "x")),
     ("label", |s| label(s, "com.docker.stack.namespace", "blog")),
-    ("sysctl", |s| {
-        _ = container_mut(s)
-            .sysctls
-            .insert("net.ipv4.ip_forward".into(), "1".into())
-    }),
+    ("sysctl", |s| _ = container_mut(s).sysctls.insert("net.ipv4.ip_forward".into(), "1".into())),
     ("log driver", |s| {
-        s.task.log_driver = Some(Driver {
-            name: "syslog".into(),
-            ..<_>::default()
-        })
+        s.task.log_driver = Some(Driver { name: "syslog".into(), ..<_>::default() })
     }),
     ("priority", |s| s.options.priority = 1),
     ("--port 8080", |s| publish(s, 8080)),
-    ("--host a.test", |s| {
-        _ = s
-            .options
-            .routes
-            .insert("a".into(), "a.test:80".parse().unwrap())
-    }),
+    ("--host a.test", |s| _ = s.options.routes.insert("a".into(), "a.test:80".parse().unwrap())),
 ];
 
 #[test]
@@ -389,15 +300,10 @@ fn settings_that_reach_a_node_or_another_stack_are_admin_only() {
         let db = world.service("shop_db");
         let update = service::ServiceUpdate::to(
             &db,
-            ServiceSpec {
-                annotations: db.spec.annotations.clone(),
-                ..spec.clone()
-            },
+            ServiceSpec { annotations: db.spec.annotations.clone(), ..spec.clone() },
         );
         forbidden(
-            world.edit(&deployer("shop"), |d, _| {
-                service::update(d, update, Timestamp::ZERO)
-            }),
+            world.edit(&deployer("shop"), |d, _| service::update(d, update, Timestamp::ZERO)),
             words,
         );
         world.create(&Principal::Unrestricted, spec).expect(words);
@@ -407,13 +313,7 @@ fn settings_that_reach_a_node_or_another_stack_are_admin_only() {
 #[test]
 fn a_secret_serves_only_its_own_stack() {
     let mut world = World::new();
-    let secret = world
-        .state
-        .secrets()
-        .by_name("blog_x")
-        .next()
-        .unwrap()
-        .clone();
+    let secret = world.state.secrets().by_name("blog_x").next().unwrap().clone();
     let user = |name| {
         let mut spec = plain(name);
         let file = Some(types::container::FileTarget::named("x"));
@@ -426,10 +326,7 @@ fn a_secret_serves_only_its_own_stack() {
     };
     forbidden(world.create(&deployer("shop"), user("shop_web")), "secret");
     let id = secret.id.to_string();
-    forbidden(
-        world.edit(&deployer("shop"), |d, _| secret::remove(d, &id)),
-        "secret",
-    );
+    forbidden(world.edit(&deployer("shop"), |d, _| secret::remove(d, &id)), "secret");
     world.create(&deployer("blog"), user("blog_web")).unwrap();
 }
 
@@ -437,21 +334,12 @@ fn a_secret_serves_only_its_own_stack() {
 fn neither_a_name_nor_a_label_gives_ownership() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     let mut theirs = plain("shop_admins");
-    container_mut(&mut theirs)
-        .mounts
-        .push(volume("shop_private", &[]));
-    let old = world
-        .create(&Principal::Unrestricted, theirs.clone())
-        .unwrap();
-    theirs
-        .annotations
-        .labels
-        .insert(types::naming::STACK_LABEL.into(), "shop".into());
+    container_mut(&mut theirs).mounts.push(volume("shop_private", &[]));
+    let old = world.create(&Principal::Unrestricted, theirs.clone()).unwrap();
+    theirs.annotations.labels.insert(types::naming::STACK_LABEL.into(), "shop".into());
     let update = service::ServiceUpdate::to(&old, theirs.clone());
     world
-        .edit(&Principal::Unrestricted, |d, _| {
-            service::update(d, update, Timestamp::ZERO)
-        })
+        .edit(&Principal::Unrestricted, |d, _| service::update(d, update, Timestamp::ZERO))
         .unwrap();
     let remove = |d: &mut Draft, _: &mut SeededEntropy| service::remove(d, &old.id.to_string());
     forbidden(world.edit(&shop, remove), "shop_admins");
@@ -459,14 +347,8 @@ fn neither_a_name_nor_a_label_gives_ownership() {
     forbidden(world.create(&shop, theirs.clone()), "shop_private");
     forbidden(world.create(&shop, plain("blog_web")), "not in any");
 
-    let adopt = pb::GrantRequest {
-        stack: "shop".into(),
-        adopt: true,
-        ..<_>::default()
-    };
-    world
-        .edit(&Principal::Unrestricted, |d, _| users::grant(d, &adopt))
-        .unwrap();
+    let adopt = pb::GrantRequest { stack: "shop".into(), adopt: true, ..<_>::default() };
+    world.edit(&Principal::Unrestricted, |d, _| users::grant(d, &adopt)).unwrap();
     world.create(&shop, theirs).unwrap();
     world.edit(&shop, remove).unwrap();
 }
@@ -479,53 +361,29 @@ fn a_deployer_cannot_exec_in_or_roll_back_a_privileged_service() {
     label(&mut stronger, "swarmd.run.privileged", "true");
     let update = service::ServiceUpdate::to(&db, stronger);
     let db = world
-        .edit(&Principal::Unrestricted, |d, _| {
-            service::update(d, update, Timestamp::ZERO)
-        })
+        .edit(&Principal::Unrestricted, |d, _| service::update(d, update, Timestamp::ZERO))
         .unwrap();
     let task = Task {
         service_id: Some(db.id),
         spec_version: Some(db.spec_version),
         ..Task::new(types::TaskId::MIN, db.spec.clone())
     };
-    let command = pb::ExecCommand {
-        task_id: task.id.to_string(),
-        ..<_>::default()
-    };
-    world
-        .edit(&Principal::Unrestricted, |d, _| {
-            crud::run(d, Action::Create(task.into()))
-        })
-        .unwrap();
-    let first = pb::ExecInput {
-        input: Some(Input::Command(command)),
-    };
+    let command = pb::ExecCommand { task_id: task.id.to_string(), ..<_>::default() };
+    world.edit(&Principal::Unrestricted, |d, _| crud::run(d, Action::Create(task.into()))).unwrap();
+    let first = pb::ExecInput { input: Some(Input::Command(command)) };
     forbidden(shop.may_run(&world.state, &first), "for admins");
-    forbidden(
-        deployer("blog").may_run(&world.state, &first),
-        "does not belong",
-    );
+    forbidden(deployer("blog").may_run(&world.state, &first), "does not belong");
     let back = service::ServiceUpdate::roll_back(&db);
-    forbidden(
-        world.edit(&shop, |d, _| service::update(d, back, Timestamp::ZERO)),
-        "for admins",
-    );
+    forbidden(world.edit(&shop, |d, _| service::update(d, back, Timestamp::ZERO)), "for admins");
 }
 
 #[test]
 fn nobody_replaces_or_runs_the_image_of_another_stack() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     let theirs = world.push(&deployer("blog"), "blog-web:latest", 1).unwrap();
-    world
-        .push(&Principal::Unrestricted, "base:latest", 2)
-        .unwrap();
-    for name in [
-        "blog-web:latest",
-        "blog-web:other",
-        "base:latest",
-        "busybox:latest",
-        "shop-x/y:1",
-    ] {
+    world.push(&Principal::Unrestricted, "base:latest", 2).unwrap();
+    for name in ["blog-web:latest", "blog-web:other", "base:latest", "busybox:latest", "shop-x/y:1"]
+    {
         forbidden(world.push(&shop, name, 3), "does not belong");
     }
     forbidden(world.push(&shop, "shop-web:latest", 1), "under a new name");
@@ -537,18 +395,10 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
     };
     forbidden(world.create(&shop, running("shop_web", &theirs)), "image");
     world.create(&shop, running("shop_web", &own)).unwrap();
-    let refusal = world
-        .create(&Principal::Unrestricted, running("other", &own))
-        .unwrap_err();
+    let refusal = world.create(&Principal::Unrestricted, running("other", &own)).unwrap_err();
     assert!(refusal.to_string().contains("can replace it"), "{refusal}");
-    let request = pb::RemoveImageRequest {
-        name: "blog-web".into(),
-        force: true,
-    };
-    forbidden(
-        world.edit(&shop, |d, _| image::remove(d, &request)),
-        "image",
-    );
+    let request = pb::RemoveImageRequest { name: "blog-web".into(), force: true };
+    forbidden(world.edit(&shop, |d, _| image::remove(d, &request)), "image");
 }
 
 #[test]
@@ -581,10 +431,7 @@ fn a_stack_owns_the_data_that_its_latest_restores_have_replaced() {
     }
     let owns = |stack, name: &String| deployer(stack).require_volume(&world.state, name).is_ok();
     assert!(owns("shop", &kept[1]) && !owns("blog", &kept[1]));
-    assert!(
-        !owns("shop", &kept[0]),
-        "no node has it, so it is forgotten"
-    );
+    assert!(!owns("shop", &kept[0]), "no node has it, so it is forgotten");
 }
 
 #[test]
@@ -621,30 +468,16 @@ fn operations_stay_with_the_volumes_of_the_stack() {
         };
         let start =
             |d: &mut Draft, _: &mut SeededEntropy| crud::run(d, Action::Create(operation.into()));
-        assert_eq!(
-            World::new().edit(&deployer("shop"), start).is_ok(),
-            is_allowed,
-            "{name}"
-        );
+        assert_eq!(World::new().edit(&deployer("shop"), start).is_ok(), is_allowed, "{name}");
     }
 }
 
 #[test]
 fn a_change_of_any_other_kind_is_refused() {
     let mut world = World::new();
-    forbidden(
-        world.edit(&deployer("shop"), |d, _| users::remove(d, "blog")),
-        "only an admin",
-    );
-    let grant = pb::GrantRequest {
-        stack: "shop".into(),
-        add_ports: vec![22],
-        ..<_>::default()
-    };
-    forbidden(
-        world.edit(&deployer("shop"), |d, _| users::grant(d, &grant)),
-        "only an admin",
-    );
+    forbidden(world.edit(&deployer("shop"), |d, _| users::remove(d, "blog")), "only an admin");
+    let grant = pb::GrantRequest { stack: "shop".into(), add_ports: vec![22], ..<_>::default() };
+    forbidden(world.edit(&deployer("shop"), |d, _| users::grant(d, &grant)), "only an admin");
 }
 
 #[test]
@@ -681,10 +514,7 @@ fn a_mask_that_follows_the_state_equals_a_fresh_one() {
         assert!(seen.contains("of-shop_db") && !seen.contains("of-blog_db"));
     }
     let first = world.state.tasks().iter().next().unwrap().id;
-    let (before, remove) = (
-        world.state.clone(),
-        Action::Remove(cluster_state::Key::Task(first)),
-    );
+    let (before, remove) = (world.state.clone(), Action::Remove(cluster_state::Key::Task(first)));
     world.edit(&admin, |d, _| crud::run(d, remove)).unwrap();
     seen_by("shop", &world.state);
     seen_by("shop", &before);
@@ -696,20 +526,11 @@ fn a_mask_that_follows_the_state_equals_a_fresh_one() {
 #[test]
 fn a_token_is_valid_until_it_expires_or_its_user_is_removed() {
     let (mut world, admin) = (World::new(), Principal::Unrestricted);
-    let request = pb::IssueCredentialRequest {
-        user: "shop".into(),
-        lifetime_secs: 60,
-        ..<_>::default()
-    };
-    let token = world
-        .edit(&admin, |d, e| users::issue(d, &request, e))
-        .unwrap()
-        .token;
+    let request =
+        pb::IssueCredentialRequest { user: "shop".into(), lifetime_secs: 60, ..<_>::default() };
+    let token = world.edit(&admin, |d, e| users::issue(d, &request, e)).unwrap().token;
     let (login, now) = (pki::users::login_of(&token), world.state.time());
-    assert_eq!(
-        Principal::of(&world.state, login, now).unwrap(),
-        deployer("shop")
-    );
+    assert_eq!(Principal::of(&world.state, login, now).unwrap(), deployer("shop"));
     let later = now.plus(std::time::Duration::from_secs(60));
     forbidden(Principal::of(&world.state, login, later), "not valid");
     world.edit(&admin, |d, _| users::remove(d, "shop")).unwrap();
@@ -733,27 +554,14 @@ fn stacks_with_similar_names_stay_apart() {
             stacks: vec![stack.into()],
             ..<_>::default()
         };
-        assert_eq!(
-            world.edit(&admin, |d, e| users::add(d, &user, e)).is_ok(),
-            is_allowed
-        );
+        assert_eq!(world.edit(&admin, |d, e| users::add(d, &user, e)).is_ok(), is_allowed);
         let mut spec = plain(&format!("{stack}_web"));
-        spec.annotations
-            .labels
-            .insert(types::naming::STACK_LABEL.into(), stack.into());
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.into(), stack.into());
         assert_eq!(world.create(&admin, spec).is_ok(), is_allowed);
     }
-    forbidden(
-        world.create(&deployer("shop"), plain("shop-eu_db")),
-        "not in any",
-    );
-    forbidden(
-        world.push(&deployer("shop"), "shop-eu-web:1", 1),
-        "does not belong",
-    );
-    world
-        .push(&deployer("shop-eu"), "shop-eu-web:1", 1)
-        .unwrap();
+    forbidden(world.create(&deployer("shop"), plain("shop-eu_db")), "not in any");
+    forbidden(world.push(&deployer("shop"), "shop-eu-web:1", 1), "does not belong");
+    world.push(&deployer("shop-eu"), "shop-eu-web:1", 1).unwrap();
 }
 
 #[test]
@@ -761,14 +569,10 @@ fn a_wildcard_does_not_cover_a_host_that_is_served_already() {
     let (mut world, admin) = (World::new(), Principal::Unrestricted);
     let routed = |name: &str, route: &str| {
         let mut spec = plain(name);
-        spec.options
-            .routes
-            .insert("a".into(), route.parse().unwrap());
+        spec.options.routes.insert("a".into(), route.parse().unwrap());
         spec
     };
-    world
-        .create(&admin, routed("mail", "mail.a.test:80"))
-        .unwrap();
+    world.create(&admin, routed("mail", "mail.a.test:80")).unwrap();
     let grant = pb::GrantRequest {
         stack: "shop".into(),
         add_hosts: vec!["*.a.test".into()],
@@ -776,17 +580,9 @@ fn a_wildcard_does_not_cover_a_host_that_is_served_already() {
     };
     world.edit(&admin, |d, _| users::grant(d, &grant)).unwrap();
     let shop = deployer("shop");
-    forbidden(
-        world.create(&shop, routed("shop_web", "mail.a.test/login:80")),
-        "host",
-    );
-    forbidden(
-        world.create(&shop, routed("shop_web", "ba.test:80")),
-        "--host",
-    );
-    world
-        .create(&shop, routed("shop_web", "shop.a.test:80"))
-        .unwrap();
+    forbidden(world.create(&shop, routed("shop_web", "mail.a.test/login:80")), "host");
+    forbidden(world.create(&shop, routed("shop_web", "ba.test:80")), "--host");
+    world.create(&shop, routed("shop_web", "shop.a.test:80")).unwrap();
 }
 
 #[test]
@@ -795,11 +591,7 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
     let mut world = World::new();
     let mut task = Task::new(types::TaskId::MIN, plain("other"));
     (task.status.state, task.status.err) = (types::TaskState::Failed, OUTPUT.into());
-    world
-        .edit(&Principal::Unrestricted, |d, _| {
-            crud::run(d, Action::Create(task.into()))
-        })
-        .unwrap();
+    world.edit(&Principal::Unrestricted, |d, _| crud::run(d, Action::Create(task.into()))).unwrap();
     let seen = format!("{:?}", masked(&world.state, &deployer("shop")));
     assert!(seen.contains("its health check failed") && !seen.contains("hunter2"));
     for (kind, message) in [("task", OUTPUT), ("volume", "backup: hunter2")] {
@@ -821,8 +613,6 @@ fn only_an_admin_raises_the_cpu_weight_and_deployers_can_keep_it() {
     world.update(&shop, "shop_db", shares("1024")).unwrap();
     forbidden(world.update(&shop, "shop_db", shares("1025")), "CPU shares");
     world.update(&ADMIN, "shop_db", shares("4096")).unwrap();
-    world
-        .update(&shop, "shop_db", |spec| scale(spec, 0))
-        .unwrap();
+    world.update(&shop, "shop_db", |spec| scale(spec, 0)).unwrap();
     forbidden(world.update(&shop, "shop_db", shares("8192")), "CPU shares");
 }

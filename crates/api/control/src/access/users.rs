@@ -86,9 +86,7 @@ pub fn add(
         );
     }
     if draft.state().users().len() >= USERS_MAX {
-        return invalid(format!(
-            "the cluster has {USERS_MAX} users, which is the limit"
-        ));
+        return invalid(format!("the cluster has {USERS_MAX} users, which is the limit"));
     }
     if request.stacks.len() != 1 && !(request.hosts.is_empty() && request.ports.is_empty()) {
         return invalid("hosts and ports can be granted only to a deployer of one stack".into());
@@ -116,10 +114,7 @@ pub fn add(
         credentials: Vec::new(),
     };
     let user = crud::create(draft, user, State::users)?;
-    Ok(pb::UserSummary {
-        grants,
-        ..summary(&user)
-    })
+    Ok(pb::UserSummary { grants, ..summary(&user) })
 }
 
 /// Prepares a stack for a new deployer, and returns its grants.
@@ -171,9 +166,7 @@ fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) -> Res
         ));
     }
     if state.stacks().len() >= USERS_MAX {
-        return invalid(format!(
-            "{USERS_MAX} stacks have deployers, which is the limit"
-        ));
+        return invalid(format!("{USERS_MAX} stacks have deployers, which is the limit"));
     }
     let stack = Stack {
         id: StackId::random(entropy),
@@ -203,9 +196,7 @@ pub fn issue(
     let (mut user, now) = (User::clone(find(state, &request.user)?), state.time());
     user.credentials.retain(|known| now < known.expires_at);
     if user.credentials.len() >= CREDENTIALS_MAX {
-        return invalid(format!(
-            "a user can have {CREDENTIALS_MAX} credentials; revoke one first"
-        ));
+        return invalid(format!("a user can have {CREDENTIALS_MAX} credentials; revoke one first"));
     }
     let mut answer = pb::IssuedCredential::default();
     let credential = match request.link {
@@ -252,26 +243,15 @@ fn issue_api_credential(
         answer.token = ca::token(pinned, secret(entropy));
         (CredentialKind::Token, ca::digest(answer.token.as_bytes()))
     };
-    Ok(Credential {
-        login: Login(digest),
-        kind,
-        expires_at: now.plus(lifetime),
-    })
+    Ok(Credential { login: Login(digest), kind, expires_at: now.plus(lifetime) })
 }
 
 /// Removes one credential of a user.
 pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Result<pb::UserSummary> {
     let mut user = User::clone(find(draft.state(), &request.user)?);
-    let Some(at) = user
-        .credentials
-        .iter()
-        .position(|c| credential_summary(c).id == request.id)
+    let Some(at) = user.credentials.iter().position(|c| credential_summary(c).id == request.id)
     else {
-        return invalid(format!(
-            "user {} has no credential {:?}",
-            user.name(),
-            request.id
-        ));
+        return invalid(format!("user {} has no credential {:?}", user.name(), request.id));
     };
     user.credentials.remove(at);
     crud::update(draft, user, State::users).map(|user| summary(&user))
@@ -329,9 +309,7 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
     for host in &request.remove_hosts {
         stack.hosts.remove(&host.to_lowercase());
     }
-    stack
-        .ports
-        .retain(|port| !request.remove_ports.contains(port));
+    stack.ports.retain(|port| !request.remove_ports.contains(port));
     let others = || state.stacks().iter().filter(|other| other.id != old.id);
     for given in &request.add_hosts {
         let host = given.to_lowercase();
@@ -343,10 +321,7 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
         }
         let overlaps = |known: &String| covers(known, &host) || covers(&host, known);
         if let Some(other) = others().find(|other| other.hosts.iter().any(overlaps)) {
-            return invalid(format!(
-                "host {host} overlaps a host of stack {}",
-                other.name()
-            ));
+            return invalid(format!("host {host} overlaps a host of stack {}", other.name()));
         }
         stack.hosts.insert(host);
     }
@@ -360,9 +335,7 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
         stack.ports.insert(*port);
     }
     if stack.hosts.len().max(stack.ports.len()) > GRANTS_MAX {
-        return invalid(format!(
-            "a stack can have {GRANTS_MAX} hosts and as many ports"
-        ));
+        return invalid(format!("a stack can have {GRANTS_MAX} hosts and as many ports"));
     }
     stack.quota = Quota {
         tasks: request.quota_tasks.unwrap_or(old.quota.tasks),
@@ -376,11 +349,8 @@ fn granted(state: &State, old: &Stack, request: &pb::GrantRequest) -> Result<Sta
 }
 
 fn file_names<T: File>(state: &State, stack: &Stack, table: &Table<T>) -> Vec<String> {
-    let own = table
-        .iter()
-        .filter(|file| files::belongs_to(state, stack, &***file));
-    own.map(|file| format!("{} {}", T::KIND, file.name()))
-        .collect()
+    let own = table.iter().filter(|file| files::belongs_to(state, stack, &***file));
+    own.map(|file| format!("{} {}", T::KIND, file.name())).collect()
 }
 
 fn resources(amounts: Quota) -> pb::StackResources {
@@ -394,17 +364,9 @@ fn resources(amounts: Quota) -> pb::StackResources {
 fn grants(state: &State, stack: &Stack, warnings: Vec<String>) -> pb::StackGrants {
     fn names<T: Record>(table: &Table<T>, ids: &BTreeSet<T::Id>) -> Vec<String> {
         let rows = ids.iter().filter_map(|id| table.get(*id));
-        rows.map(|row| format!("{} {}", T::KIND, row.name()))
-            .collect()
+        rows.map(|row| format!("{} {}", T::KIND, row.name())).collect()
     }
-    let Owned {
-        services,
-        networks,
-        secrets: _,
-        configs: _,
-        volumes,
-        images,
-    } = &stack.owned;
+    let Owned { services, networks, secrets: _, configs: _, volumes, images } = &stack.owned;
     let shared = repositories(state, stack).filter(|name| images::belongs_to(state, stack, name));
     let images: BTreeSet<_> = shared.chain(images.iter().map(String::as_str)).collect();
     let mut objects = [
@@ -412,10 +374,7 @@ fn grants(state: &State, stack: &Stack, warnings: Vec<String>) -> pb::StackGrant
         names(state.networks(), networks),
         file_names(state, stack, state.secrets()),
         file_names(state, stack, state.configs()),
-        volumes
-            .iter()
-            .map(|name| format!("volume {name}"))
-            .collect(),
+        volumes.iter().map(|name| format!("volume {name}")).collect(),
         images.iter().map(|name| format!("image {name}")).collect(),
     ]
     .concat();

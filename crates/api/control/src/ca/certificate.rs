@@ -27,10 +27,7 @@ pub fn first_role(cluster: &Cluster, token: &str) -> Result<NodeRole> {
             ControlError::Precondition(text.into())
         })
     };
-    let tokens = JoinTokens {
-        worker: parse(&known.worker)?,
-        manager: parse(&known.manager)?,
-    };
+    let tokens = JoinTokens { worker: parse(&known.worker)?, manager: parse(&known.manager)? };
     pki::token_role(token, &tokens)
         .map_err(|e| ControlError::Argument(format!("a valid join token is necessary: {e}")))
 }
@@ -97,11 +94,7 @@ pub fn new_node(
         membership: Membership::Accepted,
         availability,
     };
-    Node {
-        certificate,
-        vxlan_udp_port,
-        ..Node::new(id, spec)
-    }
+    Node { certificate, vxlan_udp_port, ..Node::new(id, spec) }
 }
 
 /// Adds nodes that the cluster state lacks, such as after a restore, as workers. `named` has the
@@ -112,13 +105,9 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
     ids.retain(|id| !crate::node::is_removed(draft.state(), *id));
     for name in named {
         let refused = |why| ControlError::Argument(format!("{name:?} {why}"));
-        let id = name
-            .parse()
-            .map_err(|_| refused("is not the whole id of a node"))?;
+        let id = name.parse().map_err(|_| refused("is not the whole id of a node"))?;
         if crate::node::is_removed(draft.state(), id) {
-            return Err(refused(
-                "was removed from the cluster; it has to join again with a token",
-            ));
+            return Err(refused("was removed from the cluster; it has to join again with a token"));
         }
         ids.push(id);
     }
@@ -166,10 +155,7 @@ pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certi
 pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<Arc<Node>> {
     let found = draft.state().nodes().get(id);
     let found = found.ok_or_else(|| ControlError::not_found(cluster_state::Kind::Node, id))?;
-    let node = Node {
-        certificate,
-        ..Node::clone(found)
-    };
+    let node = Node { certificate, ..Node::clone(found) };
     crud::update(draft, node, State::nodes)
 }
 
@@ -266,9 +252,6 @@ pub fn shorten(draft: &mut Draft, id: NodeId) -> Result<()> {
     let Some(newest) = newest.filter(|node| outlives(node, life(draft.state()))) else {
         return Ok(());
     };
-    let asked = Certificate {
-        state: IssuanceState::Rotate,
-        ..newest.certificate.clone()
-    };
+    let asked = Certificate { state: IssuanceState::Rotate, ..newest.certificate.clone() };
     store(draft, id, asked).map(drop)
 }

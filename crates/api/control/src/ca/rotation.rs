@@ -71,13 +71,8 @@ pub fn requested_change(
         authority.ca_cert = root.map_err(refused)?;
     }
     if given.is_empty() {
-        return match (
-            key.is_empty(),
-            new.force_rotate == cluster.spec.ca.force_rotate,
-        ) {
-            (false, _) => Err(refused(
-                "the key of a new root was given without its certificate",
-            )),
+        return match (key.is_empty(), new.force_rotate == cluster.spec.ca.force_rotate) {
+            (false, _) => Err(refused("the key of a new root was given without its certificate")),
             (true, false) => Ok(RootChange::Fresh),
             (true, true) => Ok(RootChange::Roots(roots.clone())),
         };
@@ -85,11 +80,7 @@ pub fn requested_change(
     let given = external::normalized(&given).map_err(refused)?;
     if !key.is_empty() {
         let (certificate, key, bridges) = (&given[..], &key, &[][..]);
-        let signer = Signer {
-            certificate,
-            key,
-            intermediates: bridges,
-        };
+        let signer = Signer { certificate, key, intermediates: bridges };
         signer.load().map_err(refused)?;
     }
     let is_external = !authorities(new, &given).is_empty();
@@ -134,11 +125,7 @@ fn check_unused(state: &State, roots: &RootCa, given: &[u8]) -> Result<()> {
             "the new root has the key of the present one; it needs a key of its own",
         ));
     }
-    match state
-        .nodes()
-        .iter()
-        .find(|node| rotation::reports(node, &issuer))
-    {
+    match state.nodes().iter().find(|node| rotation::reports(node, &issuer)) {
         None => Ok(()),
         Some(node) => Err(ControlError::Precondition(format!(
             "node {} still uses that root from an earlier rotation; let the rotation that is under \
@@ -176,13 +163,8 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
     let Some(old) = draft.state().cluster().cloned() else {
         return Ok(None);
     };
-    let is_reached = |goal: &Goal<'_>| {
-        draft
-            .state()
-            .nodes()
-            .iter()
-            .all(|n| goal.blocker(n).is_none())
-    };
+    let is_reached =
+        |goal: &Goal<'_>| draft.state().nodes().iter().all(|n| goal.blocker(n).is_none());
     let Some(Goal { phase, .. }) = Goal::of(&old.root_ca).filter(is_reached) else {
         return Ok(None);
     };

@@ -77,9 +77,7 @@ pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
 fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
     let nodes = view.nodes().iter();
-    let meant: Vec<_> = nodes
-        .filter(|node| constraint::check_all(constraints, node))
-        .collect();
+    let meant: Vec<_> = nodes.filter(|node| constraint::check_all(constraints, node)).collect();
     let is_ready = |node: &Node| node.status.state == NodeState::Ready;
     let takes_tasks =
         |node: &Node| is_ready(node) && node.spec.availability == Availability::Active;
@@ -108,15 +106,9 @@ fn dependency_hint(task: &Task, unmet: &allocator::UnmetDependency) -> Option<St
 }
 
 fn shortage(short: &Exhausted) -> String {
-    let (wanted, free) = (
-        amount(&short.resource, short.wanted),
-        amount(&short.resource, short.free_max),
-    );
-    let of = if short.resource == "memory" {
-        " of memory"
-    } else {
-        ""
-    };
+    let (wanted, free) =
+        (amount(&short.resource, short.wanted), amount(&short.resource, short.free_max));
+    let of = if short.resource == "memory" { " of memory" } else { "" };
     format!("it reserves {wanted}{of}; the most that is free on one node is {free}")
 }
 
@@ -233,11 +225,7 @@ fn platforms(task: &Task) -> String {
 fn reserve_flag(task: &Task, explanation: &Explanation) -> String {
     let options = RunOptions::of(task.spec()).ok().flatten();
     let has_gpus = options.is_some_and(|options| options.gpus.is_some());
-    match explanation
-        .exhausted
-        .first()
-        .map(|e| (&*e.resource, e.free_max))
-    {
+    match explanation.exhausted.first().map(|e| (&*e.resource, e.free_max)) {
         Some(("cpu", _)) => "--reserve-cpu CORES".to_owned(),
         Some(("memory", _)) | None => "--reserve-memory SIZE".to_owned(),
         Some((GPU_KIND, _)) if has_gpus => "--gpus COUNT".to_owned(),
@@ -298,11 +286,7 @@ mod tests {
 
     #[test]
     fn no_label_is_proposed_where_none_would_help() {
-        for expression in [
-            "node.hostname==rack2",
-            "node.labels.a==x*",
-            "node.labels.a==/x/",
-        ] {
+        for expression in ["node.hostname==rack2", "node.labels.a==x*", "node.labels.a==/x/"] {
             let found = advice(|_| {}, constrained(expression));
             let drop = format!("`swarmctl service update --constraint-rm '{expression}' web`");
             assert_eq!(found, [format!("{drop} does without it")]);
@@ -318,10 +302,8 @@ mod tests {
         let full = advice(
             |_| {},
             |spec| {
-                spec.task.resources.reservations = Some(Resources {
-                    nano_cpus: 2_000_000_000,
-                    ..Resources::default()
-                });
+                spec.task.resources.reservations =
+                    Some(Resources { nano_cpus: 2_000_000_000, ..Resources::default() });
             },
         );
         assert!(full.iter().any(|s| s.contains("--reserve-cpu")), "{full:?}");
@@ -331,20 +313,14 @@ mod tests {
                 spec.options.affinities = vec!["service==db".to_owned()];
             },
         );
-        assert!(
-            apart[0].contains("--affinity-rm 'service==db'"),
-            "{apart:?}"
-        );
+        assert!(apart[0].contains("--affinity-rm 'service==db'"), "{apart:?}");
     }
 
     #[test]
     fn a_task_that_is_pinned_to_a_node_that_is_down_keeps_its_constraint() {
         let down = |node: &mut Node| node.status.state = NodeState::Down;
         let found = advice(down, constrained("node.hostname==rack1"));
-        assert_eq!(
-            found,
-            ["rack1 meets its constraints and is down: start swarmd there"]
-        );
+        assert_eq!(found, ["rack1 meets its constraints and is down: start swarmd there"]);
     }
 
     #[test]

@@ -21,10 +21,8 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
         Some(own) => node.id == own,
         None => !carries_networks(node),
     };
-    let nodes = view
-        .nodes()
-        .iter()
-        .filter(|node| node.status.state != NodeState::Down && matters(node));
+    let nodes =
+        view.nodes().iter().filter(|node| node.status.state != NodeState::Down && matters(node));
     let problems = nodes.filter_map(|node| {
         let trouble = network_status::problem(node)?;
         Some(format!("node {}: {trouble}", node.hostname()))
@@ -40,7 +38,5 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
 
 fn carries_networks(node: &Node) -> bool {
     let own = PluginDescription::overlay_networks();
-    node.description
-        .iter()
-        .any(|d| d.engine.plugins.contains(&own))
+    node.description.iter().any(|d| d.engine.plugins.contains(&own))
 }

@@ -37,9 +37,8 @@ pub fn blobs(state: &State) -> BTreeSet<Blob> {
 /// a label never gives access to the blob of an image.
 pub fn may_fetch(state: &State, node: NodeId, blob: Blob) -> bool {
     let tasks = state.tasks().on_node(node);
-    let references = tasks
-        .filter_map(|task| task.spec().container())
-        .flat_map(|container| &container.secrets);
+    let references =
+        tasks.filter_map(|task| task.spec().container()).flat_map(|container| &container.secrets);
     let mut secrets = references.filter_map(|wanted| state.secrets().get(wanted.secret_id));
     secrets.any(|secret| blob_of(secret) == Some(blob)) && !super::blobs(state).contains(&blob)
 }

@@ -71,9 +71,8 @@ pub(crate) fn resolve(old: Option<&Service>, spec: &mut ServiceSpec) {
         return;
     };
     let Some(sent) = login_of(new) else { return };
-    let specs = old
-        .into_iter()
-        .flat_map(|old| std::iter::once(&old.spec).chain(&old.previous_spec));
+    let specs =
+        old.into_iter().flat_map(|old| std::iter::once(&old.spec).chain(&old.previous_spec));
     let mut sources: Vec<&ContainerSpec> = specs
         .filter_map(|spec| spec.task.container())
         .filter(|stored| sent == PLACEHOLDER || login_of(stored) == Some(sent))

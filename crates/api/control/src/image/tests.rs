@@ -11,10 +11,7 @@ use crate::service::{self, ServiceUpdate};
 struct Store(Draft, SeededEntropy);
 
 fn blob(number: u8) -> Blob {
-    Blob {
-        digest: Sha256([number; 32]),
-        size_bytes: number.into(),
-    }
+    Blob { digest: Sha256([number; 32]), size_bytes: number.into() }
 }
 
 /// An image with a common base layer and one of its own.
@@ -30,20 +27,15 @@ fn manifest(name: &str, version: u8) -> Manifest {
 fn spec(image: &str) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
     spec.annotations.name = "web".to_owned();
-    let container = ContainerSpec {
-        image: image.to_owned(),
-        ..<_>::default()
-    };
+    let container = ContainerSpec { image: image.to_owned(), ..<_>::default() };
     spec.task.runtime = Runtime::Container(container.into());
     spec
 }
 
 impl Store {
     fn at(feature_level: u32) -> Self {
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
-        };
+        let cluster =
+            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
         let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
         crud::run(&mut draft, Action::Create(cluster.into())).unwrap();
         Self(draft, SeededEntropy::new(1))
@@ -123,10 +115,7 @@ fn a_node_may_fetch_only_the_images_of_its_tasks() {
     let mut store = Store::at(NEWEST);
     let reference = store.push("web:1", 1).unwrap();
     store.push("other:1", 2).unwrap();
-    let task = Task {
-        node_id: Some(NodeId::MIN),
-        ..Task::new(TaskId::MIN, spec(&reference))
-    };
+    let task = Task { node_id: Some(NodeId::MIN), ..Task::new(TaskId::MIN, spec(&reference)) };
     crud::run(&mut store.0, Action::Create(task.into())).unwrap();
     let allowed = |node| Vec::from_iter(of_node(store.0.state(), node).map(|i| i.reference()));
     assert_eq!(allowed(NodeId::MIN), [reference]);

@@ -51,9 +51,7 @@ fn parse(text: &str) -> Result<IpAddr> {
 fn read_provider(given: pb::AddressProvider) -> Result<Provider> {
     let name = given.name.trim().to_ascii_lowercase();
     let Some(kind) = ProviderKind::from_name(&name) else {
-        return invalid(format!(
-            "unknown provider {name:?}; use hetzner-cloud or webhook"
-        ));
+        return invalid(format!("unknown provider {name:?}; use hetzner-cloud or webhook"));
     };
     let (credentials, url) = (given.credentials.trim(), given.url.trim());
     match kind {
@@ -62,11 +60,9 @@ fn read_provider(given: pb::AddressProvider) -> Result<Provider> {
             "hetzner-cloud needs --credentials, the name of a secret with an API token".to_owned(),
         ),
         ProviderKind::Webhook if url.is_empty() => invalid("a webhook needs --url".to_owned()),
-        ProviderKind::HetznerCloud | ProviderKind::Webhook => Ok(Provider {
-            kind,
-            credentials: credentials.to_owned(),
-            url: url.to_owned(),
-        }),
+        ProviderKind::HetznerCloud | ProviderKind::Webhook => {
+            Ok(Provider { kind, credentials: credentials.to_owned(), url: url.to_owned() })
+        }
     }
 }
 
@@ -77,9 +73,7 @@ pub fn token(state: &State, provider: &Provider) -> Result<Option<String>> {
         return Ok(None);
     }
     let token = credentials::token(credentials::read(state, name)?.expose());
-    token
-        .map(Some)
-        .or_else(|why| invalid(format!("secret {name:?} {why}")))
+    token.map(Some).or_else(|why| invalid(format!("secret {name:?} {why}")))
 }
 
 /// Returns every address by which the cluster knows a node's machine.
@@ -121,9 +115,7 @@ pub fn check<'a>(state: &'a State, new: &NewAddress) -> Result<&'a Ingress> {
             ))
         }
         None if ingress.addresses.len() >= ADDRESSES_MAX && find(ingress, address).is_none() => {
-            refuse(format!(
-                "a cluster can have {ADDRESSES_MAX} floating addresses"
-            ))
+            refuse(format!("a cluster can have {ADDRESSES_MAX} floating addresses"))
         }
         None => Ok(ingress),
     }
@@ -191,10 +183,7 @@ pub fn record_routing(draft: &mut Draft, seen: &FloatingAddress, new: Routing) -
     };
     let mut all = ingress.addresses.iter_mut();
     if let Some(row) = all.find(|a| a.address == seen.address && a.generation == seen.generation) {
-        row.routing = Routing {
-            error: printable(&new.error),
-            ..new
-        };
+        row.routing = Routing { error: printable(&new.error), ..new };
     }
     store(draft, ingress)
 }
@@ -227,13 +216,10 @@ pub(super) fn read_reports(state: &State, given: Vec<pb::AddressReport>) -> Vec<
 /// Rejects an invalid label with public addresses, unless the node has it already.
 pub(crate) fn check_label(new: &NodeSpec, old: &NodeSpec) -> Result<()> {
     let [new, old] = [new, old].map(|spec| spec.annotations.labels.get(PUBLIC_ADDRESS_LABEL));
-    match new
-        .filter(|_| new != old)
-        .map(|text| parse_public_addresses(text))
-    {
-        Some(Err(entry)) => invalid(format!(
-            "label {PUBLIC_ADDRESS_LABEL}: {entry:?} is not an IP address"
-        )),
+    match new.filter(|_| new != old).map(|text| parse_public_addresses(text)) {
+        Some(Err(entry)) => {
+            invalid(format!("label {PUBLIC_ADDRESS_LABEL}: {entry:?} is not an IP address"))
+        }
         Some(Ok(_)) | None => Ok(()),
     }
 }

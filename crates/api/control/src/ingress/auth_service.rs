@@ -13,10 +13,7 @@ use crate::access::owning_stack;
 /// Returns the forward authentications of a route.
 pub(crate) fn settings(route: &Route) -> Vec<ForwardAuth> {
     let keys = route.middlewares.iter();
-    let keys: Vec<_> = keys
-        .filter(|(key, _)| key == "forward-auth")
-        .cloned()
-        .collect();
+    let keys: Vec<_> = keys.filter(|(key, _)| key == "forward-auth").cloned().collect();
     let parsed = middleware::parse(&keys).unwrap_or_default().into_iter();
     let all = parsed.filter_map(|one| match one {
         Middleware::ForwardAuth(settings) => Some(settings),
@@ -28,8 +25,7 @@ pub(crate) fn settings(route: &Route) -> Vec<ForwardAuth> {
 /// Returns the names and ports of the services that a route asks.
 pub(super) fn of_route(route: &Route) -> Vec<(String, u16)> {
     let all = settings(route).into_iter();
-    all.filter_map(|one| Some((one.service()?.to_owned(), one.port)))
-        .collect()
+    all.filter_map(|one| Some((one.service()?.to_owned(), one.port))).collect()
 }
 
 /// Finds the service that a name in a route of `spec` means: one of the same stack, one with this

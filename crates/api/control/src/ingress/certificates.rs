@@ -114,9 +114,7 @@ pub(super) fn source(
     wish: Wish,
 ) -> std::result::Result<Source, &'static str> {
     let is_wildcard = host.starts_with('*');
-    let is_preferred = ingress
-        .zone_of(host)
-        .is_some_and(|z| z.prefers_dns_challenge);
+    let is_preferred = ingress.zone_of(host).is_some_and(|z| z.prefers_dns_challenge);
     let challenge = match wish.challenge {
         _ if is_wildcard => Challenge::Dns,
         Some(challenge) => challenge,
@@ -142,11 +140,7 @@ pub(super) fn source(
 
 /// Returns the certificate record of a host.
 pub fn row<'a>(state: &'a State, host: &str) -> Option<&'a HostCertificate> {
-    state
-        .host_certificates()
-        .by_name(host)
-        .next()
-        .map(AsRef::as_ref)
+    state.host_certificates().by_name(host).next().map(AsRef::as_ref)
 }
 
 /// When a certificate is to be replaced: when the CA advises it, or after two thirds of its life.
@@ -169,11 +163,9 @@ fn step(ingress: &Ingress, source: Source, row: Option<&HostCertificate>) -> Ste
         (Source::Local, _) => Step::IssueLocally,
         _ if ingress.account.is_empty() => Step::Register,
         (Source::Acme(challenge), None) => Step::Place(challenge),
-        (Source::Acme(challenge), Some(begun)) => Step::Complete {
-            url: begun.order_url.clone(),
-            key: begun.order_key.clone(),
-            challenge,
-        },
+        (Source::Acme(challenge), Some(begun)) => {
+            Step::Complete { url: begun.order_url.clone(), key: begun.order_key.clone(), challenge }
+        }
     }
 }
 
@@ -205,9 +197,8 @@ pub fn schedule(state: &State, now: Timestamp) -> Vec<(Timestamp, String, Step)>
     });
     let wishes = wishes(state);
     let plain = super::plain_hosts(state);
-    let automatic = hosts(state)
-        .into_iter()
-        .filter(|(host, secret)| secret.is_none() && !plain.contains(host));
+    let automatic =
+        hosts(state).into_iter().filter(|(host, secret)| secret.is_none() && !plain.contains(host));
     let due = automatic.filter_map(|(host, _)| {
         let source = source(ingress, host, wishes.get(host).copied().unwrap_or_default()).ok()?;
         let acme = ingress.settings.acme_directory.as_str();
@@ -238,20 +229,13 @@ pub fn schedule(state: &State, now: Timestamp) -> Vec<(Timestamp, String, Step)>
 pub fn obsolete(state: &State, now: Timestamp) -> Vec<Key> {
     let hosts = hosts(state);
     let certificates = state.host_certificates().iter().filter(|row| {
-        let is_valid = row
-            .issued
-            .as_ref()
-            .is_some_and(|issued| issued.not_after > now);
+        let is_valid = row.issued.as_ref().is_some_and(|issued| issued.not_after > now);
         !is_valid && !hosts.contains_key(row.annotations.name.as_str())
     });
     let is_on = state.enabled_ingress().is_some();
-    let proxies = state
-        .proxies()
-        .iter()
-        .filter(|p| !is_on || !state.nodes().contains(p.id));
+    let proxies = state.proxies().iter().filter(|p| !is_on || !state.nodes().contains(p.id));
     let keys = certificates.map(|row| Key::HostCertificate(row.id));
-    keys.chain(proxies.map(|proxy| Key::Proxy(proxy.id)))
-        .collect()
+    keys.chain(proxies.map(|proxy| Key::Proxy(proxy.id))).collect()
 }
 
 /// Stores the result of [`Step::Place`].
@@ -320,9 +304,7 @@ pub fn failed(
     let step = (before.failures as usize).min(BACKOFF_MINUTES.len() - 1);
     let backoff = Duration::from_secs(60 * BACKOFF_MINUTES[step]);
     let pause = match is_transient {
-        true => TRANSIENT_PAUSE
-            .saturating_mul(1 << before.failures.min(8))
-            .min(backoff),
+        true => TRANSIENT_PAUSE.saturating_mul(1 << before.failures.min(8)).min(backoff),
         false if before.failures >= HOURLY_FAILURES_MAX => SLOW_PAUSE,
         false => backoff,
     };
@@ -330,11 +312,7 @@ pub fn failed(
         failures: before.failures.saturating_add(1),
         error,
         next: now.plus(pause.max(retry_after.unwrap_or_default()).min(PAUSE_MAX)),
-        ..if keeps_order(before, is_transient) {
-            before.clone()
-        } else {
-            Attempts::default()
-        }
+        ..if keeps_order(before, is_transient) { before.clone() } else { Attempts::default() }
     }
 }
 

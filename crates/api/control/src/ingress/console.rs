@@ -42,14 +42,8 @@ pub(super) fn servers(state: &State) -> impl Iterator<Item = NodeId> {
 /// Publishes the console, or withdraws it.
 pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::PublishConsoleResponse> {
     let state = draft.state();
-    let console = wanted
-        .map(|wanted| validate_console(state, wanted))
-        .transpose()?;
-    let Some(old) = state
-        .ingress()
-        .filter(|old| old.console != console)
-        .cloned()
-    else {
+    let console = wanted.map(|wanted| validate_console(state, wanted)).transpose()?;
+    let Some(old) = state.ingress().filter(|old| old.console != console).cloned() else {
         let url = url(state).unwrap_or_default();
         return Ok(pb::PublishConsoleResponse { url });
     };
@@ -58,10 +52,7 @@ pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::Publish
     if old.console.as_ref().map(|c| &c.host) != console.as_ref().map(|c| &c.host) {
         revoke_logins(draft)?;
     }
-    let ingress = Ingress {
-        console,
-        ..Ingress::clone(&old)
-    };
+    let ingress = Ingress { console, ..Ingress::clone(&old) };
     crud::run(draft, Action::Update(ingress.into()))?;
     let url = url(draft.state()).unwrap_or_default();
     Ok(pb::PublishConsoleResponse { url })
@@ -125,8 +116,7 @@ pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
 fn revoke_logins(draft: &mut Draft) -> Result<()> {
     for old in draft.state().clone().users().iter() {
         let mut user = User::clone(old);
-        user.credentials
-            .retain(|known| !known.kind.is_for_console());
+        user.credentials.retain(|known| !known.kind.is_for_console());
         if user != **old {
             crud::run(draft, Action::Update(user.into()))?;
         }

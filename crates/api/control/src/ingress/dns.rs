@@ -67,9 +67,9 @@ fn server(provider: Provider, text: &str) -> Result<String> {
         && (text.starts_with("https://") || local == Some(true));
     match text.is_empty() || is_url {
         true => Ok(text.to_owned()),
-        false => invalid(format!(
-            "server {text:?} is not an https:// URL; {provider} needs no --server"
-        )),
+        false => {
+            invalid(format!("server {text:?} is not an https:// URL; {provider} needs no --server"))
+        }
     }
 }
 
@@ -103,13 +103,9 @@ pub fn requested(state: &State, request: &pb::SetDnsZoneRequest) -> Result<Zone>
         (None, None) => return invalid("a new zone needs --provider".to_owned()),
     };
     // One provider must not be sent the token of another.
-    let kept = old
-        .map(|old| &old.access)
-        .filter(|a| a.provider == provider);
+    let kept = old.map(|old| &old.access).filter(|a| a.provider == provider);
     let Some(secret) = (request.credentials.as_ref()).or(kept.map(|a| &a.credentials)) else {
-        return invalid(format!(
-            "{provider} needs --credentials with the name of a secret"
-        ));
+        return invalid(format!("{provider} needs --credentials with the name of a secret"));
     };
     let given = request.server.as_ref().or(kept.map(|a| &a.server));
     let mut zone = old.cloned().unwrap_or_default();
@@ -179,9 +175,7 @@ pub fn remove(draft: &mut Draft, zone: &str) -> Result<()> {
 pub fn adoptable<'a>(state: &'a State, text: &str) -> Result<(String, &'a Zone)> {
     let (ingress, host) = (enabled(state)?, host(text)?);
     let Some(zone) = ingress.zone_of(&host).filter(|zone| zone.manages_records) else {
-        return refuse(format!(
-            "{host} is not in a zone that was added with --manage-records"
-        ));
+        return refuse(format!("{host} is not in a zone that was added with --manage-records"));
     };
     if !records::routed_hosts(state).contains(host.as_str()) {
         return refuse(format!("no route has the host {host}; deploy it first"));
@@ -268,9 +262,6 @@ pub(crate) fn problems(state: &State) -> impl Iterator<Item = (&str, String)> {
         let mut own = zone.names.iter().filter(|(_, n)| !n.addresses.is_empty());
         let of_name = own.find(|(_, name)| !name.problem.is_empty());
         let of_name = of_name.map(|(host, name)| format!("{host}: {}", name.problem));
-        Some((
-            zone.name.as_str(),
-            records::zone_problem(state, zone).or(of_name)?,
-        ))
+        Some((zone.name.as_str(), records::zone_problem(state, zone).or(of_name)?))
     })
 }

@@ -140,11 +140,7 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<()> {
 /// Returns whether an open route reaches the paths of a protected one under another address.
 fn leads_around(open: &Route, protected: &Route) -> bool {
     let reached = |route: &Route| {
-        if route.strip {
-            String::new()
-        } else {
-            route.path.clone()
-        }
+        if route.strip { String::new() } else { route.path.clone() }
     };
     !open.is_protected()
         && protected.is_protected()

@@ -52,12 +52,7 @@ fn of_service<'a>(state: &'a State, service: &'a Service) -> Vec<Cow<'a, Route>>
         if !previous_has && !has_dropped(&task.service_spec) {
             continue;
         }
-        for old in spec_of(service, task)
-            .options
-            .routes
-            .values()
-            .filter(is_dropped)
-        {
+        for old in spec_of(service, task).options.routes.values().filter(is_dropped) {
             match routes.iter_mut().find(|new| new.address() == old.address()) {
                 Some(new) => new.to_mut().middlewares.clone_from(&old.middlewares),
                 None => routes.push(Cow::Borrowed(old)),
@@ -73,25 +68,19 @@ pub(super) fn all(state: &State) -> Vec<Served<'_>> {
     let routed = state.services().iter();
     let routed = routed.filter(|service| !service.spec.options.routes.is_empty());
     let all = routed.flat_map(|service| {
-        of_service(state, service)
-            .into_iter()
-            .map(move |route| Served {
-                service,
-                route,
-                guard: service,
-                is_withheld: false,
-            })
+        of_service(state, service).into_iter().map(move |route| Served {
+            service,
+            route,
+            guard: service,
+            is_withheld: false,
+        })
     });
     let mut all: Vec<_> = all.collect();
     let with_middleware = all.iter().filter(|one| !one.route.middlewares.is_empty());
-    let mut leads: Vec<_> = with_middleware
-        .map(|one| (one.route.clone(), one.service))
-        .collect();
+    let mut leads: Vec<_> = with_middleware.map(|one| (one.route.clone(), one.service)).collect();
     leads.sort_by_key(|(route, _)| std::cmp::Reverse((route.is_protected(), route.weight)));
     for one in &mut all {
-        let lead = leads
-            .iter()
-            .find(|(lead, _)| lead.collides_with(&one.route));
+        let lead = leads.iter().find(|(lead, _)| lead.collides_with(&one.route));
         let Some((lead, guard)) = lead else { continue };
         one.guard = guard;
         if lead.middlewares != one.route.middlewares {

@@ -35,11 +35,7 @@ fn node_state(state: &State, node: &Node) -> &'static str {
 
 /// The settings, and the proxy of each node.
 pub fn ingress(state: &State) -> pb::IngressStatus {
-    let unset = IngressSettings {
-        http_port: 80,
-        https_port: 443,
-        ..IngressSettings::default()
-    };
+    let unset = IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
     let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
         state.nodes().iter().map(move |node| {
             let proxy = state.proxies().get(node.id);
@@ -47,9 +43,7 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
                 node: state.node_name(node.id),
                 entry: is_entry(ingress, node),
                 state: node_state(state, node).to_owned(),
-                problems: proxy
-                    .map(|proxy| proxy.problems.clone())
-                    .unwrap_or_default(),
+                problems: proxy.map(|proxy| proxy.problems.clone()).unwrap_or_default(),
             }
         })
     });
@@ -62,9 +56,7 @@ pub fn ingress(state: &State) -> pb::IngressStatus {
         unprotected_count: u32::try_from(unprotected.len()).unwrap_or(u32::MAX),
         enabled: state.enabled_ingress().is_some(),
         settings: Some(stored.map_or(&unset, |ingress| &ingress.settings).into()),
-        local_ca: stored
-            .map(|ingress| ingress.local_ca.clone())
-            .unwrap_or_default(),
+        local_ca: stored.map(|ingress| ingress.local_ca.clone()).unwrap_or_default(),
         nodes: nodes.collect(),
         dns_zones: dns::status(state),
     }
@@ -82,10 +74,7 @@ fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Certifica
     let (not_after, untimely) = match examine_secret(state, (name, host), now) {
         Ok(examined) => examined,
         Err(problem) => {
-            return CertificateStatus {
-                problem,
-                ..CertificateStatus::default()
-            };
+            return CertificateStatus { problem, ..CertificateStatus::default() };
         }
     };
     let problem = match untimely {
@@ -94,11 +83,7 @@ fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Certifica
         None if not_after.since(now) < EXPIRY_NOTICE => "the certificate expires soon",
         None => "",
     };
-    CertificateStatus {
-        issuer: format!("secret {name}"),
-        not_after,
-        problem: problem.to_owned(),
-    }
+    CertificateStatus { issuer: format!("secret {name}"), not_after, problem: problem.to_owned() }
 }
 
 fn automatic_certificate(
@@ -109,26 +94,13 @@ fn automatic_certificate(
 ) -> CertificateStatus {
     let row = row(state, host);
     let issued = row.and_then(|row| row.issued.as_ref());
-    let failure = row
-        .map(|row| &row.attempts)
-        .filter(|attempts| attempts.failures > 0);
-    let nobody = state
-        .ingress()
-        .and_then(|ingress| source(ingress, host, wish).err());
+    let failure = row.map(|row| &row.attempts).filter(|attempts| attempts.failures > 0);
+    let nobody = state.ingress().and_then(|ingress| source(ingress, host, wish).err());
     let cause = nobody.map(str::to_owned).or_else(|| {
         let (error, next) = failure.map(|attempts| (&attempts.error, attempts.next))?;
-        Some(format!(
-            "{error}; next attempt at {:.19}Z",
-            next.to_string()
-        ))
+        Some(format!("{error}; next attempt at {:.19}Z", next.to_string()))
     });
-    let issuer = issued.map_or("", |i| {
-        if i.directory.is_empty() {
-            "local CA"
-        } else {
-            "ACME"
-        }
-    });
+    let issuer = issued.map_or("", |i| if i.directory.is_empty() { "local CA" } else { "ACME" });
     CertificateStatus {
         issuer: issuer.to_owned(),
         not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
@@ -181,9 +153,7 @@ fn of_route(
         weight: route.weight.map(u32::from),
         responses,
         errors,
-        last_error: Cause::from_code(&recent.cause)
-            .map_or("", Cause::describe)
-            .to_owned(),
+        last_error: Cause::from_code(&recent.cause).map_or("", Cause::describe).to_owned(),
         middlewares,
         ..of_host
     }
@@ -230,10 +200,7 @@ pub fn routes(
         // A host without a certificate of its own is served with that of a wildcard.
         let wildcard = ingress_routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());
         let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
-        if let Some(other) = wildcard
-            .map(|host| served(&host))
-            .filter(|s| !s.issuer.is_empty())
-        {
+        if let Some(other) = wildcard.map(|host| served(&host)).filter(|s| !s.issuer.is_empty()) {
             certificate = other;
         }
         if state.enabled_ingress().is_none() {

@@ -32,10 +32,7 @@ pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
                 || routed.contains(&service.id)
                 || (!routed.is_empty() && old != Some(service.spec.attachments()))
         }
-        Change::Task(diff) => diff
-            .latest()
-            .service_id
-            .is_some_and(|id| routed.contains(&id)),
+        Change::Task(diff) => diff.latest().service_id.is_some_and(|id| routed.contains(&id)),
         _ => false,
     }
 }
@@ -53,9 +50,7 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
 /// The tasks of a service that are to get requests, each with its node.
 pub(super) fn serving(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task, NodeId)> {
     state.tasks().of_service(service).filter_map(|task| {
-        let node = task
-            .node_id
-            .filter(|node| state.proxies().contains(*node))?;
+        let node = task.node_id.filter(|node| state.proxies().contains(*node))?;
         let serves = task.status.state == TaskState::Running && task.is_runnable();
         serves.then_some((&**task, node))
     })
@@ -114,10 +109,7 @@ fn former_upstream(service: &Service, route: &Route, task: &Task) -> Option<Upst
 
 fn is_updating(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(
-        state,
-        Some(UpdateState::Updating | UpdateState::RollbackStarted)
-    )
+    matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 /// Whether an idle stream would only delay the start of a task's successor.
@@ -148,15 +140,7 @@ fn target(state: &State, one: &Served<'_>) -> Target {
 fn certificate<'a>(state: &'a State, host: &str, secret: Option<&str>) -> Option<&'a SecretBytes> {
     match secret {
         Some(name) => Some(&state.secrets().by_name(name).next()?.spec.data),
-        None => Some(
-            &state
-                .host_certificates()
-                .by_name(host)
-                .next()?
-                .issued
-                .as_ref()?
-                .pem,
-        ),
+        None => Some(&state.host_certificates().by_name(host).next()?.issued.as_ref()?.pem),
     }
 }
 
@@ -177,11 +161,7 @@ fn console_route(state: &State) -> Option<ingress_routes::Route> {
             h2c: false,
             backends: console::servers(state).map(backend).collect(),
         },
-        owner: Owner {
-            name: console::NAME.to_owned(),
-            is_sticky: true,
-            ..Owner::default()
-        },
+        owner: Owner { name: console::NAME.to_owned(), is_sticky: true, ..Owner::default() },
         options: RouteOptions::default(),
     })
 }
@@ -211,10 +191,7 @@ fn entry_route(state: &State, one: &Served<'_>) -> ingress_routes::Route {
             may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
             is_updating: is_updating(service),
         },
-        options: RouteOptions {
-            auth_services: asked.collect(),
-            ..RouteOptions::of(route)
-        },
+        options: RouteOptions { auth_services: asked.collect(), ..RouteOptions::of(route) },
     }
 }
 
@@ -279,13 +256,8 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
         }
     }
     if ingress.console.is_some() && console::servers(state).any(|server| server == id) {
-        let local = table
-            .tasks
-            .entry(ingress_routes::console::task(&table.node));
-        local
-            .or_default()
-            .ports
-            .insert(ingress_routes::console::PORT);
+        let local = table.tasks.entry(ingress_routes::console::task(&table.node));
+        local.or_default().ports.insert(ingress_routes::console::PORT);
     }
     Some(table)
 }

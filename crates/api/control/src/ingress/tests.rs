@@ -38,10 +38,7 @@ fn a_host_that_fails_for_two_years_is_not_paused_by_lets_encrypt() {
 
 #[test]
 fn an_order_is_resumed_after_temporary_failures_but_not_for_ever() {
-    let mut attempts = Attempts {
-        order_url: "order".to_owned(),
-        ..Attempts::default()
-    };
+    let mut attempts = Attempts { order_url: "order".to_owned(), ..Attempts::default() };
     let after = |before: &Attempts, is_transient| {
         failed(before, String::new(), (is_transient, None), Timestamp::ZERO)
     };

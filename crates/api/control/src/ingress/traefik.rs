@@ -44,19 +44,14 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
     });
     let mut settings = Settings::new(&arguments, &container.env, &[], &ports.collect::<Vec<_>>());
     let mounts = container.mounts.iter().map(|mount| mount.target.as_str());
-    let configs = container
-        .configs
-        .iter()
-        .filter_map(|one| match &one.target {
-            ConfigTarget::File(file) => Some(file),
-            ConfigTarget::Runtime => None,
-        });
+    let configs = container.configs.iter().filter_map(|one| match &one.target {
+        ConfigTarget::File(file) => Some(file),
+        ConfigTarget::Runtime => None,
+    });
     let mut targets = mounts.chain(configs.map(|file| file.name.as_str()));
     let names = traefik_labels::static_file_names(&arguments);
     let unread = targets.find(|target| {
-        let mut below = names
-            .iter()
-            .filter_map(|n| traefik_labels::below_mount(target, n));
+        let mut below = names.iter().filter_map(|n| traefik_labels::below_mount(target, n));
         below.any(|rest| rest.is_empty() || !settings.has_entry_points())
     });
     settings.unread_file = unread.map(str::to_owned);
@@ -92,11 +87,7 @@ impl Catalog {
             let owner = owning_stack(state, Some(service.id), &service.spec);
             Some((service.id, owner.map(|stack| stack.id), described))
         });
-        Self {
-            services: services.collect(),
-            newcomer: None,
-            removed_proxy: None,
-        }
+        Self { services: services.collect(), newcomer: None, removed_proxy: None }
     }
 
     /// Translates the labels of a spec, and drops the routes that it may not have.
@@ -114,27 +105,18 @@ impl Catalog {
         {
             stack.owned.services.insert(newcomer);
         }
-        let others = self
-            .services
-            .iter()
-            .filter(|(other, ..)| Some(*other) != id);
+        let others = self.services.iter().filter(|(other, ..)| Some(*other) != id);
         let neighbors = others.clone().filter(|(_, its, _)| *its == owner);
         let proxies = others.filter(|(_, its, _)| *its == owner || its.is_none());
         let neighbors: Vec<_> = neighbors.map(|(.., other)| other).collect();
         let proxies: Vec<_> = proxies.map(|(.., other)| other).collect();
-        let context = Context {
-            neighbors: &neighbors,
-            proxies: &proxies,
-        };
+        let context = Context { neighbors: &neighbors, proxies: &proxies };
         let mut result = traefik_labels::translate(&service, context);
         if spec.options.routes.values().any(|r| r.router.is_none()) {
             let has_routers = !result.routes.is_empty() || !result.refusals.is_empty();
             let warning = "it has routes of its own, so its Traefik routers are ignored";
             return Translation {
-                warnings: has_routers
-                    .then(|| warning.to_owned())
-                    .into_iter()
-                    .collect(),
+                warnings: has_routers.then(|| warning.to_owned()).into_iter().collect(),
                 ..Translation::default()
             };
         }
@@ -258,10 +240,7 @@ pub(crate) fn refresh(state: &State, service: &mut Service) {
 /// removed. `before` is the state without that change.
 pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<()> {
     let after = draft.state();
-    let (old, new) = (
-        before.services().get(changed),
-        after.services().get(changed),
-    );
+    let (old, new) = (before.services().get(changed), after.services().get(changed));
     let is_relevant = |service: &&std::sync::Arc<Service>| {
         !service.spec.options.routes.is_empty() || describe(&service.spec).is_some()
     };
@@ -277,11 +256,7 @@ pub(crate) fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> R
         describe(&service?.spec).filter(|described| described.settings.is_some())
     };
     catalog.removed_proxy = as_proxy(old).filter(|_| as_proxy(new).is_none());
-    for (_, its, _) in catalog
-        .services
-        .iter_mut()
-        .filter(|(id, ..)| *id == changed)
-    {
+    for (_, its, _) in catalog.services.iter_mut().filter(|(id, ..)| *id == changed) {
         *its = owner;
     }
     let affected = catalog.services.iter().filter(|(id, ..)| *id != changed);
@@ -328,10 +303,7 @@ pub(crate) fn refusals(state: &State) -> BTreeMap<ServiceId, Vec<Refusal>> {
         return BTreeMap::new();
     }
     let catalog = Catalog::of(state);
-    let services = catalog
-        .services
-        .iter()
-        .flat_map(|(id, ..)| state.services().get(*id));
+    let services = catalog.services.iter().flat_map(|(id, ..)| state.services().get(*id));
     let all = services.map(|s| (s.id, catalog.translate(state, Some(s.id), &s.spec).refusals));
     all.collect()
 }

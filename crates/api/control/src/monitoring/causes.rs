@@ -41,10 +41,7 @@ fn candidates(state: &State, problem: &Problem, outages: &BTreeSet<&str>) -> Vec
     };
     match (problem.object_kind.as_str(), problem.kind.as_str()) {
         ("node", "manager-unreachable") => {
-            vec![
-                format!("node-down node {name}"),
-                "no-quorum cluster ".into(),
-            ]
+            vec![format!("node-down node {name}"), "no-quorum cluster ".into()]
         }
         ("node", "node-unencrypted" | "proxy-failing") => vec![format!("node-down node {name}")],
         ("volume", "volume-waiting") => holders(name),
@@ -131,10 +128,8 @@ mod tests {
     fn a_chain_of_problems_has_one_root() {
         let mut spec = ServiceSpec::default();
         spec.annotations.name = "web".into();
-        spec.options.depends_on = vec![Dependency {
-            service: "db".into(),
-            condition: <_>::default(),
-        }];
+        spec.options.depends_on =
+            vec![Dependency { service: "db".into(), condition: <_>::default() }];
         let cluster = types::Cluster {
             feature_level: types::level::NEWEST,
             ..types::Cluster::new(types::ClusterId::MIN, <_>::default())

@@ -56,11 +56,7 @@ impl<'a> Census<'a> {
 
 impl<'a> ServiceTasks<'a> {
     pub(crate) fn new(service: &'a Service) -> Self {
-        Self {
-            service,
-            counts: TaskCounts::without_tasks(service),
-            failed: Vec::new(),
-        }
+        Self { service, counts: TaskCounts::without_tasks(service), failed: Vec::new() }
     }
 
     fn add(&mut self, state: &State, task: &'a Task) {

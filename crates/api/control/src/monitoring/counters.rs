@@ -38,10 +38,7 @@ impl Counters {
                 _ = self.failures.remove(&diff.latest().spec.annotations.name)
             }
             Change::Service(diff) if diff.old.is_none() => {
-                _ = self
-                    .failures
-                    .entry(diff.latest().spec.annotations.name.clone())
-                    .or_default()
+                _ = self.failures.entry(diff.latest().spec.annotations.name.clone()).or_default()
             }
             Change::Task(diff) => {
                 let Some((old, new)) = diff.old.as_ref().zip(diff.new.as_ref()) else {

@@ -71,9 +71,7 @@ impl EventLog {
             };
             kept.push_back(event);
             if kept.len() > limit {
-                self.lost = self
-                    .lost
-                    .max(position_of(kept.pop_front().and_then(|e| e.id)));
+                self.lost = self.lost.max(position_of(kept.pop_front().and_then(|e| e.id)));
             }
         }
     }
@@ -142,19 +140,12 @@ mod tests {
 
     fn add(log: &mut EventLog, version: u64, changes: Vec<Change>) {
         let at = Timestamp(version);
-        let commit = Commit {
-            version,
-            at,
-            changes,
-        };
+        let commit = Commit { version, at, changes };
         log.add(&State::default(), &commit);
     }
 
     fn after(log: &EventLog, after: Option<pb::EventId>) -> pb::EventBatch {
-        log.read(&pb::WatchEventsRequest {
-            after,
-            ..<_>::default()
-        })
+        log.read(&pb::WatchEventsRequest { after, ..<_>::default() })
     }
 
     #[test]
@@ -167,11 +158,7 @@ mod tests {
         assert_eq!((nothing.position, nothing.missed), (first.position, false));
         add(&mut behind, 1, vec![failure(), failure()]);
         assert_eq!(after(&behind, first.events[0].id).events, first.events[1..]);
-        add(
-            &mut behind,
-            2,
-            vec![node(NodeState::Ready, NodeState::Down)],
-        );
+        add(&mut behind, 2, vec![node(NodeState::Ready, NodeState::Down)]);
         let next = after(&behind, nothing.position).events;
         assert_eq!((next.len(), &*next[0].action), (1, "down"));
     }

@@ -162,9 +162,7 @@ fn service(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> pb::Servi
         version: service.meta.version,
         name: spec.annotations.name.clone(),
         stack: stack(spec),
-        mode: OneOff::of(spec)
-            .map_or(spec.mode.name(), |_| "one-off job")
-            .into(),
+        mode: OneOff::of(spec).map_or(spec.mode.name(), |_| "one-off job").into(),
         image: image(&spec.task),
         desired: counts.desired,
         running: counts.running,

@@ -47,10 +47,7 @@ impl Managers {
 
 /// Returns the key that identifies a problem even if its message changes.
 pub fn key(problem: &Problem) -> String {
-    format!(
-        "{} {} {}",
-        problem.kind, problem.object_kind, problem.object_name
-    )
+    format!("{} {} {}", problem.kind, problem.object_kind, problem.object_name)
 }
 
 pub(super) fn problem(
@@ -113,12 +110,7 @@ fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
         let hint = unreachable_node_hint(state, member.node_id);
         let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
-        all.push(problem(
-            "manager-unreachable",
-            margin == 0,
-            ("node", &name),
-            &text,
-        ));
+        all.push(problem("manager-unreachable", margin == 0, ("node", &name), &text));
     }
     for (node, reported) in &managers.problems {
         let name = state.node_name(*node);
@@ -210,37 +202,21 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         let text = format!("service {name} {what}\nhint: {hint}");
         all.push(problem(kind, critical, ("service", name), &text));
     };
-    let TaskCounts {
-        desired, running, ..
-    } = tasks.counts;
+    let TaskCounts { desired, running, .. } = tasks.counts;
     if !service.spec.mode.is_job() && running < desired {
-        add(
-            "replicas-missing",
-            running == 0,
-            format!("runs {running} of {desired} tasks"),
-        );
+        add("replicas-missing", running == 0, format!("runs {running} of {desired} tasks"));
     }
     let failed = tasks.failed.iter();
-    let crashes = failed
-        .filter(|t| now.since(t.meta.updated_at) < CRASH_WINDOW)
-        .count();
+    let crashes = failed.filter(|t| now.since(t.meta.updated_at) < CRASH_WINDOW).count();
     if crashes >= CRASHES_MIN {
-        add(
-            "crash-loop",
-            false,
-            "has tasks that keep failing".to_owned(),
-        );
+        add("crash-loop", false, "has tasks that keep failing".to_owned());
     }
     match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             add("update-paused", false, "has a paused update".to_owned());
         }
         _ if working_since(service).is_some_and(|at| now.since(at) > UPDATE_TIME_MAX) => {
-            add(
-                "update-stuck",
-                false,
-                "has been updating for over 30 minutes".to_owned(),
-            );
+            add("update-stuck", false, "has been updating for over 30 minutes".to_owned());
         }
         _ => {}
     }
@@ -261,10 +237,7 @@ fn working_since(service: &Service) -> Option<Timestamp> {
 }
 
 fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
-    let request = pb::ListLocalVolumesRequest {
-        problems_only: true,
-        ..<_>::default()
-    };
+    let request = pb::ListLocalVolumesRequest { problems_only: true, ..<_>::default() };
     let mut all = Vec::new();
     for volume in crate::volume::list(state, &request) {
         let is_unavailable = (volume.mirror.iter()).any(|group| group.state == "unavailable");
@@ -276,10 +249,7 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
                 ("volume", &volume.name),
                 text,
             );
-            Problem {
-                hint: found.hint.clone(),
-                ..found_one
-            }
+            Problem { hint: found.hint.clone(), ..found_one }
         }));
     }
     for (service, found) in crate::volume::path_problems(state) {
@@ -289,21 +259,14 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
             ..problem(&kind, false, ("service", service), &found.message)
         });
     }
-    for health in crate::volume::backup::health(state, now)
-        .iter()
-        .filter(|h| !h.problem.is_empty())
+    for health in crate::volume::backup::health(state, now).iter().filter(|h| !h.problem.is_empty())
     {
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
         // Omit the cause, which may quote a dump command's output. Viewers must not see that.
         let what = health.message.split(':').next().unwrap_or_default();
         let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
-        all.push(problem(
-            &format!("backup-{}", health.problem),
-            false,
-            ("backup", &name),
-            &text,
-        ));
+        all.push(problem(&format!("backup-{}", health.problem), false, ("backup", &name), &text));
     }
     all
 }
@@ -328,12 +291,7 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
                 proxy.node,
                 proxy.problems.join("; ")
             );
-            all.push(problem(
-                "proxy-failing",
-                proxy.entry,
-                ("node", &proxy.node),
-                &text,
-            ));
+            all.push(problem("proxy-failing", proxy.entry, ("node", &proxy.node), &text));
         }
     }
     for (zone, why) in crate::ingress::dns::problems(state) {
@@ -348,12 +306,7 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
                 route.route, route.problem
             );
-            all.push(problem(
-                "route-certificate",
-                is_expired,
-                ("route", &route.route),
-                &text,
-            ));
+            all.push(problem("route-certificate", is_expired, ("route", &route.route), &text));
         }
     }
     all

@@ -46,10 +46,7 @@ impl Reading {
     }
 
     fn read(message: &pb::UsageReading) -> Self {
-        Self {
-            nano_cpus: message.nano_cpus,
-            memory_bytes: message.memory_bytes,
-        }
+        Self { nano_cpus: message.nano_cpus, memory_bytes: message.memory_bytes }
     }
 }
 
@@ -208,10 +205,7 @@ mod tests {
     use super::*;
 
     fn cores(count: u64) -> Reading {
-        Reading {
-            nano_cpus: count * 1_000_000_000,
-            memory_bytes: 1 << 20,
-        }
+        Reading { nano_cpus: count * 1_000_000_000, memory_bytes: 1 << 20 }
     }
 
     #[test]
@@ -222,10 +216,8 @@ mod tests {
             own.trim(secs(at), SERIES_MAX);
         }
         let (mut leader, state) = (Usage::default(), State::default());
-        let mut report = pb::UsageReport {
-            tasks: vec![cores(1).of(&TaskId::MIN)],
-            ..<_>::default()
-        };
+        let mut report =
+            pb::UsageReport { tasks: vec![cores(1).of(&TaskId::MIN)], ..<_>::default() };
         let answer = leader.report(&state, secs(1), NodeId::MIN, &report);
         assert!(answer.wants_history);
         report.history = own.export(secs(7_199));

@@ -85,11 +85,7 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
     let Some(old) = draft.state().webhooks().get(id) else {
         return Ok(());
     };
-    let new = Webhook {
-        reported,
-        is_failing: false,
-        ..Webhook::clone(old)
-    };
+    let new = Webhook { reported, is_failing: false, ..Webhook::clone(old) };
     crud::run(draft, Action::Update(new.into()))
 }
 
@@ -102,10 +98,7 @@ pub fn set_failing(draft: &mut Draft, id: WebhookId, is_failing: bool) -> Result
     let Some(old) = state.webhooks().get(id).filter(changes) else {
         return Ok(());
     };
-    let new = Webhook {
-        is_failing,
-        ..Webhook::clone(old)
-    };
+    let new = Webhook { is_failing, ..Webhook::clone(old) };
     crud::run(draft, Action::Update(new.into()))
 }
 
@@ -177,10 +170,7 @@ impl PendingNotifications {
             (difference, since)
         };
         self.0 = differing.map(since).collect();
-        let due = self
-            .0
-            .iter()
-            .filter(|(_, since)| now.since(**since) >= webhook.delay);
+        let due = self.0.iter().filter(|(_, since)| now.since(**since) >= webhook.delay);
         let due: BTreeSet<_> = due.map(|((key, _), _)| key.clone()).collect();
         (!due.is_empty()).then(|| &webhook.reported ^ &due)
     }

@@ -86,10 +86,7 @@ pub fn attach(
     check(wanted)?;
     let state = draft.state();
     crud::find(state.nodes(), &node.to_string())?;
-    check_network(
-        state,
-        crud::find(state.networks(), &wanted.network.to_string())?,
-    )?;
+    check_network(state, crud::find(state.networks(), &wanted.network.to_string())?)?;
     let is_it =
         |had: &Attachment| had.container == wanted.container && had.network == wanted.network;
     let found = of_node(state, node).find(|(_, had)| is_it(had));
@@ -110,10 +107,7 @@ pub fn attach(
         None => {}
     }
     let id = TaskId::random(entropy);
-    let mut task = Task {
-        node_id: Some(node),
-        ..Task::new(id, ServiceSpec::default())
-    };
+    let mut task = Task { node_id: Some(node), ..Task::new(id, ServiceSpec::default()) };
     wanted.write(&mut task);
     crud::run(draft, Action::Create(task.into()))?;
     Ok(id)
@@ -149,8 +143,7 @@ pub fn outcome(state: &State, id: TaskId) -> Option<Result<String>> {
 pub fn detach(draft: &mut Draft, node: NodeId, endpoint: &str) -> Result<()> {
     let its = of_node(draft.state(), node).filter(|(_, had)| had.endpoint == endpoint);
     let ids: Vec<_> = its.map(|(task, _)| task.id).collect();
-    ids.into_iter()
-        .try_for_each(|id| crud::remove(draft, Key::Task(id)))
+    ids.into_iter().try_for_each(|id| crud::remove(draft, Key::Task(id)))
 }
 
 /// Returns the error for removing a network that still has this attachment.
@@ -178,10 +171,8 @@ mod tests {
     const NODES: [NodeId; 2] = [NodeId::MIN, NodeId::MAX];
 
     fn draft(feature_level: u32, attachable: bool) -> Draft {
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
-        };
+        let cluster =
+            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
         let network = Network {
             id: NetworkId::MAX,
             meta: types::Meta::default(),

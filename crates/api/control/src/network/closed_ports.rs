@@ -28,10 +28,7 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
     let nodes = state.nodes().iter();
     let mut nodes = nodes.filter(|node| constraint::check_all(&scope.constraints, node));
     let Some(first) = nodes.next() else {
-        return Some(format!(
-            "no node matches {}",
-            scope.constraints.join(" and ")
-        ));
+        return Some(format!("no node matches {}", scope.constraints.join(" and ")));
     };
     let mut floating = state.ingress().into_iter().flat_map(|i| &i.addresses);
     let floats = floating.any(|row| scope.bind == Bind::Address(row.address));
@@ -42,17 +39,11 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
         true => "no node",
         false => "no matching node",
     };
-    Some(format!(
-        "{which} has {}; correct it, or the port opens when a node gets it",
-        scope.bind
-    ))
+    Some(format!("{which} has {}; correct it, or the port opens when a node gets it", scope.bind))
 }
 
 fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
-    let mut targets = spec
-        .attachments()
-        .iter()
-        .map(|attachment| attachment.target.as_str());
+    let mut targets = spec.attachments().iter().map(|attachment| attachment.target.as_str());
     targets.any(|target| {
         let by_id = target.parse().ok().and_then(|id| state.networks().get(id));
         let network = by_id.or_else(|| state.networks().by_name(target).next());

@@ -100,23 +100,14 @@ pub fn report(
     let state = draft.state().clone();
     let known = state.nodes().get(node);
     let known = known.ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
-    if let Some(addr) = report
-        .addr
-        .filter(|a| a.is_unspecified() || a.is_multicast())
-    {
+    if let Some(addr) = report.addr.filter(|a| a.is_unspecified() || a.is_multicast()) {
         let why = format!("{addr} cannot be the data path address of a node");
         return Err(ControlError::Argument(why));
     }
-    let tunnel = report
-        .tunnel
-        .as_ref()
-        .map(|it| tunnel(&state, known, it, now));
+    let tunnel = report.tunnel.as_ref().map(|it| tunnel(&state, known, it, now));
     // Nodes report their interfaces and addresses at any feature level. If the level is too low to
     // store those, ignore them instead of rejecting the report.
-    let links = report
-        .links
-        .as_ref()
-        .filter(|_| state.feature_level() >= DATA_PATHS);
+    let links = report.links.as_ref().filter(|_| state.feature_level() >= DATA_PATHS);
     let data_path = DataPath {
         addr: report.addr,
         links: links.map(bounded).map(Box::new),
@@ -130,10 +121,7 @@ pub fn report(
     });
     if data_path != known.data_path {
         crud::require_level(&state, DATA_PATHS, "a data path address")?;
-        let node = Node {
-            data_path,
-            ..Node::clone(known)
-        };
+        let node = Node { data_path, ..Node::clone(known) };
         crud::update(draft, node, State::nodes)?;
     }
     let is_ready = |node: &Node| node.data_path.tunnel.as_ref().is_some_and(|t| t.is_ready);
@@ -151,10 +139,7 @@ pub fn report(
 
 /// Drops invalid interface names from a node's report, and limits the length of both lists.
 fn bounded(links: &Links) -> Links {
-    let names = links
-        .interfaces
-        .iter()
-        .filter(|name| Bind::interface(name).is_ok());
+    let names = links.interfaces.iter().filter(|name| Bind::interface(name).is_ok());
     Links {
         interfaces: names.take(LINKS_MAX).cloned().collect(),
         addresses: links.addresses.iter().take(LINKS_MAX).copied().collect(),
@@ -177,9 +162,7 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
     // lost cluster state had asked it to replace the present one.
     let is_first = stored.is_none() && report.next_key.is_none();
     let is_new = is_first || report.next_key == Some(key);
-    let generation = cluster
-        .traffic_key_generation
-        .saturating_sub((!is_new).into());
+    let generation = cluster.traffic_key_generation.saturating_sub((!is_new).into());
     let answering: BTreeSet<_> = report.answering.iter().chain([&node.id]).collect();
     Ok(Tunnel {
         address: stored.map_or_else(|| free_address(state), |stored| stored.address),
@@ -273,10 +256,7 @@ fn check_nodes(state: &State, is_forced: bool) -> Result<()> {
 
 fn set_mode(draft: &mut Draft, mode: TrafficEncryption) -> Result<()> {
     let state = draft.state().clone();
-    let cluster = Cluster {
-        traffic_encryption: mode,
-        ..cluster(&state)?
-    };
+    let cluster = Cluster { traffic_encryption: mode, ..cluster(&state)? };
     crud::update(draft, cluster, State::clusters)?;
     for known in state.nodes().iter() {
         let mut node = Node::clone(known);
@@ -318,10 +298,7 @@ pub fn status(state: &State) -> pb::EncryptionStatus {
         is_disconnected: is_disconnected(node),
         tunnel: node.data_path.tunnel.as_deref().map(Into::into),
         is_key_due: Peer::of(node, state).is_some_and(|peer| peer.is_key_due),
-        data_path_addr: node
-            .data_path_ip()
-            .map(|ip| ip.to_string())
-            .unwrap_or_default(),
+        data_path_addr: node.data_path_ip().map(|ip| ip.to_string()).unwrap_or_default(),
     };
     let nodes = state.nodes().iter().filter(|node| node.carries_networks());
     let mode = settings.map(|settings| settings.mode).unwrap_or_default();

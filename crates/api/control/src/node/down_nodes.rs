@@ -35,10 +35,7 @@ pub fn set_limit(draft: &mut Draft, limit: Duration) -> Result<bool> {
         let text = "the time must be at least 1m, or 0 to keep all nodes";
         return Err(ControlError::Precondition(text.to_owned()));
     }
-    let cluster = Cluster {
-        remove_down_nodes_after,
-        ..Cluster::clone(cluster)
-    };
+    let cluster = Cluster { remove_down_nodes_after, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))?;
     Ok(true)
 }
@@ -131,10 +128,7 @@ mod tests {
         node.status.state = NodeState::Down;
         let mut others = vec![inventory(&[])];
         edit(&mut cluster, &mut node, &mut others);
-        state_with(
-            at(0),
-            [cluster.into(), node.into()].into_iter().chain(others),
-        )
+        state_with(at(0), [cluster.into(), node.into()].into_iter().chain(others))
     }
 
     fn inventory(local: &[&str]) -> Object {

@@ -91,9 +91,7 @@ pub fn advance(
         }
     }
     let operations = started.into_iter().map(|id| status_of(draft.state(), id));
-    Ok(pb::RecoveryProgress {
-        operations: operations.collect::<Result<_>>()?,
-    })
+    Ok(pb::RecoveryProgress { operations: operations.collect::<Result<_>>()? })
 }
 
 fn check_still_lost(state: &State, node: NodeId, copy: &HeldCopy) -> Result<()> {
@@ -143,13 +141,8 @@ fn follow(draft: &mut Draft, name: &str, slot: u64, restored: u64) -> Result<()>
     let state = draft.state().clone();
     let claims = state.claim(name, slot).zip(state.claim(name, restored));
     let (own, restored) = claims.ok_or_else(|| ControlError::not_found(Kind::Claim, name))?;
-    let next = Claim {
-        id: own.id,
-        meta: own.meta,
-        slot,
-        pinned: own.pinned,
-        ..Claim::clone(restored)
-    };
+    let next =
+        Claim { id: own.id, meta: own.meta, slot, pinned: own.pinned, ..Claim::clone(restored) };
     crud::run(draft, Action::Update(next.into()))?;
     let uses_it = |task: &&std::sync::Arc<types::Task>| {
         let mut all = volume_claims::uses(&state, task).into_iter();
@@ -189,11 +182,7 @@ fn read(state: &State, request: &pb::RecoveryRequest) -> Result<(Recovery, Vec<H
     let node = crud::parse_id::<Node>(&request.node_id)?;
     let to = Some(&request.destination_id).filter(|id| !id.is_empty());
     let to = to.map(|id| crud::find(state.nodes(), id)).transpose()?;
-    let recovery = Recovery {
-        node,
-        to: to.map(|node| node.id),
-        allow_empty: request.allow_empty,
-    };
+    let recovery = Recovery { node, to: to.map(|node| node.id), allow_empty: request.allow_empty };
     if recovery.to == Some(node) {
         let text = "the destination must be a different node from the lost one";
         return Err(ControlError::Argument(text.to_owned()));
@@ -230,10 +219,8 @@ fn group(state: &State, recovery: &Recovery, group: &RecoveryGroup) -> pb::Recov
         }
         .into(),
     };
-    let mut shown = pb::RecoveryGroup {
-        volumes: group.volumes.iter().map(volume).collect(),
-        ..<_>::default()
-    };
+    let mut shown =
+        pb::RecoveryGroup { volumes: group.volumes.iter().map(volume).collect(), ..<_>::default() };
     let to = match &group.state {
         GroupState::Ready { to, warning } => {
             let unconfirmed = || unconfirmed(state, recovery.node, group);
@@ -272,10 +259,7 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
             "restore them one at a time on the same node".to_owned(),
         ),
         Obstacle::Rejoined { volume, node } => (
-            format!(
-                "node {} has the current data of volume {volume:?}",
-                state.node_name(*node)
-            ),
+            format!("node {} has the current data of volume {volume:?}", state.node_name(*node)),
             format!(
                 "{}; --to recovers the volume without that copy",
                 hint::use_rejoined(volume, *node)
@@ -284,16 +268,9 @@ fn problem(state: &State, recovery: &Recovery, obstacle: &Obstacle) -> String {
         Obstacle::NoBackup(volumes) => (
             clause("volume", volumes, ["has", "have"]).unwrap_or_default()
                 + " no backup of the files",
-            format!(
-                "bring the node back; {}",
-                hint::start_empty(state, recovery.node)
-            ),
+            format!("bring the node back; {}", hint::start_empty(state, recovery.node)),
         ),
-        Obstacle::Constraint {
-            service,
-            constraint,
-            node,
-        } => {
+        Obstacle::Constraint { service, constraint, node } => {
             let (name, quoted) = (state.node_name(*node), constraint.replace('\'', "'\\''"));
             (
                 format!(

@@ -55,10 +55,8 @@ fn service(name: &str, volumes: &[&str]) -> ServiceSpec {
 }
 
 fn reserving(mut spec: ServiceSpec, gibibytes: i64) -> ServiceSpec {
-    spec.task.resources.reservations = Some(Resources {
-        memory_bytes: gibibytes * GIB,
-        ..<_>::default()
-    });
+    spec.task.resources.reservations =
+        Some(Resources { memory_bytes: gibibytes * GIB, ..<_>::default() });
     spec
 }
 
@@ -132,19 +130,14 @@ impl World {
 
     fn join(&mut self, number: u128, hostname: &str, volumes: &[&str]) {
         let mut node = Node::new(id(number), <_>::default());
-        let mut description = NodeDescription {
-            hostname: hostname.to_owned(),
-            ..<_>::default()
-        };
+        let mut description = NodeDescription { hostname: hostname.to_owned(), ..<_>::default() };
         description.resources.memory_bytes = 4 * GIB;
         let plugins = [
             (ingress::PLUGIN_KIND, ingress::PLUGIN_NAME),
             (host_path::PLUGIN_KIND, host_path::PLUGIN_NAME),
         ];
-        let plugins = plugins.map(|(kind, name)| PluginDescription {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-        });
+        let plugins = plugins
+            .map(|(kind, name)| PluginDescription { kind: kind.to_owned(), name: name.to_owned() });
         description.engine.plugins = plugins.into();
         (node.status.state, node.description) = (NodeState::Ready, Some(Arc::new(description)));
         self.create(node);

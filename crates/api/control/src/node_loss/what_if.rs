@@ -93,11 +93,7 @@ pub(super) fn predict_within(
     nodes.sort_by_cached_key(|node| (Reverse(summary::severity(node)), node.hostname.clone()));
     nodes.truncate(if request.worst_only { 1 } else { usize::MAX });
     nodes.iter_mut().for_each(shorten);
-    Ok(pb::WhatIfResponse {
-        nodes,
-        nodes_omitted,
-        is_single_node: state.nodes().len() == 1,
-    })
+    Ok(pb::WhatIfResponse { nodes, nodes_omitted, is_single_node: state.nodes().len() == 1 })
 }
 
 /// The nodes to examine, those whose loss is likely to matter most first.
@@ -147,12 +143,7 @@ impl Forecast<'_> {
             true => dry_run::settle(down, self.now, budget)?,
             false => down,
         };
-        let comparison = Comparison {
-            before,
-            after: &after,
-            lost: node.id,
-            has_leader,
-        };
+        let comparison = Comparison { before, after: &after, lost: node.id, has_leader };
         let entries = entry_nodes(before);
         let mut services = comparison.impacts();
         let mut routes = failed_routes(before, &services, entries == [node.id]);

@@ -45,10 +45,7 @@ pub fn compare(
             new: new.chars().take(VALUE_CHARS_MAX).collect(),
         }));
     }
-    Ok(pb::CompareReleasesResponse {
-        from: from.map_or(0, |from| from.number),
-        differences,
-    })
+    Ok(pb::CompareReleasesResponse { from: from.map_or(0, |from| from.number), differences })
 }
 
 fn spec_in<'a>(release: &'a Release, name: &str) -> Option<&'a ServiceSpec> {
@@ -69,17 +66,12 @@ fn of_service(
     let (had, has) = (take_settings(&mut old), take_settings(&mut new));
     let keys: BTreeSet<_> = had.keys().chain(has.keys()).collect();
     let value = |settings: &Settings, key| settings.get(key).cloned().unwrap_or_default();
-    let changed = keys
-        .into_iter()
-        .filter(|key| had.get(*key) != has.get(*key));
-    let mut rows: Vec<_> = changed
-        .map(|key| (key.clone(), value(&had, key), value(&has, key)))
-        .collect();
+    let changed = keys.into_iter().filter(|key| had.get(*key) != has.get(*key));
+    let mut rows: Vec<_> =
+        changed.map(|key| (key.clone(), value(&had, key), value(&has, key))).collect();
     let rest = take_sections(&mut old, &new).into_iter();
     let rest = rest.chain((!is_same(&old, &new)).then_some("other settings"));
-    let rest: Vec<_> = rest
-        .filter(|key| rows.iter().all(|row| row.0 != *key))
-        .collect();
+    let rest: Vec<_> = rest.filter(|key| rows.iter().all(|row| row.0 != *key)).collect();
     let changed = |key: &str| (key.to_owned(), String::new(), "changed".to_owned());
     rows.extend(rest.into_iter().map(changed));
     rows
@@ -90,23 +82,14 @@ fn of_service(
 fn take_settings(spec: &mut ServiceSpec) -> Settings {
     let mut settings = Settings::new();
     if let ServiceMode::Replicated { replicas } = &mut spec.mode {
-        settings.insert(
-            "deploy.replicas".into(),
-            std::mem::take(replicas).to_string(),
-        );
+        settings.insert("deploy.replicas".into(), std::mem::take(replicas).to_string());
     }
     let mut labels = std::mem::take(&mut spec.annotations.labels);
     labels.remove(IMAGE_LABEL);
     settings.extend((labels.into_iter()).map(|(k, v)| (format!("deploy.labels.{k}"), v)));
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let ports = ports.map(|p| {
-        format!(
-            "{}:{}/{}",
-            p.published_port,
-            p.target_port,
-            p.protocol.name()
-        )
-    });
+    let ports =
+        ports.map(|p| format!("{}:{}/{}", p.published_port, p.target_port, p.protocol.name()));
     put_list(&mut settings, "ports", ports);
     let routes = spec.options.routes.values().map(|route| route.address());
     put_list(&mut settings, "routes", routes);
@@ -161,11 +144,7 @@ fn take_sections(old: &mut ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> 
     section!("ports", old.endpoint, new.endpoint);
     section!("routes", old.options.routes, new.options.routes);
     section!("depends_on", old.options.depends_on, new.options.depends_on);
-    section!(
-        "deploy.x-schedule",
-        old.options.schedule,
-        new.options.schedule
-    );
+    section!("deploy.x-schedule", old.options.schedule, new.options.schedule);
     section!("deploy.update_config", old.update, new.update);
     section!("deploy.rollback_config", old.rollback, new.rollback);
     section!("deploy.resources", old.task.resources, new.task.resources);

@@ -46,9 +46,7 @@ fn written(spec: &ServiceSpec) -> BTreeSet<&str> {
         (MountKind::Volume, path) => Some(path.unwrap_or(mount.source.as_str())),
         _ => None,
     });
-    places
-        .filter(|place| !place.starts_with('/') || !host_path::is_system(place))
-        .collect()
+    places.filter(|place| !place.starts_with('/') || !host_path::is_system(place)).collect()
 }
 
 /// Returns whether a volume of the service is being copied to or from its replicated form, which

@@ -45,11 +45,7 @@ impl<'a> Editor<'a> {
             true => Principal::Confined([release.stack().to_owned()].into()),
             false => Principal::Unrestricted,
         };
-        Self {
-            draft,
-            principal,
-            entropy,
-        }
+        Self { draft, principal, entropy }
     }
 
     /// Applies as many edits as possible, and returns the rest with their errors. An edit is tried

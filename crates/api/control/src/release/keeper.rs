@@ -113,10 +113,7 @@ impl Stage for ReleaseKeeper {
     }
 
     fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
-        let mut plan = Plan {
-            steps: self.forget_stacks(view),
-            wake_at: None,
-        };
+        let mut plan = Plan { steps: self.forget_stacks(view), wake_at: None };
         for (id, watch) in &mut self.active {
             let is_due = !watch.is_settled || watch.wake_at.is_some_and(|at| at <= now);
             if let Some(release) = view.releases().get(*id).filter(|_| is_due) {
@@ -159,10 +156,7 @@ impl Watch {
         let services = old.members.iter().map(|m| service_named(view, &m.name));
         let guards = services.flatten().map(|s| Guard::service(s)).collect();
         crud::run(&mut editor.draft, Action::Update(release.into())).ok()?;
-        Some(Step {
-            guards,
-            actions: editor.draft.finish().0.actions.into(),
-        })
+        Some(Step { guards, actions: editor.draft.finish().0.actions.into() })
     }
 
     fn judge(&mut self, view: &Arc<State>, release: &Release, now: Timestamp) -> Verdicts {
@@ -187,10 +181,7 @@ impl Watch {
         let grace_end = (release.meta.created_at).plus(release.policy.crash_loop_grace);
         let stall_at = self.stall_at(view, &open, now);
         // Many programs crash until their database is up.
-        if open
-            .iter()
-            .any(|(key, _)| self.monitors[key].is_coming_up())
-        {
+        if open.iter().any(|(key, _)| self.monitors[key].is_coming_up()) {
             self.monitors.values_mut().for_each(Monitor::forgive);
         }
         for (key, service) in &open {

@@ -37,25 +37,16 @@ impl Leases {
         (self.0).retain(|_, lease| now < lease.until && lease.until <= now.plus(LEASE_TIME * 2));
         let stack = printable(&request.stack);
         if let Some(other) = self.0.get(&stack).filter(|l| l.token != request.token) {
-            return pb::ReleaseLeaseResponse {
-                granted: false,
-                holder: other.holder.clone(),
-            };
+            return pb::ReleaseLeaseResponse { granted: false, holder: other.holder.clone() };
         }
         let holder = printable(user);
         if request.give_up {
             self.0.remove(&stack);
         } else {
-            let lease = Lease {
-                token: request.token,
-                holder: holder.clone(),
-                until: now.plus(LEASE_TIME),
-            };
+            let lease =
+                Lease { token: request.token, holder: holder.clone(), until: now.plus(LEASE_TIME) };
             self.0.insert(stack, lease);
         }
-        pb::ReleaseLeaseResponse {
-            granted: !request.give_up,
-            holder,
-        }
+        pb::ReleaseLeaseResponse { granted: !request.give_up, holder }
     }
 }

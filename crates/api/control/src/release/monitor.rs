@@ -77,10 +77,9 @@ impl Monitor {
         let latest = &self.latest;
         let update = service.update_status.as_ref().map(|status| status.state);
         // A rolling update monitors its own tasks.
-        let was_monitored = matches!(
-            update,
-            Some(UpdateState::Completed | UpdateState::RollbackCompleted)
-        ) && latest.tasks_failed == 0;
+        let was_monitored =
+            matches!(update, Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+                && latest.tasks_failed == 0;
         let has_all = latest.tasks_up_to_date >= latest.tasks_desired;
         match latest.phase() {
             // A release starts no run of a scheduled job, and may restart what a run needs.
@@ -118,10 +117,7 @@ impl Monitor {
         let tasks = progress.tasks.iter();
         for task in tasks.filter(|task| !mode.is_job() || task.restarts > 0) {
             let node = if mode.is_global() { &*task.node_id } else { "" };
-            let seen = self
-                .attempts
-                .entry((task.slot, node.to_owned()))
-                .or_default();
+            let seen = self.attempts.entry((task.slot, node.to_owned())).or_default();
             if seen.len() <= EXITS_MAX {
                 seen.insert(task.task_id.clone());
             }

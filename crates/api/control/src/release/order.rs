@@ -68,9 +68,7 @@ pub(super) fn held(release: &Release, ready: &BTreeSet<usize>) -> BTreeSet<usize
         member.state == MemberState::Waiting && is_awaited && !is_done && !are_new
     };
     let members = release.members.iter();
-    let edges: Vec<_> = members
-        .map(|member| dependencies(release, member))
-        .collect();
+    let edges: Vec<_> = members.map(|member| dependencies(release, member)).collect();
     loop {
         let must_wait = |at: &usize| {
             let member = &release.members[*at];

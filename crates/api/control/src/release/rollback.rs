@@ -25,10 +25,7 @@ pub fn roll_back(
 ) -> Result<pb::RollbackReleaseResponse> {
     let (state, stack) = (draft.state().clone(), request.stack.as_str());
     let mut release = start::new_release(&state, stack, caller, entropy)?;
-    let nothing = |why: String| pb::RollbackReleaseResponse {
-        release: None,
-        warnings: vec![why],
-    };
+    let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
     let newest = find(&state, stack, release.number - 1)?;
     let target = match request.number {
         // A script may answer a failed deploy with a rollback, which must not go further back.

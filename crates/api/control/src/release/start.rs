@@ -215,10 +215,7 @@ fn restore_point(
 ) -> Option<Arc<ServiceSpec>> {
     let update = service.update_status.as_ref().map(|status| status.state);
     let is_unproven = matches!(update, Some(UpdateState::Updating | UpdateState::Paused));
-    let earlier = match (
-        unfinished_change(service, superseded),
-        &service.previous_spec,
-    ) {
+    let earlier = match (unfinished_change(service, superseded), &service.previous_spec) {
         (Some(member), _) => member.before.clone(),
         (None, Some(previous)) if is_unproven => Some(previous.clone()),
         (None, _) => return Some(service.spec.clone()),

@@ -92,15 +92,8 @@ fn notes(release: &Release) -> Vec<String> {
         let names: Vec<_> = members.map(|member| member.name.as_str()).collect();
         notes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
     };
-    if matches!(
-        release.state,
-        ReleaseState::Failed | ReleaseState::Interrupted
-    ) {
-        let changed = [
-            MemberState::Deploying,
-            MemberState::Deployed,
-            MemberState::Failed,
-        ];
+    if matches!(release.state, ReleaseState::Failed | ReleaseState::Interrupted) {
+        let changed = [MemberState::Deploying, MemberState::Deployed, MemberState::Failed];
         list("changed by this release", &changed);
         let undone = [MemberState::RollingBack, MemberState::RolledBack];
         list("rolled back", &undone);

@@ -37,10 +37,7 @@ pub(super) fn restore(
             && editor.principal.may_push(&state, &old.manifest).is_ok()
         {
             for (image, kind) in [(new, ImageKind::Untagged), (old, ImageKind::Tagged)] {
-                let image = StoredImage {
-                    kind,
-                    ..StoredImage::clone(image)
-                };
+                let image = StoredImage { kind, ..StoredImage::clone(image) };
                 // Both records have just been read from the draft, so the update cannot fail.
                 let _updated = crud::run(&mut editor.draft, Action::Update(image.into()));
             }

@@ -69,19 +69,14 @@ fn spec(name: &str, image: &str) -> ServiceSpec {
 }
 
 fn once(mut spec: ServiceSpec) -> ServiceSpec {
-    spec.task.restart = Some(RestartPolicy {
-        condition: RestartCondition::None,
-        ..RestartPolicy::default()
-    });
+    spec.task.restart =
+        Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     spec
 }
 
 fn migration(image: &str) -> ServiceSpec {
     ServiceSpec {
-        mode: ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 1,
-        },
+        mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         ..once(spec("migrate", image))
     }
 }
@@ -135,15 +130,13 @@ impl Shop {
         let edit =
             move |draft: &mut Draft| edit(draft, &mut types::entropy::SeededEntropy::new(seed));
         let mut replay = None;
-        let written = self
-            .0
-            .write(|draft, _| match attempt(draft, who.clone(), edit) {
-                EditOutcome::Visible(answer) => answer,
-                EditOutcome::Withheld(withheld) => {
-                    replay = Some(withheld);
-                    Err(ControlError::Forbidden(String::new()))
-                }
-            });
+        let written = self.0.write(|draft, _| match attempt(draft, who.clone(), edit) {
+            EditOutcome::Visible(answer) => answer,
+            EditOutcome::Withheld(withheld) => {
+                replay = Some(withheld);
+                Err(ControlError::Forbidden(String::new()))
+            }
+        });
         replay.map_or(written, |replay| replay.answer())
     }
 
@@ -166,13 +159,8 @@ impl Shop {
     }
 
     fn send(&mut self, who: &Principal, request: &pb::StartReleaseRequest) -> Result<pb::Release> {
-        let caller = Caller {
-            name: "ann".to_owned(),
-            principal: who.clone(),
-        };
-        self.edit(who, |draft, entropy| {
-            start(draft, request, &caller, entropy)
-        })
+        let caller = Caller { name: "ann".to_owned(), principal: who.clone() };
+        self.edit(who, |draft, entropy| start(draft, request, &caller, entropy))
     }
 
     fn start(&mut self, specs: &[ServiceSpec]) -> pb::Release {
@@ -192,18 +180,10 @@ impl Shop {
     }
 
     fn roll_back(&mut self, who: &Principal, number: u64) -> Result<pb::RollbackReleaseResponse> {
-        let request = pb::RollbackReleaseRequest {
-            stack: "shop".to_owned(),
-            number,
-            ..<_>::default()
-        };
-        let caller = Caller {
-            name: "bob".to_owned(),
-            principal: who.clone(),
-        };
-        self.edit(who, |draft, entropy| {
-            roll_back(draft, &request, &caller, entropy)
-        })
+        let request =
+            pb::RollbackReleaseRequest { stack: "shop".to_owned(), number, ..<_>::default() };
+        let caller = Caller { name: "bob".to_owned(), principal: who.clone() };
+        self.edit(who, |draft, entropy| roll_back(draft, &request, &caller, entropy))
     }
 
     fn history(&self) -> Vec<pb::Release> {
@@ -236,10 +216,7 @@ impl Shop {
         let manifest = Manifest {
             name: name.to_owned(),
             platform: <_>::default(),
-            config: Blob {
-                digest: Sha256([content; 32]),
-                size_bytes: 1,
-            },
+            config: Blob { digest: Sha256([content; 32]), size_bytes: 1 },
             layers: Vec::new(),
         };
         let push = |draft: &mut Draft, entropy: &mut dyn types::Entropy| {
@@ -249,9 +226,7 @@ impl Shop {
     }
 
     fn tagged(&self, name: &str) -> String {
-        crate::image::named(&self.0.state, name)
-            .unwrap()
-            .reference()
+        crate::image::named(&self.0.state, name).unwrap().reference()
     }
 }
 
@@ -285,11 +260,7 @@ fn the_monitor_periods_of_a_release_overlap() {
 fn a_second_deploy_ends_the_first_and_a_failure_undoes_both() {
     let mut shop = Shop::new();
     let version = |schema, web, worker| {
-        [
-            migration(schema),
-            migrated(spec("web", web)),
-            spec("worker", worker),
-        ]
+        [migration(schema), migrated(spec("web", web)), spec("worker", worker)]
     };
     shop.deploy(&version("schema:1", "app:1", "app:1"));
     let stale = shop.request(&version("schema:1", "app:9", "app:9"));
@@ -302,10 +273,7 @@ fn a_second_deploy_ends_the_first_and_a_failure_undoes_both() {
 
     let third = shop.deploy(&version("schema:2", "broken", "app:3"));
     assert_eq!(third.outcome, "rolled back");
-    assert_eq!(
-        [shop.image("web"), shop.image("worker")],
-        ["app:1", "app:1"]
-    );
+    assert_eq!([shop.image("web"), shop.image("worker")], ["app:1", "app:1"]);
     let second = &shop.history()[1];
     assert_eq!(second.failure, "release 3 superseded it");
     let notes = second.notes.join("\n");
@@ -315,23 +283,15 @@ fn a_second_deploy_ends_the_first_and_a_failure_undoes_both() {
 #[test]
 fn a_change_by_hand_or_a_restore_interrupts_a_release() {
     let mut shop = Shop::new();
-    let version = |schema, app| {
-        [
-            migration(schema),
-            migrated(spec("web", app)),
-            spec("worker", app),
-        ]
-    };
+    let version =
+        |schema, app| [migration(schema), migrated(spec("web", app)), spec("worker", app)];
     shop.deploy(&version("schema:1", "app:1"));
     shop.start(&version("schema:2", "app:2"));
     shop.0.run(SECOND / 2).unwrap();
 
     let manager = ready_node(NodeId::MIN, <_>::default());
     let restored = crate::recovery::restored(&shop.0.state, manager, None, shop.0.now).unwrap();
-    let outcomes: Vec<_> = list(&restored, "shop")
-        .into_iter()
-        .map(|r| r.outcome)
-        .collect();
+    let outcomes: Vec<_> = list(&restored, "shop").into_iter().map(|r| r.outcome).collect();
     assert_eq!(outcomes, ["interrupted", "deployed"]);
 
     let back = ServiceUpdate::roll_back(&shop.service("worker").unwrap());
@@ -339,10 +299,7 @@ fn a_change_by_hand_or_a_restore_interrupts_a_release() {
     (shop.0.write(|draft, _| service::update(draft, back, now))).unwrap();
     let release = shop.finish();
     assert_eq!(release.failure, "service shop_worker was changed meanwhile");
-    assert_eq!(
-        [shop.image("web"), shop.image("worker")],
-        ["app:1", "app:1"]
-    );
+    assert_eq!([shop.image("web"), shop.image("worker")], ["app:1", "app:1"]);
 }
 
 #[test]
@@ -353,15 +310,9 @@ fn a_service_that_is_stopped_during_a_release_stays_stopped() {
     shop.0.run(SECOND / 2).unwrap();
     let mut stopped = spec("worker", "app:2");
     stopped.options.stopped = Some(<_>::default());
-    let (stop, now) = (
-        ServiceUpdate::to(&shop.service("worker").unwrap(), stopped),
-        shop.0.now,
-    );
+    let (stop, now) = (ServiceUpdate::to(&shop.service("worker").unwrap(), stopped), shop.0.now);
     (shop.0.write(|draft, _| service::update(draft, stop, now))).unwrap();
-    assert_eq!(
-        shop.finish().failure,
-        "service shop_worker was stopped meanwhile"
-    );
+    assert_eq!(shop.finish().failure, "service shop_worker was stopped meanwhile");
 }
 
 #[test]
@@ -383,17 +334,9 @@ fn a_release_is_refused_below_its_level_and_above_its_size() {
 fn a_lease_has_one_holder_until_it_expires_or_is_given_up() {
     let (mut leases, start) = (Leases::default(), Timestamp::from_secs(100));
     let mut ask = |token, give_up, seconds: u32| {
-        let request = pb::ReleaseLeaseRequest {
-            stack: "shop".to_owned(),
-            token,
-            give_up,
-            ..<_>::default()
-        };
-        let answer = leases.handle(
-            &request,
-            &format!("user{token}"),
-            start.plus(seconds * SECOND),
-        );
+        let request =
+            pb::ReleaseLeaseRequest { stack: "shop".to_owned(), token, give_up, ..<_>::default() };
+        let answer = leases.handle(&request, &format!("user{token}"), start.plus(seconds * SECOND));
         (answer.granted, answer.holder)
     };
     assert!(ask(1, false, 0).0);

@@ -147,11 +147,7 @@ impl Checker {
     fn check_routes(&mut self) {
         let state = self.draft.state();
         let mut refused = crate::ingress::traefik::refusals(state);
-        for service in self
-            .services
-            .iter()
-            .flat_map(|id| state.services().get(*id))
-        {
+        for service in self.services.iter().flat_map(|id| state.services().get(*id)) {
             let subject = format!("service {}", service.spec.annotations.name);
             let refusals = refused.remove(&service.id).unwrap_or_default();
             for refusal in &refusals {
@@ -206,12 +202,7 @@ impl Checker {
         let (spec, now) = (service::spec(Some(spec))?, state.time());
         let stored = match named(state.services(), &spec.annotations.name) {
             Some((id, version)) => {
-                let update = service::ServiceUpdate {
-                    id,
-                    version,
-                    spec,
-                    rollback: false,
-                };
+                let update = service::ServiceUpdate { id, version, spec, rollback: false };
                 service::update(&mut self.draft, update, now)?
             }
             None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,
@@ -271,18 +262,10 @@ fn fill_in_ids(state: &State, spec: &mut api::ServiceSpec) -> Result<()> {
     let Some(api::task_spec::Runtime::Container(container)) = runtime else {
         return Ok(());
     };
-    for secret in container
-        .secrets
-        .iter_mut()
-        .filter(|s| s.secret_id.is_empty())
-    {
+    for secret in container.secrets.iter_mut().filter(|s| s.secret_id.is_empty()) {
         secret.secret_id = id_of(state.secrets(), &secret.secret_name)?;
     }
-    for config in container
-        .configs
-        .iter_mut()
-        .filter(|c| c.config_id.is_empty())
-    {
+    for config in container.configs.iter_mut().filter(|c| c.config_id.is_empty()) {
         config.config_id = id_of(state.configs(), &config.config_name)?;
         let privileges = container.privileges.as_mut();
         let source = privileges.and_then(|p| p.credential_spec.as_mut()?.source.as_mut());

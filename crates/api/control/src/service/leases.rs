@@ -63,10 +63,7 @@ mod tests {
     use crate::testing::state_with;
 
     const ID: ServiceId = ServiceId::MIN;
-    const JOB: ServiceMode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 1,
-    };
+    const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
 
     fn state(level: u32, mode: ServiceMode, kind: OneOff, task_state: TaskState) -> State {
         let mut spec = ServiceSpec {
@@ -80,10 +77,8 @@ mod tests {
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
         (task.service_id, task.spec_version) = (Some(ID), Some(service.spec_version));
         task.status.state = task_state;
-        let cluster = Cluster {
-            feature_level: level,
-            ..Cluster::new(ClusterId::MIN, <_>::default())
-        };
+        let cluster =
+            Cluster { feature_level: level, ..Cluster::new(ClusterId::MIN, <_>::default()) };
         let objects: [Object; 3] = [cluster.into(), service.into(), task.into()];
         state_with(Timestamp::ZERO, objects)
     }

@@ -39,11 +39,7 @@ impl PlannedChange {
     /// # Errors
     /// If a field cannot be read or is missing.
     pub fn read(request: pb::PlanServiceRequest) -> Result<Self, ControlError> {
-        let pb::PlanServiceRequest {
-            service_id,
-            spec,
-            rollback,
-        } = request;
+        let pb::PlanServiceRequest { service_id, spec, rollback } = request;
         if rollback {
             return Ok(Self::Rollback(service_id));
         }
@@ -65,19 +61,13 @@ pub fn of(
     now: Timestamp,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
-    let Drafted {
-        old,
-        new,
-        impossible,
-    } = draft(state, change, principal, now)?;
+    let Drafted { old, new, impossible } = draft(state, change, principal, now)?;
     let simulation = scheduler::simulate_until(state, &new, now, is_canceled)
         .ok_or_else(|| ControlError::Unavailable("the dry run was canceled".to_owned()))?;
     let mut reply = pb::PlanServiceResponse {
         service_id: old.map(|s| s.id.to_string()).unwrap_or_default(),
         service_name: new.annotations.name.clone(),
-        version: old.map(|s| api::Version {
-            index: s.meta.version,
-        }),
+        version: old.map(|s| api::Version { index: s.meta.version }),
         old_spec: old.map(|s| api::ServiceSpec::from(s.spec.as_ref())),
         new_spec: Some(api::ServiceSpec::from(new.as_ref())),
         impossible,
@@ -121,12 +111,7 @@ fn draft<'a>(
     };
     let drafted = match old {
         // The ID is discarded with the draft.
-        None => service::create(
-            &mut draft,
-            spec.clone(),
-            now,
-            &mut SeededEntropy::new(now.0),
-        ),
+        None => service::create(&mut draft, spec.clone(), now, &mut SeededEntropy::new(now.0)),
         Some(old) => {
             let update = match rollback {
                 true => service::ServiceUpdate::roll_back(old),
@@ -145,11 +130,7 @@ fn draft<'a>(
         Err(refusal) => {
             let impossible = only_impossible(state, old.map(|s| s.id), &spec);
             let impossible = impossible.filter(|_| !rollback).ok_or(refusal)?;
-            Ok(Drafted {
-                old,
-                new: Arc::new(spec),
-                impossible,
-            })
+            Ok(Drafted { old, new: Arc::new(spec), impossible })
         }
     }
 }
@@ -182,10 +163,9 @@ fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
     for outcome in simulation.outcomes.iter().filter(|o| o.node.is_none()) {
         *waiting.entry(&outcome.reason).or_default() += 1;
     }
-    let waits = waiting.into_iter().map(|(reason, tasks)| pb::PlannedWait {
-        reason: reason.to_owned(),
-        tasks,
-    });
+    let waits = waiting
+        .into_iter()
+        .map(|(reason, tasks)| pb::PlannedWait { reason: reason.to_owned(), tasks });
     reply.waiting = waits.collect();
 }
 
@@ -196,18 +176,14 @@ fn place(
     simulation: &Simulation,
 ) {
     let mut nodes: BTreeMap<NodeId, pb::PlannedNode> = BTreeMap::new();
-    let present = known
-        .into_iter()
-        .flat_map(|id| state.tasks().of_service(id));
+    let present = known.into_iter().flat_map(|id| state.tasks().of_service(id));
     for task in present.filter(|t| t.is_runnable()) {
         if let Some(node) = task.node_id {
             nodes.entry(node).or_default().tasks_now += 1;
         }
     }
     for outcome in &simulation.outcomes {
-        let replaced = outcome
-            .replaces
-            .and_then(|id| state.tasks().get(id)?.node_id);
+        let replaced = outcome.replaces.and_then(|id| state.tasks().get(id)?.node_id);
         if let Some(node) = replaced {
             nodes.entry(node).or_default().tasks_replaced += 1;
         }
@@ -218,14 +194,11 @@ fn place(
     let mut rows: Vec<_> = nodes.into_iter().collect();
     rows.sort_by_key(|(_, row)| std::cmp::Reverse((row.tasks_new, row.tasks_now)));
     reply.nodes_left_off = rows.len().saturating_sub(NODES_MAX) as u64;
-    let named = rows
-        .into_iter()
-        .take(NODES_MAX)
-        .map(|(id, row)| pb::PlannedNode {
-            node_id: id.to_string(),
-            hostname: hostname(state, id),
-            ..row
-        });
+    let named = rows.into_iter().take(NODES_MAX).map(|(id, row)| pb::PlannedNode {
+        node_id: id.to_string(),
+        hostname: hostname(state, id),
+        ..row
+    });
     reply.nodes = named.collect();
 }
 
@@ -262,14 +235,8 @@ mod tests {
                 hostname: format!("node-{n}"),
                 ..NodeDescription::default()
             })),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                ..NodeStatus::default()
-            },
-            ..Node::new(
-                NodeId::from_u128((1 << 127) + n).unwrap(),
-                NodeSpec::default(),
-            )
+            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
+            ..Node::new(NodeId::from_u128((1 << 127) + n).unwrap(), NodeSpec::default())
         }
     }
 
@@ -311,20 +278,15 @@ mod tests {
         let new: Vec<_> = reply.nodes.iter().map(|n| n.tasks_new).collect();
         assert_eq!(new, [1, 1]);
         assert_eq!(reply.waiting.len(), 1);
-        assert!(
-            reply.waiting[0].reason.contains("max replicas"),
-            "{reply:?}"
-        );
+        assert!(reply.waiting[0].reason.contains("max replicas"), "{reply:?}");
         assert_eq!(reply.version, None);
     }
 
     #[test]
     fn previews_a_spec_that_can_never_run() {
         let mut spec = web(2);
-        spec.update = Some(UpdateConfig {
-            order: UpdateOrder::StartFirst,
-            ..UpdateConfig::default()
-        });
+        spec.update =
+            Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
         spec.endpoint = Some(EndpointSpec {
             ports: vec![PortConfig {
                 target_port: 80,

@@ -31,12 +31,7 @@ pub struct Progress {
 impl Progress {
     /// Creates a tracker. Its first message counts all tasks.
     pub fn new(id: ServiceId) -> Self {
-        Self {
-            id,
-            counted: None,
-            changed: BTreeSet::new(),
-            has_changes: true,
-        }
+        Self { id, counted: None, changed: BTreeSet::new(), has_changes: true }
     }
 
     /// Marks what a change invalidates.
@@ -120,23 +115,14 @@ fn records<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc
 }
 
 fn version(state: &State) -> api::Version {
-    api::Version {
-        index: state.version(),
-    }
+    api::Version { index: state.version() }
 }
 
 fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
     let (state, service, tally) = (summary.state, summary.service, summary.tally);
     let phase = phase(service, summary);
-    let origin = service
-        .update_status
-        .as_ref()
-        .and_then(UpdateStatus::origin);
-    let limit = if rows_max == 0 {
-        ROWS_DEFAULT
-    } else {
-        rows_max
-    };
+    let origin = service.update_status.as_ref().and_then(UpdateStatus::origin);
+    let limit = if rows_max == 0 { ROWS_DEFAULT } else { rows_max };
     pb::ServiceProgress {
         service_id: service.id.to_string(),
         service_name: service.spec.annotations.name.clone(),
@@ -153,9 +139,7 @@ fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
         tasks: summary.first(limit),
         update_status: service.update_status.as_ref().map(Into::into),
         version: Some(version(state)),
-        spec_version: Some(api::Version {
-            index: service.spec_version,
-        }),
+        spec_version: Some(api::Version { index: service.spec_version }),
         canary_held: service.is_canary_held(),
         monitor_ns: monitor(service),
         update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
@@ -172,11 +156,7 @@ fn monitor(service: &Service) -> i64 {
 
 fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
     use pb::service_progress::Phase;
-    let update = service
-        .update_status
-        .as_ref()
-        .map(|u| u.state)
-        .unwrap_or_default();
+    let update = service.update_status.as_ref().map(|u| u.state).unwrap_or_default();
     match update {
         UpdateState::Updating => Phase::Updating,
         UpdateState::RollbackStarted => Phase::RollingBack,
@@ -191,9 +171,7 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, summary: &Summ
     use pb::service_progress::Phase;
     match (phase, &service.update_status) {
         (Phase::Paused, Some(update)) => update.message.clone(),
-        (Phase::Failed, _) => summary
-            .why_cut_short()
-            .unwrap_or_else(|| summary.why_given_up()),
+        (Phase::Failed, _) => summary.why_cut_short().unwrap_or_else(|| summary.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
             // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
             match service.previous_spec {
@@ -226,9 +204,7 @@ impl<'a> Summary<'a> {
         let desired = match service.spec.mode {
             _ if service.spec.options.stopped.is_some() => 0,
             ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => total_completions,
+            ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
             ServiceMode::Global | ServiceMode::GlobalJob => {
                 let placed = state.nodes().iter().filter(|n| takes_global(n, service));
                 tally.wanted.max(placed.count() as u64)
@@ -239,15 +215,7 @@ impl<'a> Summary<'a> {
             true => (tally.finished, tally.given_up.len() as u64),
             false => (0, 0),
         };
-        let mut summary = Self {
-            state,
-            service,
-            tally,
-            live,
-            desired,
-            finished,
-            given_up,
-        };
+        let mut summary = Self { state, service, tally, live, desired, finished, given_up };
         if is_global {
             // A node that is unavailable now may already have run its task.
             summary.desired = summary.desired.max(summary.taken());
@@ -274,9 +242,9 @@ impl<'a> Summary<'a> {
             return true;
         }
         match service.spec.mode {
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => tally.completed >= total_completions,
+            ServiceMode::ReplicatedJob { total_completions, .. } => {
+                tally.completed >= total_completions
+            }
             ServiceMode::GlobalJob => {
                 self.live == 0 && self.given_up == 0 && tally.completed >= self.desired
             }
@@ -443,11 +411,8 @@ mod tests {
         let edit = |spec: &mut Arc<ServiceSpec>| {
             let spec = Arc::make_mut(spec);
             spec.mode = mode;
-            spec.task.restart = Some(RestartPolicy {
-                condition,
-                max_attempts: 1,
-                ..RestartPolicy::default()
-            });
+            spec.task.restart =
+                Some(RestartPolicy { condition, max_attempts: 1, ..RestartPolicy::default() });
         };
         let mut tasks = Vec::new();
         for (slot, states) in (u64::from(!mode.is_job())..).zip(slots) {
@@ -473,10 +438,8 @@ mod tests {
 
     /// Turns the service into a job with one completion.
     fn make_job(service: &mut Service) {
-        Arc::make_mut(&mut service.spec).mode = ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 1,
-        };
+        Arc::make_mut(&mut service.spec).mode =
+            ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         service.job_status = Some(types::service::JobStatus::default());
     }
 
@@ -495,11 +458,7 @@ mod tests {
         let mut new = task(observed, desired, ["", "", "no image", "no disk"][draw(4)]);
         new.id = types::TaskId::from_u128(id).unwrap();
         (new.service_id, new.service_spec) = (Some(service.id), service.spec.clone());
-        new.slot = if service.spec.mode.is_global() {
-            0
-        } else {
-            slot
-        };
+        new.slot = if service.spec.mode.is_global() { 0 } else { slot };
         new.node_id = NodeId::from_u128(slot.into());
         new.job_iteration = service.spec.mode.is_job().then_some(0);
         match state.tasks().get(new.id) {
@@ -514,10 +473,7 @@ mod tests {
 
     #[test]
     fn incremental_counts_equal_a_full_recount() {
-        let job = ServiceMode::ReplicatedJob {
-            max_concurrent: 4,
-            total_completions: 4,
-        };
+        let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
         let replicated = ServiceMode::Replicated { replicas: 4 };
         for mode in [replicated, job, ServiceMode::Global, ServiceMode::GlobalJob] {
             let model = executor::testing::task("web", |_| {});
@@ -568,10 +524,7 @@ mod tests {
             })
         };
         assert_eq!(back(true).failure, "");
-        assert_eq!(
-            back(false).failure,
-            "the update was rolled back due to failure"
-        );
+        assert_eq!(back(false).failure, "the update was rolled back due to failure");
     }
 
     /// Updates a service with one running task. Returns whether it has converged, and whether the
@@ -602,10 +555,8 @@ mod tests {
         assert_eq!(stays, (true, true));
         let goes = after_update(|s| s.task.placement = placed("manager"));
         assert_eq!(goes, (false, false));
-        let endpoint = EndpointSpec {
-            ports: vec![PortConfig::default()],
-            ..EndpointSpec::default()
-        };
+        let endpoint =
+            EndpointSpec { ports: vec![PortConfig::default()], ..EndpointSpec::default() };
         let publishes = after_update(|s| s.endpoint = Some(endpoint));
         assert_eq!(publishes, (false, false));
     }
@@ -646,10 +597,7 @@ mod tests {
         let phase = |mode, slots: &[&[TaskState]]| {
             progress_of_slots(RestartCondition::OnFailure, mode, slots).phase()
         };
-        let twice = ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 2,
-        };
+        let twice = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 };
         let (fails, done) = (TaskState::Failed, TaskState::Complete);
         assert_eq!(phase(twice, &[&[done], &[fails, fails]]), Phase::Failed);
         assert_eq!(phase(twice, &[&[fails, fails]]), Phase::Converging);
@@ -685,10 +633,7 @@ mod tests {
         }
         let progress = progress_with(tasks.into(), make_job);
         assert_eq!(progress.tasks[0].restarts, 1);
-        assert_eq!(
-            progress.blocked_by,
-            "trying again after a failure: exit code 3"
-        );
+        assert_eq!(progress.blocked_by, "trying again after a failure: exit code 3");
     }
 
     #[test]

@@ -52,25 +52,17 @@ pub fn plan(state: &State, options: RebalanceOptions, now: Timestamp) -> pb::Reb
         overall: true,
         moves_max: usize::try_from(options.moves_max).unwrap_or(usize::MAX),
     };
-    let RebalancePlan {
-        moves,
-        skipped,
-        more,
-    } = planner::plan(state, &scope, now);
+    let RebalancePlan { moves, skipped, more } = planner::plan(state, &scope, now);
     let skipped = skipped.into_iter();
     let request = state.cluster().and_then(|c| c.spec.options.rebalancing);
     pb::RebalanceResponse {
         moves: moves.iter().map(|m| task_move(state, m, now)).collect(),
         more,
-        skipped: skipped
-            .filter_map(|(id, why)| skipped_service(state, id, why))
-            .collect(),
+        skipped: skipped.filter_map(|(id, why)| skipped_service(state, id, why)).collect(),
         in_progress: request.is_some(),
         moves_left: request.map_or(0, |r| r.moves_left),
         settling: request.map(|r| settling(state, &r)).unwrap_or_default(),
-        version: Some(api::Version {
-            index: state.version(),
-        }),
+        version: Some(api::Version { index: state.version() }),
     }
 }
 
@@ -84,22 +76,14 @@ pub fn start(
     moves: u32,
     now: Timestamp,
 ) -> Result<(), ControlError> {
-    if let Some(known) = draft
-        .state()
-        .cluster()
-        .and_then(|c| c.spec.options.rebalancing)
-    {
+    if let Some(known) = draft.state().cluster().and_then(|c| c.spec.options.rebalancing) {
         return Err(ControlError::Precondition(format!(
             "tasks are being moved already, {} moves are left; wait for them or end that with \
              `swarmctl cluster rebalance --stop`",
             known.moves_left
         )));
     }
-    let request = Rebalancing {
-        service: options.service,
-        moves_left: moves,
-        asked_at: now,
-    };
+    let request = Rebalancing { service: options.service, moves_left: moves, asked_at: now };
     write(draft, Some(request))
 }
 
@@ -149,11 +133,7 @@ fn skipped_service(state: &State, id: ServiceId, why: SkipReason) -> Option<pb::
         SkipReason::Volumes => "its tasks stay with their volumes".to_owned(),
         SkipReason::Affinity => "its tasks are bound to others by affinities".to_owned(),
     };
-    Some(pb::SkippedService {
-        service_id: id.to_string(),
-        service_name: name(state, id),
-        reason,
-    })
+    Some(pb::SkippedService { service_id: id.to_string(), service_name: name(state, id), reason })
 }
 
 /// Returns the tasks that were created since the request and are not running yet.

@@ -122,13 +122,10 @@ impl Removal {
 
     /// Returns the node of a task that the removal waits for.
     fn node_of(&self, task: &Task) -> Option<NodeId> {
-        let of_service = task
-            .service_id
-            .is_some_and(|id| self.services.contains(&id));
+        let of_service = task.service_id.is_some_and(|id| self.services.contains(&id));
         // A drain leaves the containers of `docker run` alone.
         let of_node = |node: &NodeId| self.nodes.contains(node) && !task.is_unmanaged();
-        task.node_id
-            .filter(|node| task.is_active() && (of_service || of_node(node)))
+        task.node_id.filter(|node| task.is_active() && (of_service || of_node(node)))
     }
 }
 
@@ -168,34 +165,24 @@ mod tests {
             slot,
             node_id,
             desired_state: TaskState::Running,
-            status: TaskStatus {
-                state,
-                err: err.into(),
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state, err: err.into(), ..TaskStatus::default() },
             ..Task::new(TaskId::random(entropy), Arc::default())
         };
         // A container of `docker run` stays, and is not waited for.
         let mut attached = task(0, Some(node), TaskState::Running, "");
         attached.service_id = None;
-        Arc::make_mut(&mut attached.service_spec).task.runtime = types::task::Runtime::Attachment {
-            container_id: "c1".into(),
-        };
+        Arc::make_mut(&mut attached.service_spec).task.runtime =
+            types::task::Runtime::Attachment { container_id: "c1".into() };
         let tasks = [
             task(1, None, TaskState::Pending, "of another node"),
             task(2, Some(node), TaskState::Running, ""),
             task(2, None, TaskState::Pending, "no room"),
             attached,
         ];
-        let stop = Action::Desire {
-            task: tasks[1].id,
-            state: TaskState::Shutdown,
-        };
+        let stop = Action::Desire { task: tasks[1].id, state: TaskState::Shutdown };
         let state = state_with(Timestamp::ZERO, tasks.map(Into::into));
-        let request = pb::WatchRemovalRequest {
-            service_ids: Vec::new(),
-            node_ids: vec![node.to_string()],
-        };
+        let request =
+            pb::WatchRemovalRequest { service_ids: Vec::new(), node_ids: vec![node.to_string()] };
         let mut drain = Removal::new(&state, &request);
         let progress = drain.progress(&state);
         assert!(progress.counts_nodes && progress.tasks_running == 1);
@@ -220,10 +207,7 @@ mod tests {
             node
         });
         let (ours, other) = (ServiceId::random(entropy), ServiceId::random(entropy));
-        let status = |state| TaskStatus {
-            state,
-            ..TaskStatus::default()
-        };
+        let status = |state| TaskStatus { state, ..TaskStatus::default() };
         let tasks = [
             (ours, up.id, TaskState::Starting),
             (ours, up.id, TaskState::Running),
@@ -245,10 +229,8 @@ mod tests {
             node_ids: Vec::new(),
         };
         let mut removal = Removal::new(&state, &request);
-        let report = |at: usize, state| Action::Report {
-            task: ids[at],
-            status: Box::new(status(state)),
-        };
+        let report =
+            |at: usize, state| Action::Report { task: ids[at], status: Box::new(status(state)) };
         for (action, left) in [
             (report(0, TaskState::Running), (2, 1)),
             (report(4, TaskState::Shutdown), (2, 1)),

@@ -98,16 +98,11 @@ pub fn report(report: pb::TrafficReport) -> NodeTraffic {
             outcomes: outcomes(row.responses, row.errors),
         })
     });
-    let tasks = report.tasks.iter().filter_map(|row| {
-        Some((
-            row.task_id.parse().ok()?,
-            outcomes(row.responses, row.errors),
-        ))
-    });
-    NodeTraffic {
-        routes: routes.collect(),
-        tasks: tasks.collect(),
-    }
+    let tasks = report
+        .tasks
+        .iter()
+        .filter_map(|row| Some((row.task_id.parse().ok()?, outcomes(row.responses, row.errors))));
+    NodeTraffic { routes: routes.collect(), tasks: tasks.collect() }
 }
 
 /// The autoscaled services.

@@ -81,9 +81,7 @@ impl Iterator for Pages {
             bytes += task.encoded_len();
             tasks.push(task);
         }
-        let version = Some(api::Version {
-            index: self.version,
-        });
+        let version = Some(api::Version { index: self.version });
         (!tasks.is_empty()).then_some(pb::StreamTasksResponse {
             tasks,
             version,
@@ -131,10 +129,7 @@ fn brief(task: &Task) -> api::Task {
         })
     });
     api::Task {
-        spec: Some(api::TaskSpec {
-            runtime,
-            ..<_>::default()
-        }),
+        spec: Some(api::TaskSpec { runtime, ..<_>::default() }),
         service_annotations: None,
         ..task_summary(task)
     }
@@ -172,11 +167,8 @@ mod tests {
             (pb::TaskOrder::ServiceId, [9, 10, 5, 7]),
             (pb::TaskOrder::ServiceName, [7, 5, 9, 10]),
         ] {
-            let request = pb::StreamTasksRequest {
-                order: order.into(),
-                page_size: 3,
-                ..<_>::default()
-            };
+            let request =
+                pb::StreamTasksRequest { order: order.into(), page_size: 3, ..<_>::default() };
             let resumed = pb::StreamTasksRequest {
                 after_task_id: TaskId::MIN.to_string(),
                 ..request.clone()

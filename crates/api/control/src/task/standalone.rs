@@ -68,11 +68,8 @@ pub fn rename(draft: &mut Draft, request: &pb::RenameContainerRequest) -> Result
 }
 
 fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
-    let of_service = || {
-        ControlError::Argument(format!(
-            "task {id} does not belong to a standalone container"
-        ))
-    };
+    let of_service =
+        || ControlError::Argument(format!("task {id} does not belong to a standalone container"));
     let task = task::find(state, id)?;
     task.is_standalone().then_some(task).ok_or_else(of_service)
 }
@@ -105,9 +102,7 @@ fn mark_replaced(task: &Task) -> Task {
     let mut spec = ServiceSpec::clone(&task.service_spec);
     (spec.endpoint, spec.task.resources.reservations) = (None, None);
     let mut annotations = task.annotations.clone().unwrap_or_default();
-    annotations
-        .labels
-        .insert(REPLACED_LABEL.to_owned(), String::new());
+    annotations.labels.insert(REPLACED_LABEL.to_owned(), String::new());
     Task {
         annotations: Some(annotations),
         service_spec: spec.into(),
@@ -126,23 +121,15 @@ mod tests {
     use crate::testing::state_with;
 
     fn draft(feature_level: u32) -> Draft {
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, <_>::default())
-        };
-        Draft::new(
-            &state_with(Timestamp::ZERO, [cluster.into()]),
-            Timestamp::ZERO,
-        )
+        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId::MIN, <_>::default()) };
+        Draft::new(&state_with(Timestamp::ZERO, [cluster.into()]), Timestamp::ZERO)
     }
 
     fn add(draft: &mut Draft, name: &str, replaces: Option<TaskId>) -> Result<TaskId> {
         let mut spec = ServiceSpec::default();
         spec.task.runtime = types::standalone::runtime("busybox");
-        spec.task.resources.reservations = Some(Resources {
-            memory_bytes: 1 << 30,
-            ..Resources::default()
-        });
+        spec.task.resources.reservations =
+            Some(Resources { memory_bytes: 1 << 30, ..Resources::default() });
         let request = pb::PlaceContainerRequest {
             name: name.into(),
             spec: Some((&spec).into()),
@@ -157,26 +144,15 @@ mod tests {
     fn container_names_are_unique_in_the_cluster() {
         let draft = &mut draft(STANDALONE_CONTAINERS);
         let task_id = add(draft, "web", None).unwrap().to_string();
-        assert!(matches!(
-            add(draft, "web", None),
-            Err(ControlError::Exists(_))
-        ));
+        assert!(matches!(add(draft, "web", None), Err(ControlError::Exists(_))));
         add(draft, "Web", None).unwrap();
-        let to = |name: &str| pb::RenameContainerRequest {
-            task_id: task_id.clone(),
-            name: name.into(),
-        };
-        assert!(matches!(
-            rename(draft, &to("Web")),
-            Err(ControlError::Exists(_))
-        ));
+        let to =
+            |name: &str| pb::RenameContainerRequest { task_id: task_id.clone(), name: name.into() };
+        assert!(matches!(rename(draft, &to("Web")), Err(ControlError::Exists(_))));
         rename(draft, &to("old_web.1")).unwrap();
         add(draft, "web", None).unwrap();
         for wrong in ["", "w", "-web", "a/b", "wéb", &"w".repeat(254)] {
-            assert!(matches!(
-                add(draft, wrong, None),
-                Err(ControlError::Argument(_))
-            ));
+            assert!(matches!(add(draft, wrong, None), Err(ControlError::Argument(_))));
         }
     }
 

@@ -60,10 +60,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
         crud::require_level(state, BACKUPS, "a backup")?;
         if spec.mode.is_global() || mount.volume_flag(PIN_LABEL) == Some(false) {
             let cause = format!("volume {volume:?} is not pinned, so it cannot be backed up");
-            return refuse(
-                cause,
-                "use a replicated service, and leave out x-pin: false",
-            );
+            return refuse(cause, "use a replicated service, and leave out x-pin: false");
         }
         // Skip the check of the target in a dry run without a cluster, whose state has no nodes.
         let knows_targets = !state.nodes().is_empty();
@@ -225,10 +222,7 @@ pub fn cancel(draft: &mut Draft, prefix: &str) -> Result<pb::OperationStatus> {
         [_, _] => return invalid(format!("several operations begin with {prefix:?}")),
         _ => return Err(ControlError::not_found(Kind::Operation, prefix)),
     };
-    crud::run(
-        draft,
-        volume_operations::cancel(&state, operation).map_err(refused)?,
-    )?;
+    crud::run(draft, volume_operations::cancel(&state, operation).map_err(refused)?)?;
     status_of(draft.state(), operation.id)
 }
 
@@ -337,10 +331,7 @@ pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
             message,
         }
     };
-    volume_operations::health(state, now)
-        .into_iter()
-        .map(row)
-        .collect()
+    volume_operations::health(state, now).into_iter().map(row).collect()
 }
 
 /// Returns the work orders for a node's active operations. An order contains the password of only
@@ -349,14 +340,10 @@ pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
     let is_own = |operation: &&Arc<Operation>| operation.involves(node) && operation.is_active();
     let own = state.operations().iter().filter(is_own);
     let complete = |one: &Arc<Operation>| {
-        order(state, one, node).map(|order| pb::OperationOrder {
-            definitions: definitions(state, one),
-            ..order
-        })
+        order(state, one, node)
+            .map(|order| pb::OperationOrder { definitions: definitions(state, one), ..order })
     };
-    pb::OperationOrders {
-        orders: own.filter_map(complete).collect(),
-    }
+    pb::OperationOrders { orders: own.filter_map(complete).collect() }
 }
 
 fn definitions(state: &State, operation: &Operation) -> Vec<pb::VolumeDefinition> {

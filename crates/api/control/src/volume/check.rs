@@ -74,10 +74,9 @@ fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
     }
     let concurrent = match spec.mode {
         ServiceMode::Replicated { replicas } => spec.options.autoscale.map_or(replicas, |a| a.max),
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => max_concurrent.min(total_completions),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            max_concurrent.min(total_completions)
+        }
         ServiceMode::Global | ServiceMode::GlobalJob => 1,
     };
     if concurrent > 1 && !one.is_per_slot {
@@ -138,10 +137,7 @@ fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<
             "change the constraints, or copy the data to a node that satisfies them and run \
              `swarmctl volume pin {volume} NODE`; x-pin: false gives each node its own copy"
         );
-        (
-            format!("{place}, which does not satisfy the constraints"),
-            hint,
-        )
+        (format!("{place}, which does not satisfy the constraints"), hint)
     })
 }
 
@@ -206,10 +202,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     names.truncate(NAMED_MAX);
     let recover = crate::hint::recover(state, node.id);
     refuse(
-        &format!(
-            "the node holds the data of pinned volumes: {}{more}",
-            names.join(", ")
-        ),
+        &format!("the node holds the data of pinned volumes: {}{more}", names.join(", ")),
         &format!("run {recover} first, or use --force"),
     )
 }

@@ -29,10 +29,7 @@ pub(super) fn check_label(mount: &Mount) -> Result<()> {
         }
         _ => return Ok(()),
     };
-    Err(ControlError::Argument(format!(
-        "label {COPIES_LABEL} of volume {:?}: {why}",
-        mount.source
-    )))
+    Err(ControlError::Argument(format!("label {COPIES_LABEL} of volume {:?}: {why}", mount.source)))
 }
 
 /// Refuses to treat a volume as one copy while it has several, or if its replicas cannot all run on
@@ -186,11 +183,7 @@ pub(super) fn pin_all_slots(
     let slots: BTreeSet<_> = claimed.chain([1]).collect();
     let mut response = pb::PinVolumeResponse::default();
     for slot in slots {
-        let one = pb::PinVolumeRequest {
-            slot,
-            all_slots: false,
-            ..request.clone()
-        };
+        let one = pb::PinVolumeRequest { slot, all_slots: false, ..request.clone() };
         let pinned = super::pin(draft, &one, entropy)?;
         response.replaced_tasks.extend(pinned.replaced_tasks);
         // The claim of slot 1 is the one that stays.

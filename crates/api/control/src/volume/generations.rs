@@ -22,10 +22,8 @@ pub fn begin_epoch(draft: &mut Draft) -> Result<()> {
     let Some(cluster) = cluster.filter(|_| state.feature_level() >= COPY_GENERATIONS) else {
         return Ok(());
     };
-    let cluster = Cluster {
-        recoveries: cluster.recoveries.saturating_add(1),
-        ..Cluster::clone(cluster)
-    };
+    let cluster =
+        Cluster { recoveries: cluster.recoveries.saturating_add(1), ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))
 }
 
@@ -73,10 +71,7 @@ pub(super) fn reported(
     next.in_use = match state.inventories().get(node).map(|i| &i.generations) {
         Some(known) if known.epoch == next.epoch => known.in_use.clone(),
         _ if state.recoveries() == 0 => <_>::default(),
-        _ => (in_use
-            .into_iter()
-            .filter(|name| next.of(name).next().is_some()))
-        .collect(),
+        _ => (in_use.into_iter().filter(|name| next.of(name).next().is_some())).collect(),
     };
     next
 }
@@ -104,10 +99,7 @@ pub fn check_start(
 ) -> Result<pb::CheckStartResponse> {
     let invalid = |_| ControlError::Argument(format!("invalid task ID {:?}", request.task_id));
     let id: TaskId = request.task_id.parse().map_err(invalid)?;
-    let wait = |wait_reason| pb::CheckStartResponse {
-        wait_reason,
-        copies: None,
-    };
+    let wait = |wait_reason| pb::CheckStartResponse { wait_reason, copies: None };
     let task = state.tasks().get(id);
     let Some(task) = task.filter(|task| task.node_id == Some(node) && task.is_runnable()) else {
         return Ok(wait("the task is no longer wanted on this node".to_owned()));
@@ -197,10 +189,7 @@ fn is_current(state: &State, claim: &Claim, node: NodeId) -> Option<bool> {
 
 /// Returns the status of a node's copy, if its generation decides that.
 pub(super) fn status(state: &State, volume: &str, node: NodeId) -> Option<Status> {
-    let mut own = state
-        .claims_of(volume)
-        .filter(|c| c.node == node)
-        .peekable();
+    let mut own = state.claims_of(volume).filter(|c| c.node == node).peekable();
     if own.peek().is_some() {
         let is_superseded = own.all(|claim| is_current(state, claim, node) == Some(false));
         return is_superseded.then_some(Status::Superseded);

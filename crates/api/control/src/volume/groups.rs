@@ -47,11 +47,7 @@ pub(super) fn conflict(
             let home = group.claimed_node(state).ok()??;
             let node = *home.nodes.first().filter(|node| !is_allowed(**node))?;
             let (service, filter) = (spec.annotations.name.clone(), Filter::Constraints);
-            let rejection = Rejection {
-                node,
-                service,
-                filter,
-            };
+            let rejection = Rejection { node, service, filter };
             Some(explain(state, &group, &Impossible::Home(home, rejection)))
         }
     }
@@ -111,11 +107,7 @@ fn choose(
 }
 
 fn explain(state: &State, group: &Group, why: &Impossible) -> Refusal {
-    let rejected = |Rejection {
-                        node,
-                        service,
-                        filter,
-                    }: &Rejection| {
+    let rejected = |Rejection { node, service, filter }: &Rejection| {
         let (node, filter) = (state.node_name(*node), filter.name());
         format!("node {node} cannot run service {service} ({filter})")
     };

@@ -59,12 +59,7 @@ impl<'a> Users<'a> {
                     let (mount, slot, waits) = (one.mount, one.slot, one.waits);
                     let users = all.entry(one.volume).or_default();
                     users.services.insert(name);
-                    users.tasks.push(User {
-                        task,
-                        mount,
-                        slot,
-                        waits,
-                    });
+                    users.tasks.push(User { task, mount, slot, waits });
                 }
             }
         }
@@ -74,10 +69,8 @@ impl<'a> Users<'a> {
 
 /// The volumes of the first slot of a service.
 fn declared_volumes(state: &State, service: &Service) -> Vec<String> {
-    let first = Task {
-        service_id: Some(service.id),
-        ..Task::new(TaskId::MIN, service.spec.clone())
-    };
+    let first =
+        Task { service_id: Some(service.id), ..Task::new(TaskId::MIN, service.spec.clone()) };
     let single = types::ServiceMode::Replicated { replicas: 1 };
     let all = volume_claims::uses_under(state, &first, single).into_iter();
     all.map(|one| one.volume).collect()
@@ -96,17 +89,11 @@ pub fn list(state: &State, request: &pb::ListLocalVolumesRequest) -> Vec<pb::Loc
         let names = inventory.local.iter().chain(&inventory.shared);
         names.map(|name| (name, inventory.id))
     });
-    let claimed = state
-        .claims()
-        .iter()
-        .map(|claim| (&claim.volume, claim.node));
+    let claimed = state.claims().iter().map(|claim| (&claim.volume, claim.node));
     let replicated = state.mirrors().iter().flat_map(|mirror| {
         let spec = &mirror.spec;
         let nodes = move || spec.standby.into_iter().chain([spec.primary]);
-        let names = spec
-            .volumes
-            .keys()
-            .filter(|_| spec.phase != MirrorPhase::Deleting);
+        let names = spec.volumes.keys().filter(|_| spec.phase != MirrorPhase::Deleting);
         names.flat_map(move |name| nodes().map(move |node| (name, node)))
     });
     for (name, node) in reported.chain(claimed).chain(replicated) {
@@ -133,11 +120,7 @@ fn volume(state: &State, name: String, nodes: &BTreeSet<NodeId>, users: &Users) 
         claims.entry(claim.node).or_default().push(claim);
     }
     let mut tasks: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-    for user in users
-        .tasks
-        .iter()
-        .filter(|u| u.waits && u.task.is_runnable())
-    {
+    for user in users.tasks.iter().filter(|u| u.waits && u.task.is_runnable()) {
         let Some(node) = user.task.node_id else {
             continue;
         };

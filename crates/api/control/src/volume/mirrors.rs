@@ -74,11 +74,7 @@ pub fn status(state: &State, mirror: &Mirror) -> pb::MirrorStatus {
         standby: spec.standby.map(copy),
         percent: found.percent,
         verifying: spec.is_verifying,
-        verified_at_ns: if was_verified {
-            mirror.verified_at.0
-        } else {
-            0
-        },
+        verified_at_ns: if was_verified { mirror.verified_at.0 } else { 0 },
         differing_bytes: mirror.differing_bytes,
         destination_id: (mirror.destination.map(|node| node.to_string())).unwrap_or_default(),
         can_fail_over: found.can_fail_over,

@@ -14,11 +14,7 @@ const PROBLEMS_MAX: usize = 10;
 
 fn problem(kind: &str, message: String, hint: String) -> pb::VolumeProblem {
     let kind = kind.to_owned();
-    pb::VolumeProblem {
-        kind,
-        message,
-        hint,
-    }
+    pb::VolumeProblem { kind, message, hint }
 }
 
 fn host(state: &State, node: NodeId) -> String {
@@ -98,10 +94,7 @@ fn on_lost(state: &State, volume: &str, lost: NodeId) -> String {
         let pin = hint::use_rejoined(volume, new);
         return format!("the machine has joined again; {pin}");
     }
-    let restore = format!(
-        "{} shows its backups and restores them",
-        hint::recover(state, lost)
-    );
+    let restore = format!("{} shows its backups and restores them", hint::recover(state, lost));
     // A restored cluster state has no record of later backups, so any target may hold one.
     let may_have_backup = state.targets().iter().any(|target| target.is_confirmed);
     match (state.nodes().contains(lost), may_have_backup) {
@@ -213,9 +206,7 @@ fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::Volume
 /// Reports the first task that uses a different copy from the claimed one.
 pub(super) fn first_divergence(state: &State) -> Option<pb::VolumeProblem> {
     let all = Users::of_all(state);
-    let mut tasks = all
-        .iter()
-        .flat_map(|(name, users)| users.tasks.iter().map(move |u| (name, u)));
+    let mut tasks = all.iter().flat_map(|(name, users)| users.tasks.iter().map(move |u| (name, u)));
     tasks.find_map(|(volume, user)| divergence(state, volume, user))
 }
 
@@ -234,9 +225,7 @@ mod tests {
         let mut claim = Claim::new(ClaimId::MIN, "data", 1, now);
         claim.left_on = vec![earlier];
         let hint = |nodes: &[NodeId]| {
-            let nodes = nodes
-                .iter()
-                .map(|id| Node::new(*id, NodeSpec::default()).into());
+            let nodes = nodes.iter().map(|id| Node::new(*id, NodeSpec::default()).into());
             let state = crate::testing::state_with(Timestamp::ZERO, nodes);
             left_behind(&state, &claim).unwrap().hint
         };

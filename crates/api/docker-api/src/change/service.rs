@@ -124,8 +124,7 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
         new.networks = stored.networks;
     }
     if stored.endpoint.is_none() {
-        new.endpoint
-            .take_if(|endpoint| *endpoint == api::EndpointSpec::default());
+        new.endpoint.take_if(|endpoint| *endpoint == api::EndpointSpec::default());
     }
     if let (Some(new), Some(shown), Some(stored)) = (&mut new.task, shown.task, stored.task) {
         keep(&mut new.runtime, shown.runtime, stored.runtime);
@@ -143,10 +142,7 @@ fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
     let sent = &body["TaskTemplate"]["Resources"];
     let resources = spec.task.as_mut().and_then(|task| task.resources.as_mut());
     if let Some(all) = resources.filter(|r| r.limits.is_some() || r.reservations.is_some()) {
-        for (key, part) in [
-            ("Limits", &mut all.limits),
-            ("Reservations", &mut all.reservations),
-        ] {
+        for (key, part) in [("Limits", &mut all.limits), ("Reservations", &mut all.reservations)] {
             if sent[key].is_object() {
                 part.get_or_insert_default();
             }
@@ -192,9 +188,8 @@ fn stored_credentials<'a>(service: &'a Service, from: &str) -> Result<&'a str> {
 
 fn set_credentials(spec: &mut ServiceSpec, auth: &str) {
     if let Some(container) = container(spec) {
-        container.pull_options = (!auth.is_empty()).then(|| PullOptions {
-            registry_auth: auth.to_owned(),
-        });
+        container.pull_options =
+            (!auth.is_empty()).then(|| PullOptions { registry_auth: auth.to_owned() });
     }
 }
 

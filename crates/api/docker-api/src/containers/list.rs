@@ -20,15 +20,8 @@ const FILTERS: &str = "ancestor before expose exited health id is-task isolation
                        network node publish since status volume";
 
 /// Filters that only an engine can evaluate. They exclude all rows that are derived from tasks.
-const ENGINE_FILTERS: [&str; 7] = [
-    "before",
-    "expose",
-    "health",
-    "isolation",
-    "publish",
-    "since",
-    "volume",
-];
+const ENGINE_FILTERS: [&str; 7] =
+    ["before", "expose", "health", "isolation", "publish", "since", "volume"];
 
 /// A parsed request to list containers.
 pub struct Listing {
@@ -108,31 +101,22 @@ impl Listing {
         now: Timestamp,
     ) -> Items {
         let local_node = local.as_ref().map(|(local_node, _)| *local_node);
-        let known: BTreeSet<_> = standalone::tasks(&self.state)
-            .map(|task| id(task))
-            .collect();
+        let known: BTreeSet<_> = standalone::tasks(&self.state).map(|task| id(task)).collect();
         // Hide containers without a task, because no other command could resolve them.
         let is_known = |row: &Value| row["Id"].as_str().is_some_and(|id| known.contains(id));
-        responses
-            .values_mut()
-            .for_each(|rows| rows.retain(is_known));
+        responses.values_mut().for_each(|rows| rows.retain(is_known));
         let is_listed = |task: &Task| {
-            let has_answered = task
-                .node_id
-                .is_some_and(|node| responses.contains_key(&node));
+            let has_answered = task.node_id.is_some_and(|node| responses.contains_key(&node));
             task.node_id == local_node || (has_answered && task.is_standalone())
         };
-        let has_tasks = ENGINE_FILTERS
-            .iter()
-            .all(|key| self.filters.get(key).is_empty());
+        let has_tasks = ENGINE_FILTERS.iter().all(|key| self.filters.get(key).is_empty());
         let tasks = self.state.tasks().iter();
         let tasks = tasks.filter(|task| has_tasks && !is_listed(task) && self.passes(task));
         let tasks = tasks.map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())));
         let tasks: Vec<_> = tasks.collect();
         let listed = local.into_iter().chain(responses).flat_map(|(node, rows)| {
             let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
-            rows.into_iter()
-                .map(move |row| (created(&row), Row::Engine(node, row)))
+            rows.into_iter().map(move |row| (created(&row), Row::Engine(node, row)))
         });
         let mut rows: Vec<_> = listed.chain(tasks).collect();
         rows.sort_by_key(|(created, _)| Reverse(*created));

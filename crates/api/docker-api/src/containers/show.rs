@@ -35,8 +35,7 @@ pub(crate) fn exit_code(task: &Task) -> i32 {
 
 pub(crate) fn image(task: &Task) -> &str {
     let own = task.spec().container().map(|spec| spec.image.as_str());
-    own.or_else(|| standalone::image(&task.spec().runtime))
-        .unwrap_or_default()
+    own.or_else(|| standalone::image(&task.spec().runtime)).unwrap_or_default()
 }
 
 /// Returns the container's labels, plus one with the name of its node.
@@ -52,8 +51,7 @@ pub(crate) fn labels(state: &State, task: &Task) -> Labels {
 /// Returns the spec's command and arguments. The image's defaults are not in the cluster state.
 fn command(task: &Task) -> impl Iterator<Item = &str> {
     let spec = task.spec().container().into_iter();
-    spec.flat_map(|spec| spec.command.iter().chain(&spec.args))
-        .map(String::as_str)
+    spec.flat_map(|spec| spec.command.iter().chain(&spec.args)).map(String::as_str)
 }
 
 fn quoted(word: &str) -> String {
@@ -63,10 +61,7 @@ fn quoted(word: &str) -> String {
 
 fn networks(task: &Task) -> Value {
     let endpoints = task.networks.iter().map(|attached| {
-        let address = attached
-            .addresses
-            .first()
-            .and_then(|a| ipv4_without_prefix(a));
+        let address = attached.addresses.first().and_then(|a| ipv4_without_prefix(a));
         let shown = json!({
             "NetworkID": attached.network.id.to_string(),
             "IPAddress": address.map(|a| a.to_string()).unwrap_or_default(),
@@ -151,9 +146,7 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     if let Some(node) = node(state, task).filter(|_| task.is_standalone())
         && let Some(Value::Object(ports)) = shown.pointer_mut("/NetworkSettings/Ports")
     {
-        ports
-            .values_mut()
-            .for_each(|bound| set_host_ip(node, bound, "HostIp"));
+        ports.values_mut().for_each(|bound| set_host_ip(node, bound, "HostIp"));
     }
     if let (Some(node), Some(shown)) = (node(state, task), shown.as_object_mut()) {
         let resources = node.description.as_ref().map(|d| &d.resources);
@@ -173,9 +166,8 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
 /// Replaces `0.0.0.0` in port bindings with the node's address, so that clients can connect.
 fn set_host_ip(node: &Node, ports: &mut Value, key: &str) {
     let ports = ports.as_array_mut().into_iter().flatten();
-    for (port, ip) in ports
-        .filter(|port| port[key] == "0.0.0.0")
-        .zip(node.status.ip().iter().cycle())
+    for (port, ip) in
+        ports.filter(|port| port[key] == "0.0.0.0").zip(node.status.ip().iter().cycle())
     {
         port[key] = ip.to_string().into();
     }
@@ -224,21 +216,12 @@ pub fn add_to_info(state: &State, local_node: Option<NodeId>, info: &mut Value) 
     let mut add = |key: &str, more: i64| {
         info[key] = (info[key].as_i64().unwrap_or(0).saturating_add(more)).into();
     };
-    let others = state
-        .tasks()
-        .iter()
-        .filter(|task| task.node_id != local_node);
+    let others = state.tasks().iter().filter(|task| task.node_id != local_node);
     let others = others.filter(|task| !id(task).is_empty());
     let (standalone, others): (Vec<_>, Vec<_>) = others.partition(|task| task.is_standalone());
-    add(
-        "Containers",
-        standalone.len().try_into().unwrap_or(i64::MAX),
-    );
+    add("Containers", standalone.len().try_into().unwrap_or(i64::MAX));
     let (running, all) = others.into_iter().fold((0, 0), |(running, all), task| {
-        (
-            running + i64::from(container_state(state, task) == "running"),
-            all + 1,
-        )
+        (running + i64::from(container_state(state, task) == "running"), all + 1)
     });
     add("Containers", all);
     add("ContainersRunning", running);
@@ -250,21 +233,13 @@ pub fn add_to_info(state: &State, local_node: Option<NodeId>, info: &mut Value) 
     (info["NCPU"], info["MemTotal"]) = ((cpus / NANOS).into(), memory.into());
     let strategy = state.cluster().map(|c| c.spec.options.strategy);
     let mut lines = info["DriverStatus"].as_array().cloned().unwrap_or_default();
-    lines.push(json!([
-        "Strategy",
-        strategy.unwrap_or_default().to_string()
-    ]));
+    lines.push(json!(["Strategy", strategy.unwrap_or_default().to_string()]));
     lines.extend(nodes.iter().map(|node| node_line(state, node)));
     info["DriverStatus"] = lines.into();
 }
 
 fn node_line(state: &State, node: &Node) -> Value {
-    let tasks = || {
-        state
-            .tasks()
-            .on_node(node.id)
-            .filter(|t| t.is_active() && !t.is_attachment())
-    };
+    let tasks = || state.tasks().on_node(node.id).filter(|t| t.is_active() && !t.is_attachment());
     let (cpus, memory) = sum(tasks().filter_map(|task| task.spec().reservations()));
     let (has_cpus, has_memory) = sum(node.description.iter().map(|d| &d.resources));
     let line = format!(
@@ -284,9 +259,6 @@ fn node_line(state: &State, node: &Node) -> Value {
 /// Sums CPUs and memory. The sum saturates, because nodes report these values themselves.
 fn sum<'a>(all: impl Iterator<Item = &'a types::Resources>) -> (i64, i64) {
     all.fold((0, 0), |(cpus, memory), one| {
-        (
-            one.nano_cpus.saturating_add(cpus),
-            one.memory_bytes.saturating_add(memory),
-        )
+        (one.nano_cpus.saturating_add(cpus), one.memory_bytes.saturating_add(memory))
     })
 }

@@ -23,24 +23,17 @@ fn draft() -> Draft {
     let mut draft = Draft::new(&State::default(), Timestamp::from_secs(100));
     let mut entropy = types::entropy::SeededEntropy::new(1);
     for (hostname, version, state, container) in NODES {
-        let mut description = NodeDescription {
-            hostname: hostname.into(),
-            ..NodeDescription::default()
-        };
+        let mut description =
+            NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
         let label = version.map(|v| (OWN_AGENT_LABEL.into(), v.into()));
         description.engine.labels.extend(label);
         let node = Node {
             description: Some(description.into()),
-            status: NodeStatus {
-                state,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state, ..NodeStatus::default() },
             ..Node::new(NodeId::random(&mut entropy), <_>::default())
         };
-        let spec = ServiceSpec {
-            annotations: Annotations::named(hostname),
-            ..ServiceSpec::default()
-        };
+        let spec =
+            ServiceSpec { annotations: Annotations::named(hostname), ..ServiceSpec::default() };
         let mut task = Task::new(TaskId::random(&mut entropy), spec);
         (task.node_id, task.status.state) = (Some(node.id), TaskState::Running);
         task.status.container = Some(Box::new(ContainerStatus {
@@ -86,9 +79,7 @@ fn filters_rows_without_duplicates() {
     let local_node = find::object(state.nodes(), "new").unwrap().id;
     let listed = |query: &str| {
         let listing = Listing::new(state.clone(), &Query::parse(query))?;
-        let local = listing
-            .engine_path(local_node)
-            .map(|_| json!({"Id": "local"}));
+        let local = listing.engine_path(local_node).map(|_| json!({"Id": "local"}));
         let rows = listing.rows(
             Some((local_node, Vec::from_iter(local))),
             <_>::default(),
@@ -109,11 +100,7 @@ fn filters_rows_without_duplicates() {
     ] {
         assert_eq!(listed(query).as_deref(), Ok(expected), "{query}");
     }
-    for wrong in [
-        "limit=x",
-        r#"filters={"x":[]}"#,
-        r#"filters={"node":["x"]}"#,
-    ] {
+    for wrong in ["limit=x", r#"filters={"x":[]}"#, r#"filters={"node":["x"]}"#] {
         assert!(listed(wrong).is_err(), "{wrong}");
     }
 }

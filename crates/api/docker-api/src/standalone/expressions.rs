@@ -26,9 +26,7 @@ pub(super) fn read(
 ) -> Result<Vec<String>> {
     for (word, instead) in UNSUPPORTED {
         if let Some(given) = env.iter().find(|variable| variable.starts_with(word)) {
-            return Err(ApiError::unsupported(format!(
-                "{given} is not offered; {instead}"
-            )));
+            return Err(ApiError::unsupported(format!("{given} is not offered; {instead}")));
         }
     }
     for text in collect_expressions(placement, &env, CONSTRAINTS)? {
@@ -47,21 +45,12 @@ fn collect_expressions(
     (prefix, label): (&str, &str),
 ) -> Result<Vec<String>> {
     let wrong = |_| ApiError::invalid(format!(r#"label {label}: expected JSON like ["a==b"]"#));
-    let listed = placement
-        .labels
-        .get(label)
-        .map(|list| serde_json::from_str(list));
+    let listed = placement.labels.get(label).map(|list| serde_json::from_str(list));
     let mut all: Vec<String> = listed.transpose().map_err(wrong)?.unwrap_or_default();
-    all.extend(
-        env.iter()
-            .filter_map(|v| v.strip_prefix(prefix))
-            .map(str::to_owned),
-    );
+    all.extend(env.iter().filter_map(|v| v.strip_prefix(prefix)).map(str::to_owned));
     // The leader would parse each line as a separate expression.
     if let Some(text) = all.iter().find(|text| text.trim().contains(['\n', '\r'])) {
-        return Err(ApiError::invalid(format!(
-            "{prefix}{text:?} has several lines"
-        )));
+        return Err(ApiError::invalid(format!("{prefix}{text:?} has several lines")));
     }
     all.sort();
     all.dedup();

@@ -52,11 +52,7 @@ fn read_ports(
     let mut fixed = BTreeSet::new();
     if host.get::<String>("NetworkMode")? == "host" {
         let exposed = container.field("ExposedPorts")?;
-        fixed.extend(
-            exposed
-                .keys()
-                .filter_map(|key| port(key.split('/').next()?, key)),
-        );
+        fixed.extend(exposed.keys().filter_map(|key| port(key.split('/').next()?, key)));
     }
     let bindings = host.field("PortBindings")?;
     for key in bindings.keys() {
@@ -64,9 +60,7 @@ fn read_ports(
         fixed.extend(given.iter().filter_map(|Binding(number)| port(number, key)));
     }
     let named = |(number, protocol): &(u16, Protocol)| format!("port {number}/{}", protocol.name());
-    placement
-        .requirements
-        .extend(fixed.iter().take(3).map(named));
+    placement.requirements.extend(fixed.iter().take(3).map(named));
     let config = |(number, protocol): (u16, _)| PortConfig {
         name: String::new(),
         protocol,
@@ -111,11 +105,7 @@ fn read_reservations(placement: &mut PlacementRequest, host: &Json<'_>) -> Resul
 fn read_mounts(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let bind = |text: &String| {
         let (source, _) = text.split_once(':')?;
-        let kind = if source.starts_with('/') {
-            "bind"
-        } else {
-            "volume"
-        };
+        let kind = if source.starts_with('/') { "bind" } else { "volume" };
         Some(Mount(kind.to_owned(), source.to_owned()))
     };
     let binds: Vec<String> = host.get("Binds")?;
@@ -145,8 +135,6 @@ fn read_neighbours(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<
         named.extend(mode.strip_prefix(CONTAINER_MODE_PREFIX).map(str::to_owned));
     }
     let names = named.iter().filter_map(|text| text.split(':').next());
-    placement
-        .colocate_with
-        .extend(names.map(|name| name.trim_start_matches('/').to_owned()));
+    placement.colocate_with.extend(names.map(|name| name.trim_start_matches('/').to_owned()));
     Ok(())
 }

@@ -16,10 +16,7 @@ fn draft() -> Draft {
     };
     control::crud::create(&mut draft, cluster, State::clusters).unwrap();
     let mut node = Node::new(NodeId::MIN, <_>::default());
-    node.spec
-        .annotations
-        .labels
-        .insert("size".into(), "xxl".into());
+    node.spec.annotations.labels.insert("size".into(), "xxl".into());
     control::crud::create(&mut draft, node, State::nodes).unwrap();
     draft
 }
@@ -40,22 +37,13 @@ fn translates_classic_expressions() {
         ("constraint:node.role!=~manager", "node.role!=~manager"),
         ("affinity:container!=web*", "task!=web*"),
         ("affinity:service==db", "service==db"),
-        (
-            "affinity:com.a.tier!=~front",
-            "container.labels.com.a.tier!=~front",
-        ),
+        ("affinity:com.a.tier!=~front", "container.labels.com.a.tier!=~front"),
     ] {
         let mut placement = read(&draft, json!({"env": ["A=b", variable]})).unwrap();
-        let parsed = [
-            placement.constraints().clone(),
-            placement.spec.options.affinities.clone(),
-        ];
+        let parsed = [placement.constraints().clone(), placement.spec.options.affinities.clone()];
         assert_eq!(parsed.concat(), [expected]);
         let body = placement.body(TaskId::MIN);
-        assert_eq!(
-            (&body["Env"], &body["env"]),
-            (&json!(["A=b"]), &Value::Null)
-        );
+        assert_eq!((&body["Env"], &body["env"]), (&json!(["A=b"]), &Value::Null));
     }
     let labels = json!({"com.docker.swarm.affinities": r#"["image!=nginx", "container==db"]"#});
     let placement = read(&draft, json!({"Labels": labels})).unwrap();
@@ -66,31 +54,13 @@ fn translates_classic_expressions() {
 #[test]
 fn rejects_invalid_requests_and_quotes_the_input() {
     for (body, expected) in [
-        (
-            json!({"Env": ["constraint:size"]}),
-            r#""size" has no operator"#,
-        ),
-        (
-            json!({"Env": ["constraint:size="]}),
-            r#""size=" has no value"#,
-        ),
-        (
-            json!({"Env": ["constraint:node.label.a=b"]}),
-            "did you mean",
-        ),
-        (
-            json!({"Env": ["affinity:image==/(/"]}),
-            "regular expression",
-        ),
-        (
-            json!({"Env": ["reschedule:on-node-failure"]}),
-            "make a service",
-        ),
+        (json!({"Env": ["constraint:size"]}), r#""size" has no operator"#),
+        (json!({"Env": ["constraint:size="]}), r#""size=" has no value"#),
+        (json!({"Env": ["constraint:node.label.a=b"]}), "did you mean"),
+        (json!({"Env": ["affinity:image==/(/"]}), "regular expression"),
+        (json!({"Env": ["reschedule:on-node-failure"]}), "make a service"),
         (json!({"Env": "A=b"}), "Env: expected a list"),
-        (
-            json!({"Labels": {"com.docker.swarm.constraints": "a==b"}}),
-            "expected JSON",
-        ),
+        (json!({"Labels": {"com.docker.swarm.constraints": "a==b"}}), "expected JSON"),
         (json!({"HostConfig": {"Memory": "1g"}}), "HostConfig.Memory"),
     ] {
         let refusal = read(&draft(), body).unwrap_err().message;
@@ -100,20 +70,8 @@ fn rejects_invalid_requests_and_quotes_the_input() {
 
 #[test]
 fn leader_accepts_every_parsed_expression() {
-    const PIECES: [&str; 12] = [
-        "size",
-        "node",
-        "container",
-        "=",
-        "!",
-        "~",
-        "*",
-        "/",
-        " ",
-        ".",
-        "é",
-        "\n",
-    ];
+    const PIECES: [&str; 12] =
+        ["size", "node", "container", "=", "!", "~", "*", "/", " ", ".", "é", "\n"];
     let (entropy, mut taken) = (&mut SeededEntropy::new(1), 0);
     let mut draw = |below: usize| entropy.next_u64() as usize % below;
     for _ in 0..3_000 {
@@ -146,10 +104,7 @@ fn reads_requirements_from_host_config() {
         "no node; the container needs port 53/udp, port 8080/tcp, 0.5 CPUs, 64 MiB"
     );
     assert_eq!(placement.colocate_with, ["db", "vpn"]);
-    assert_eq!(
-        (placement.volumes, placement.paths),
-        (vec!["data".into()], vec!["/etc/a".into()])
-    );
+    assert_eq!((placement.volumes, placement.paths), (vec!["data".into()], vec!["/etc/a".into()]));
     assert!(placement.engine_networks.is_empty());
 }
 
@@ -166,10 +121,7 @@ fn a_container_of_compose_replaces_the_one_with_its_number() {
     let mut task = Task::clone(draft.state().tasks().get(id).unwrap());
     (task.node_id, task.status.state) = (Some(NodeId::MIN), TaskState::Running);
     control::crud::run(&mut draft, cluster_state::Action::Update(task.into())).unwrap();
-    assert_eq!(
-        request(&draft, ["shop", "web", "1", "False"]).replaces,
-        id.to_string()
-    );
+    assert_eq!(request(&draft, ["shop", "web", "1", "False"]).replaces, id.to_string());
     assert_eq!(request(&draft, ["shop", "web", "2", "False"]).replaces, "");
     assert_eq!(request(&draft, ["shop", "web", "1", "True"]).replaces, "");
 }

@@ -131,10 +131,9 @@ fn ports(field: &Field<'_>) -> Result<Value> {
             let mut long = json!({"mode": "ingress", "protocol": "tcp"});
             for (key, value) in port.map()?.iter().filter(|(_, value)| !value.is_empty()) {
                 long[*key] = match *key {
-                    "target" => value
-                        .text()?
-                        .parse::<u16>()
-                        .map_or(value.value.clone(), Value::from),
+                    "target" => {
+                        value.text()?.parse::<u16>().map_or(value.value.clone(), Value::from)
+                    }
                     "published" => value.text()?.into(),
                     _ => value.value.clone(),
                 };
@@ -158,10 +157,7 @@ fn hosts(field: &Field<'_>) -> Result<Value> {
         hosts.extend(addresses.split(',').map(line));
     };
     for (name, addresses) in field.named()? {
-        match (
-            name.split_once('=').or_else(|| name.split_once(':')),
-            addresses.is_null(),
-        ) {
+        match (name.split_once('=').or_else(|| name.split_once(':')), addresses.is_null()) {
             (Some((name, addresses)), true) => add(name, addresses),
             (None, true) => return addresses.fail("expected NAME=ADDRESS"),
             (_, false) => add(&name, &addresses.texts()?.join(",")),
@@ -191,10 +187,7 @@ pub(super) fn complete(
         }));
         service[key] = words.into();
     }
-    if let Some(test) = service
-        .pointer_mut("/healthcheck/test")
-        .filter(|test| test.is_string())
-    {
+    if let Some(test) = service.pointer_mut("/healthcheck/test").filter(|test| test.is_string()) {
         *test = json!(["CMD-SHELL", test]);
     }
     for (_, options) in entries(service, "depends_on") {

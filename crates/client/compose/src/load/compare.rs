@@ -36,9 +36,7 @@ impl Project {
         let mut ours = self.clone();
         let mut reader = Reader::new(host, Dialect::Stack);
         let canonical = canonical::document(&mut ours.model, &mut Vec::new());
-        let ours = canonical
-            .and_then(|()| ours.complete(&mut reader))
-            .map(|()| ours);
+        let ours = canonical.and_then(|()| ours.complete(&mut reader)).map(|()| ours);
         let mut keys = Vec::new();
         match (ours, Self::load(host, &options)) {
             (Ok(ours), Ok(theirs)) => compare("", &ours.model, &theirs.model, &mut keys),
@@ -83,9 +81,7 @@ fn compare(path: &str, ours: &Value, theirs: &Value, keys: &mut Vec<String>) {
             let mut lists = [one.clone(), other.clone()];
             // The dialects merge lists in different orders.
             if !matches!(name, "command" | "entrypoint" | "test") {
-                lists
-                    .iter_mut()
-                    .for_each(|list| list.sort_by_cached_key(Value::to_string));
+                lists.iter_mut().for_each(|list| list.sort_by_cached_key(Value::to_string));
             }
             let mut inner = Vec::new();
             for (one, other) in lists[0].iter().zip(&lists[1]) {

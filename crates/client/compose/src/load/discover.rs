@@ -8,20 +8,12 @@ use crate::error::{ComposeError, Result};
 use crate::host::{Host, STDIN, Variables, clean};
 
 /// The default file names, in the order in which Docker Compose prefers them.
-const COMPOSE_FILES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
+const COMPOSE_FILES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// The default file names, in the order in which `stack deploy` prefers them.
-const STACK_FILES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yaml",
-    "docker-compose.yml",
-];
+const STACK_FILES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 
 const OVERRIDE_FILES: [&str; 4] = [
     "compose.override.yml",
@@ -56,11 +48,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
             };
             files.push(first_in(&start, &STACK_FILES).ok_or_else(missing)?);
         }
-        return Ok(Discovered {
-            files,
-            dir: start,
-            variables,
-        });
+        return Ok(Discovered { files, dir: start, variables });
     }
     let mut env_files = absolute(host, &options.env_files);
     if env_files.is_empty() {
@@ -72,24 +60,13 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
         true => Vec::from_iter(first_in(dir, &[".env"])),
         false => Vec::new(),
     };
-    reader.add_variables(
-        &[&env_files[..], &default_in(&start)].concat(),
-        &mut variables,
-    )?;
+    reader.add_variables(&[&env_files[..], &default_in(&start)].concat(), &mut variables)?;
     if files.is_empty() {
-        let separator = variables
-            .get("COMPOSE_PATH_SEPARATOR")
-            .filter(|s| !s.is_empty());
-        files = split_path_list(
-            host,
-            variables.get("COMPOSE_FILE"),
-            separator.map_or(":", |s| s),
-        );
+        let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|s| !s.is_empty());
+        files = split_path_list(host, variables.get("COMPOSE_FILE"), separator.map_or(":", |s| s));
     }
     if files.is_empty() {
-        let found = start
-            .ancestors()
-            .find_map(|dir| first_in(dir, &COMPOSE_FILES));
+        let found = start.ancestors().find_map(|dir| first_in(dir, &COMPOSE_FILES));
         files.push(found.ok_or_else(|| {
             ComposeError::invalid("", "there is no compose file in this directory or above it")
                 .with_hint("create compose.yaml, or name a file with -f")
@@ -100,11 +77,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
     if dir != clean(&start) {
         reader.add_variables(&default_in(&dir), &mut variables)?;
     }
-    Ok(Discovered {
-        files,
-        dir,
-        variables,
-    })
+    Ok(Discovered { files, dir, variables })
 }
 
 /// The override file that Compose reads together with a file that has a default name.
@@ -128,10 +101,7 @@ fn absolute(host: &Host, paths: &[PathBuf]) -> Vec<PathBuf> {
 
 fn split_path_list(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
     let paths = list.into_iter().flat_map(|list| list.split(separator));
-    let paths: Vec<_> = paths
-        .filter(|path| !path.is_empty())
-        .map(PathBuf::from)
-        .collect();
+    let paths: Vec<_> = paths.filter(|path| !path.is_empty()).map(PathBuf::from).collect();
     absolute(host, &paths)
 }
 
@@ -141,11 +111,7 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     if let Some(name) = &options.name {
         return Ok(name.clone());
     }
-    if let Some(name) = found
-        .variables
-        .get(PROJECT_NAME)
-        .filter(|name| !name.is_empty())
-    {
+    if let Some(name) = found.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
         return match normalized(name) == *name {
             true => Ok(name.clone()),
             false => Err(invalid_name_error(name)),
@@ -162,9 +128,7 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     let written = reader.interpolator.text(&written, "name", &lookup)?;
     let dir = found.dir.file_name().unwrap_or_default().to_string_lossy();
     let mut names = [normalized(&written), normalized(&dir)].into_iter();
-    names
-        .find(|name| !name.is_empty())
-        .ok_or_else(|| invalid_name_error(&dir))
+    names.find(|name| !name.is_empty()).ok_or_else(|| invalid_name_error(&dir))
 }
 
 fn normalized(name: &str) -> String {

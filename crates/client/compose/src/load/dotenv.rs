@@ -45,10 +45,7 @@ fn assignment<'a>(
     let text = exported.map_or(text, |rest| rest.trim_start_matches(is_blank));
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
     let name = name.trim_end();
-    if let Some(c) = name
-        .chars()
-        .find(|c| !c.is_alphanumeric() && !"_.-[]".contains(*c))
-    {
+    if let Some(c) = name.chars().find(|c| !c.is_alphanumeric() && !"_.-[]".contains(*c)) {
         let error = ComposeError::invalid("", format!("a variable name cannot contain {c:?}"));
         return Err(error.with_hint("write one NAME=VALUE on each line"));
     }

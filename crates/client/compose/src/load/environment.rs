@@ -35,11 +35,7 @@ impl<'a> EnvFile<'a> {
             }
             let (path, is_raw) = (project.path(&field, &path)?, format == "raw");
             if is_required || path.exists() {
-                files.push(Self {
-                    field,
-                    path,
-                    is_raw,
-                });
+                files.push(Self { field, path, is_raw });
             }
         }
         Ok(files)
@@ -55,10 +51,7 @@ impl<'a> EnvFile<'a> {
     /// value.
     pub(crate) fn raw(&self, host: &Host, variables: &Variables) -> Result<Vec<String>> {
         let lines = docker_cli::parse::env::file(&self.text(host)?, |n| variables.get(n).cloned());
-        lines.or_else(|why| {
-            self.field
-                .fail(format!("{}: {why}", host.shown(&self.path)))
-        })
+        lines.or_else(|why| self.field.fail(format!("{}: {why}", host.shown(&self.path))))
     }
 }
 

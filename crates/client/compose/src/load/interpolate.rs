@@ -31,11 +31,7 @@ pub(super) struct Interpolator {
 
 impl Interpolator {
     pub(super) fn new(dialect: Dialect) -> Self {
-        Self {
-            dialect,
-            unset: RefCell::default(),
-            inserted: Cell::new(0),
-        }
+        Self { dialect, unset: RefCell::default(), inserted: Cell::new(0) }
     }
 
     /// Interpolates all values of a tree, but not its keys.

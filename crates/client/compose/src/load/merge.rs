@@ -65,10 +65,7 @@ fn identity(key: &str, item: &Value) -> Option<String> {
         "ports" => {
             let address = text("host_ip").unwrap_or("0.0.0.0");
             let (published, protocol) = (text("published"), text("protocol"));
-            Some(format!(
-                "{address} {published:?} {} {protocol:?}",
-                item["target"]
-            ))
+            Some(format!("{address} {published:?} {} {protocol:?}", item["target"]))
         }
         "aliases" | "cap_add" | "cap_drop" | "dns" | "dns_opt" | "dns_search" | "expose"
         | "extra_hosts" | "links" | "profiles" | "tmpfs" => Some(item.to_string()),

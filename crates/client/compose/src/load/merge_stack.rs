@@ -73,9 +73,7 @@ fn normalized(key: &str, value: Value) -> Value {
     match value {
         Value::Array(items) if is_pairs(key) => {
             let pairs = items.iter().map(|item| pair(key, item.as_str()?));
-            pairs
-                .collect::<Option<_>>()
-                .map_or(Value::Array(items), Value::Object)
+            pairs.collect::<Option<_>>().map_or(Value::Array(items), Value::Object)
         }
         Value::String(_) if LISTS.contains(&key) => Value::Array(vec![value]),
         value => value,

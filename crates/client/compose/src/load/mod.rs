@@ -95,26 +95,16 @@ impl Project {
         let mut found = discover::find(&reader, options)?;
         let name = discover::name(&reader, options, &found)?;
         if options.dialect == Dialect::Compose {
-            found
-                .variables
-                .insert(discover::PROJECT_NAME.to_owned(), name.clone());
+            found.variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
         }
-        let scope = Scope {
-            dir: &found.dir,
-            variables: &found.variables,
-            parents: &[],
-        };
+        let scope = Scope { dir: &found.dir, variables: &found.variables, parents: &[] };
         let is_unread = options.dialect == Dialect::Stack && found.dir.join(".env").is_file();
-        let model = reader
-            .model(&found.files, &scope)
-            .map_err(|error| match &error {
-                ComposeError::Invalid(problem)
-                    if is_unread && problem.why.starts_with("variable ") =>
-                {
-                    error.with_hint("`stack deploy` does not read .env, but `compose up` does")
-                }
-                _ => error,
-            })?;
+        let model = reader.model(&found.files, &scope).map_err(|error| match &error {
+            ComposeError::Invalid(problem) if is_unread && problem.why.starts_with("variable ") => {
+                error.with_hint("`stack deploy` does not read .env, but `compose up` does")
+            }
+            _ => error,
+        })?;
         let mut project = Self {
             name,
             unset: Vec::new(),
@@ -173,10 +163,7 @@ impl Project {
     /// If it is not among the selected services.
     pub fn scale(&mut self, service: &str, replicas: u64) -> Result<()> {
         if !self.selection.selected.contains(service) {
-            return Err(ComposeError::invalid(
-                "",
-                format!("no such service: {service}"),
-            ));
+            return Err(ComposeError::invalid("", format!("no such service: {service}")));
         }
         let service = &mut self.model["services"][service];
         merge::discard(service, &["deploy".to_owned(), "replicas".to_owned()]);

@@ -8,9 +8,7 @@ pub(crate) struct Origins(BTreeMap<String, String>);
 
 impl Origins {
     pub(super) fn of(file: &str, lines: &[(String, usize)]) -> Self {
-        let keys = lines
-            .iter()
-            .map(|(path, line)| (path.clone(), format!("{file}:{line}")));
+        let keys = lines.iter().map(|(path, line)| (path.clone(), format!("{file}:{line}")));
         Self(keys.chain([(String::new(), file.to_owned())]).collect())
     }
 

@@ -43,11 +43,7 @@ pub(super) fn name_build_contexts(model: &mut Value) {
 
 /// Changes each path of a service.
 pub(super) fn map_service(service: &mut Value, change: &dyn Fn(&str) -> String) {
-    for (key, long) in [
-        ("env_file", "path"),
-        ("label_file", ""),
-        ("build", "context"),
-    ] {
+    for (key, long) in [("env_file", "path"), ("label_file", ""), ("build", "context")] {
         for item in items(service.get_mut(key)) {
             match item.is_object() {
                 true => map(item.get_mut(long), change),

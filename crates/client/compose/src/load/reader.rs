@@ -158,11 +158,7 @@ impl<'a> Reader<'a> {
             document.value = model;
         }
         let dir = scope.dir;
-        let source = Source {
-            path,
-            dir,
-            document,
-        };
+        let source = Source { path, dir, document };
         let mut extended = Vec::new();
         for (name, service) in document.value["services"].as_object().into_iter().flatten() {
             if service.get("extends").is_some() {
@@ -198,17 +194,11 @@ impl<'a> Reader<'a> {
         };
         let parents = [scope.parents, &[from.to_owned()]].concat();
         if let Some(again) = files.iter().find(|file| parents.contains(file)) {
-            let chain: Vec<_> = parents
-                .iter()
-                .chain([again])
-                .map(|p| self.host.shown(p))
-                .collect();
+            let chain: Vec<_> = parents.iter().chain([again]).map(|p| self.host.shown(p)).collect();
             return entry.fail(format!("the files form a cycle: {}", chain.join(" -> ")));
         }
         if parents.len() > CHAIN_MAX {
-            return entry.fail(format!(
-                "files are nested more than {CHAIN_MAX} levels deep"
-            ));
+            return entry.fail(format!("files are nested more than {CHAIN_MAX} levels deep"));
         }
         let dir = dir.unwrap_or_else(|| first.parent().unwrap_or(first).to_owned());
         if env_files.is_empty() && self.dialect == Dialect::Compose {
@@ -216,11 +206,7 @@ impl<'a> Reader<'a> {
         }
         let mut variables = scope.variables.clone();
         self.add_variables(&env_files, &mut variables)?;
-        let inner = Scope {
-            dir: &dir,
-            variables: &variables,
-            parents: &parents,
-        };
+        let inner = Scope { dir: &dir, variables: &variables, parents: &parents };
         let mut model = self.model(&files, &inner)?;
         self.remember_variables(&model, variables);
         paths::name_build_contexts(&mut model);
@@ -271,10 +257,7 @@ impl<'a> Reader<'a> {
     ) -> Result<Value> {
         let mut service = source.document.value["services"][name].clone();
         self.copied += yaml::extent(&service).0;
-        let Some(extends) = service
-            .as_object_mut()
-            .and_then(|s| s.shift_remove("extends"))
-        else {
+        let Some(extends) = service.as_object_mut().and_then(|s| s.shift_remove("extends")) else {
             return Ok(service);
         };
         let field = Field::at(format!("services.{name}.extends"), &extends);
@@ -282,9 +265,8 @@ impl<'a> Reader<'a> {
         let locate = |error: ComposeError| {
             error.located(|key| Origins::of(&file, &source.document.lines).find(key))
         };
-        let chain = self
-            .extend_chain(chain, format!("{name} in {file}"), &field)
-            .map_err(locate)?;
+        let chain =
+            self.extend_chain(chain, format!("{name} in {file}"), &field).map_err(locate)?;
         let (base, other) = match extends.is_object() {
             true => (field.text_of("service")?, field.text_of("file")?),
             false if field.is_empty() => return Ok(service),
@@ -306,9 +288,7 @@ impl<'a> Reader<'a> {
         }
         let mut merged = self.resolve_extends(from, &base, variables, bases, &chain)?;
         if from.dir != source.dir {
-            paths::map_service(&mut merged, &|path| {
-                paths::rebased(path, from.dir, source.dir)
-            });
+            paths::map_service(&mut merged, &|path| paths::rebased(path, from.dir, source.dir));
         }
         for path in &source.document.replaced {
             match &path[..] {

@@ -15,25 +15,14 @@ impl Project {
     pub fn rendered(&self) -> Value {
         let mut out = json!({"name": self.name, "services": {}});
         for name in &self.selection.selected {
-            let mut service = self.model["services"][name]
-                .as_object()
-                .cloned()
-                .unwrap_or_default();
+            let mut service = self.model["services"][name].as_object().cloned().unwrap_or_default();
             service.retain(|_, value| !value.is_null());
-            let has = |key: &str| {
-                service
-                    .get(key)
-                    .is_some_and(|v| !Field::at("", v).is_empty())
-            };
+            let has = |key: &str| service.get(key).is_some_and(|v| !Field::at("", v).is_empty());
             if !has("networks") && !has("network_mode") {
                 service.insert("networks".to_owned(), json!({"default": null}));
             }
             let secrets = service.get_mut("secrets").and_then(Value::as_array_mut);
-            for secret in secrets
-                .into_iter()
-                .flatten()
-                .filter(|s| s["target"].is_null())
-            {
+            for secret in secrets.into_iter().flatten().filter(|s| s["target"].is_null()) {
                 let source = secret["source"].as_str().unwrap_or_default();
                 secret["target"] = format!("/run/secrets/{source}").into();
             }
@@ -42,10 +31,7 @@ impl Project {
         }
         for part in RESOURCES {
             for name in referenced_resources(&mut out, part) {
-                let declared = self.model[part][&name]
-                    .as_object()
-                    .cloned()
-                    .unwrap_or_default();
+                let declared = self.model[part][&name].as_object().cloned().unwrap_or_default();
                 let mut whole = Map::new();
                 let full = self.full_name(&name, &Field::at("", &self.model[part][&name]));
                 whole.insert("name".to_owned(), full.unwrap_or_default().into());
@@ -53,13 +39,10 @@ impl Project {
                 out[part][&name] = whole.into();
             }
         }
-        paths::map_model(
-            &mut out,
-            &|text| match self.path(&Field::at("", &Value::Null), text) {
-                Ok(path) if !text.contains("://") => clean(&path).display().to_string(),
-                _ => text.to_owned(),
-            },
-        );
+        paths::map_model(&mut out, &|text| match self.path(&Field::at("", &Value::Null), text) {
+            Ok(path) if !text.contains("://") => clean(&path).display().to_string(),
+            _ => text.to_owned(),
+        });
         let top = self.model.as_object().into_iter().flatten();
         for (key, value) in top.filter(|(key, _)| key.starts_with("x-")) {
             out[key] = value.clone();
@@ -124,9 +107,7 @@ fn yaml(value: &Value, depth: usize, out: &mut String) {
 fn scalar(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
     let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "_-./:=@".contains(c))
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:=@".contains(c))
         && !text.ends_with(':')
         && !KEYWORDS.contains(&text.to_lowercase().as_str());
     match is_plain {

@@ -22,10 +22,7 @@ pub(super) fn select(
     variables: &Variables,
 ) -> Result<Selection> {
     let mut profiles = options.profiles.clone();
-    if let Some(listed) = variables
-        .get("COMPOSE_PROFILES")
-        .filter(|_| profiles.is_empty())
-    {
+    if let Some(listed) = variables.get("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
         profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
     }
     for name in &options.services {
@@ -72,11 +69,7 @@ pub(super) fn select(
 }
 
 pub(super) fn profiles_of(service: &Field<'_>) -> Result<Vec<String>> {
-    service
-        .items_of("profiles")?
-        .iter()
-        .map(Field::text)
-        .collect()
+    service.items_of("profiles")?.iter().map(Field::text).collect()
 }
 
 /// Returns the service whose network namespace a service joins, by its name or `container_name`.
@@ -101,19 +94,10 @@ fn dependencies<'a>(service: &Field<'a>) -> Result<Vec<(String, Field<'a>, bool)
             found.push((name, options, is_required));
         }
     }
-    for item in [
-        service.items_of("links")?,
-        service.items_of("volumes_from")?,
-    ]
-    .concat()
-    {
+    for item in [service.items_of("links")?, service.items_of("volumes_from")?].concat() {
         let text = item.text()?;
         if !text.starts_with("container:") {
-            found.push((
-                text.split(':').next().unwrap_or_default().to_owned(),
-                item,
-                true,
-            ));
+            found.push((text.split(':').next().unwrap_or_default().to_owned(), item, true));
         }
     }
     Ok(found)

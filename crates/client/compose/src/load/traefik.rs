@@ -90,11 +90,7 @@ impl Project {
                 port: ports.chain(lowest_exposed(&model)).min(),
                 settings: settings::read(self, host, name, &model),
             };
-            members.push(Member {
-                name: name.clone(),
-                model,
-                service,
-            });
+            members.push(Member { name: name.clone(), model, service });
         }
         Ok(members)
     }
@@ -107,10 +103,7 @@ impl Project {
         let translate = |one: &'a Member| {
             let others = members.iter().filter(|other| other.name != one.name);
             let others: Vec<_> = others.map(|other| &other.service).collect();
-            let context = Context {
-                neighbors: &others,
-                proxies: &others,
-            };
+            let context = Context { neighbors: &others, proxies: &others };
             (one, traefik_labels::translate(&one.service, context))
         };
         wanted.map(translate).collect()
@@ -138,18 +131,12 @@ impl Project {
             let refusals = translation.refusals.iter().filter(|one| !one.is_pending);
             problems.extend(refusals.map(|refusal| problem(member, refusal)));
             let settings = member.service.settings.as_ref();
-            problems.extend(
-                settings
-                    .and_then(|s| s.unread_file.as_ref())
-                    .map(|path| Problem {
-                        path: format!("services.{}", member.name),
-                        why: format!(
-                            "Traefik's {path} cannot be read here, and may protect its routers"
-                        ),
-                        hint: Some("put that file into the project, or remove the service"),
-                        ..Problem::default()
-                    }),
-            );
+            problems.extend(settings.and_then(|s| s.unread_file.as_ref()).map(|path| Problem {
+                path: format!("services.{}", member.name),
+                why: format!("Traefik's {path} cannot be read here, and may protect its routers"),
+                hint: Some("put that file into the project, or remove the service"),
+                ..Problem::default()
+            }));
         }
         if !problems.is_empty() {
             return Err(self.located(ComposeError::Unsupported(problems)));
@@ -173,15 +160,8 @@ impl Project {
     /// Adds the labels that tell the leader what only the files know about a service's routers.
     fn describe_routers(&mut self, members: &[Member]) {
         let proxies = members.iter().filter(|one| one.service.settings.is_some());
-        for member in members
-            .iter()
-            .filter(|one| one.service.labels.has_routers())
-        {
-            let Member {
-                name,
-                model,
-                service,
-            } = member;
+        for member in members.iter().filter(|one| one.service.labels.has_routers()) {
+            let Member { name, model, service } = member;
             let deploy = &mut self.model["services"][name]["deploy"];
             if service.settings.is_none() {
                 deploy["labels"] = model["deploy"]["labels"].clone();
@@ -208,11 +188,7 @@ impl Project {
             "deploy": {"replicas": 0, "labels": own},
         });
         // Other stacks join the networks that this one creates.
-        for name in model["networks"]
-            .as_object()
-            .into_iter()
-            .flat_map(Map::keys)
-        {
+        for name in model["networks"].as_object().into_iter().flat_map(Map::keys) {
             service["networks"][name] = Value::Null;
         }
         if self.dialect == Dialect::Compose {
@@ -234,18 +210,14 @@ impl Project {
             a.host == b.host && a.priority != b.priority && a.scheme.overlaps(b.scheme)
         };
         let needs_priority = |own: &Route| {
-            own.rule.is_some()
-                || routes
-                    .iter()
-                    .any(|r| r.host == ANY_HOST || is_rival(own, r))
+            own.rule.is_some() || routes.iter().any(|r| r.host == ANY_HOST || is_rival(own, r))
         };
         let mut problems = Vec::new();
         for (member, translation) in &all {
             let name = &member.name;
             problems.extend(translation.refusals.iter().map(|one| problem(member, one)));
             let warnings = translation.warnings.iter();
-            self.warnings
-                .extend(warnings.map(|text| format!("service {name}: {text}")));
+            self.warnings.extend(warnings.map(|text| format!("service {name}: {text}")));
             let own = translation.routes.iter().map(|route| Route {
                 router: None,
                 priority: route.priority.filter(|_| needs_priority(route)),

@@ -48,10 +48,7 @@ pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Bu
     match (service.text_of("platform")?.as_str(), &listed[..]) {
         ("", []) => {}
         ("", [only]) => build.add("platform", [only.text()?]),
-        ("", _) => context.warn(
-            &section,
-            "only one platform is built; choose it with `platform`",
-        ),
+        ("", _) => context.warn(&section, "only one platform is built; choose it with `platform`"),
         (platform, _) => build.add("platform", [platform.to_owned()]),
     }
     Ok(Some(build))
@@ -64,9 +61,7 @@ fn is_remote(text: &str) -> bool {
 fn location(context: &Context<'_>, field: &Field<'_>, text: &str) -> Result<String> {
     Ok(match is_remote(text) {
         true => text.to_owned(),
-        false => crate::host::clean(&context.project.path(field, text)?)
-            .display()
-            .to_string(),
+        false => crate::host::clean(&context.project.path(field, text)?).display().to_string(),
     })
 }
 
@@ -106,10 +101,7 @@ impl Build {
             "tags" => self.add("tag", value.texts()?),
             "ssh" => self.add("ssh", value.pairs()?),
             "entitlements" => self.add("allow", value.texts()?),
-            "privileged" => self.add(
-                "allow",
-                value.boolean()?.then(|| "security.insecure".into()),
-            ),
+            "privileged" => self.add("allow", value.boolean()?.then(|| "security.insecure".into())),
             // Docker 20.10 takes only a colon between name and address.
             "extra_hosts" => {
                 let hosts = value.pairs()?.into_iter();
@@ -162,10 +154,7 @@ impl Build {
             let source = if !file.is_empty() {
                 ("src", location(context, &secret, &file)?)
             } else if !variable.is_empty() {
-                let known = context
-                    .project
-                    .variables_at(&secret.path)
-                    .get_key_value(&variable);
+                let known = context.project.variables_at(&secret.path).get_key_value(&variable);
                 self.env.extend(known.map(|(k, v)| (k.clone(), v.clone())));
                 ("env", variable)
             } else {

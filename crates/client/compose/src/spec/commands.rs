@@ -17,10 +17,7 @@ impl Stack {
             let line = [&service.flags[..], switches, &image, &service.command].concat();
             command("service create", &line)
         });
-        networks
-            .chain(self.files.iter().map(file))
-            .chain(services)
-            .collect()
+        networks.chain(self.files.iter().map(file)).chain(services).collect()
     }
 }
 
@@ -30,18 +27,9 @@ fn file(file: &File) -> String {
         Source::Text(text) => (format!("printf %s {} | ", word(text)), "-".to_owned()),
         Source::Variable(name, _) => (format!("printf %s \"${name}\" | "), "-".to_owned()),
     };
-    let labels = file
-        .label_pairs
-        .iter()
-        .map(|label| format!("--label={label}"));
-    let driver = file
-        .template_driver
-        .iter()
-        .map(|driver| format!("--template-driver={driver}"));
-    let line: Vec<_> = labels
-        .chain(driver)
-        .chain([file.name.clone(), from])
-        .collect();
+    let labels = file.label_pairs.iter().map(|label| format!("--label={label}"));
+    let driver = file.template_driver.iter().map(|driver| format!("--template-driver={driver}"));
+    let line: Vec<_> = labels.chain(driver).chain([file.name.clone(), from]).collect();
     before + &command(&format!("{} create", file.kind.name()), &line)
 }
 

@@ -106,11 +106,7 @@ pub(super) fn hosts(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 
 pub(super) fn ulimits(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     for (name, limit) in value.map()? {
-        let part = |key| {
-            limit
-                .get(key)?
-                .map_or(Ok("-1".to_owned()), |part| part.text())
-        };
+        let part = |key| limit.get(key)?.map_or(Ok("-1".to_owned()), |part| part.text());
         let text = match limit.value.is_object() {
             true => format!("{name}={}:{}", part("soft")?, part("hard")?),
             false => format!("{name}={}", limit.text()?),
@@ -153,12 +149,7 @@ pub(super) fn swap(b: &mut Builder<'_>) -> Result<()> {
         "-1" => Some(-1),
         text => {
             let total = scalar::size(text).or_else(|why| value.fail(why))?;
-            match b
-                .args
-                .resources
-                .limit_memory
-                .filter(|memory| *memory <= total)
-            {
+            match b.args.resources.limit_memory.filter(|memory| *memory <= total) {
                 Some(memory) => Some(total - memory),
                 None => return value.fail("it needs a memory limit that is not larger"),
             }

@@ -70,9 +70,7 @@ fn imply_job(b: &mut Builder<'_>, schedule: &Field<'_>) -> Result<()> {
         && !b.context.jobs.contains(b.name)
         && *schedule.value != NO_SCHEDULE
     {
-        return schedule.fail(format!(
-            "only a job has a schedule; write `mode: {mode}-job`"
-        ));
+        return schedule.fail(format!("only a job has a schedule; write `mode: {mode}-job`"));
     }
     Ok(())
 }
@@ -166,10 +164,7 @@ fn has_restart_policy(b: &Builder<'_>) -> bool {
 /// `restart`, which `deploy.restart_policy` overrides.
 pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let text = value.text()?;
-    match (
-        text.split_once(':').unwrap_or((&text, "")),
-        b.context.is_compose(),
-    ) {
+    match (text.split_once(':').unwrap_or((&text, "")), b.context.is_compose()) {
         (_, true) if has_restart_policy(b) => {}
         (_, false) if has_restart_policy(b) => b.context.ignore(value.path.clone()),
         (("always" | "unless-stopped", _), _) => {}
@@ -293,10 +288,7 @@ pub(super) fn platform(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         [os, architecture] | [os, architecture, _] => (os, architecture),
         _ => return value.fail("expected a platform such as linux/amd64"),
     };
-    b.platform = Some(Platform {
-        os: os.to_owned(),
-        architecture: architecture.to_owned(),
-    });
+    b.platform = Some(Platform { os: os.to_owned(), architecture: architecture.to_owned() });
     b.add(List::Label, [format!("{PLATFORM_LABEL}={text}")]);
     super::run::setting(b, value)
 }

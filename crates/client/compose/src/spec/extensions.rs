@@ -50,9 +50,8 @@ const FREE_FORM: &str =
     "annotations args driver_opts environment extra_hosts labels options sysctls";
 
 /// The endings of plurals, nouns and verb forms.
-const ENDINGS: [&str; 13] = [
-    "e", "s", "y", "ed", "es", "ys", "ied", "ies", "ing", "ion", "ned", "ning", "ying",
-];
+const ENDINGS: [&str; 13] =
+    ["e", "s", "y", "ed", "es", "ys", "ied", "ies", "ing", "ion", "ned", "ning", "ying"];
 
 /// Checks all keys of a project.
 pub(super) fn check(context: &Context<'_>) {

@@ -78,9 +78,7 @@ impl File {
         source: Source,
     ) -> Result<Self> {
         let unreadable = |from: &str, why: &dyn std::fmt::Display| {
-            ComposeError::Unreadable(format!(
-                "cannot read the value of {name} from {from}: {why}"
-            ))
+            ComposeError::Unreadable(format!("cannot read the value of {name} from {from}: {why}"))
         };
         let mut data = match &source {
             Source::Text(text) => text.clone().into_bytes(),
@@ -93,10 +91,7 @@ impl File {
                 (Ok(data), _) if data.len() <= CONFIG_BYTES_MAX => data,
                 (Ok(data), from) => {
                     let limits = "a secret has less than 500 KiB, a config less than 1000 KiB";
-                    return Err(unreadable(
-                        &from,
-                        &format!("{} bytes: {limits}", data.len()),
-                    ));
+                    return Err(unreadable(&from, &format!("{} bytes: {limits}", data.len())));
                 }
                 (Err(why), from) => return Err(unreadable(&from, &why)),
             },
@@ -140,11 +135,7 @@ pub(super) fn name_in_cluster(
     };
     let full = context.project.full_name(name, &declared)?;
     let is_ours = context.is_compose() && !is_external(&declared)? && !has_fixed_name(&declared)?;
-    Ok(if is_ours {
-        names::valid_file_name(&full)
-    } else {
-        full
-    })
+    Ok(if is_ours { names::valid_file_name(&full) } else { full })
 }
 
 /// `secrets` or `configs` of a service.
@@ -201,22 +192,12 @@ pub(super) fn refer(b: &mut Builder<'_>, kind: FileKind, name: String, file: Fil
 impl Service {
     /// The secrets and configs that it uses, by their names in the cluster.
     pub fn files(&self) -> Vec<(FileKind, &str)> {
-        let runtime = self
-            .spec
-            .task
-            .as_ref()
-            .and_then(|task| task.runtime.as_ref());
+        let runtime = self.spec.task.as_ref().and_then(|task| task.runtime.as_ref());
         let Some(Runtime::Container(container)) = runtime else {
             return Vec::new();
         };
-        let secrets = container
-            .secrets
-            .iter()
-            .map(|s| (FileKind::Secret, &*s.secret_name));
-        let configs = container
-            .configs
-            .iter()
-            .map(|c| (FileKind::Config, &*c.config_name));
+        let secrets = container.secrets.iter().map(|s| (FileKind::Secret, &*s.secret_name));
+        let configs = container.configs.iter().map(|c| (FileKind::Config, &*c.config_name));
         secrets.chain(configs).collect()
     }
 }

@@ -14,10 +14,7 @@ pub(super) fn health(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     let test = &field.value["test"];
     if field.boolean_of("disable", false)? || test[0] == "NONE" {
         b.flags.push("--no-healthcheck".to_owned());
-        b.args.health = HealthArgs {
-            no_healthcheck: true,
-            ..HealthArgs::default()
-        };
+        b.args.health = HealthArgs { no_healthcheck: true, ..HealthArgs::default() };
         return Ok(());
     }
     for (key, value) in &field.map()? {
@@ -55,12 +52,8 @@ fn command(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 
 /// Returns the services whose successful completion `service` waits for.
 pub(super) fn awaited_jobs(service: &Field<'_>) -> Result<Vec<String>> {
-    let named = service
-        .get("depends_on")?
-        .map_or(Ok(Vec::new()), |list| list.named())?;
-    let jobs = named
-        .into_iter()
-        .filter(|(_, options)| options.value["condition"] == COMPLETED);
+    let named = service.get("depends_on")?.map_or(Ok(Vec::new()), |list| list.named())?;
+    let jobs = named.into_iter().filter(|(_, options)| options.value["condition"] == COMPLETED);
     Ok(jobs.map(|(name, _)| name).collect())
 }
 
@@ -77,10 +70,9 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         else {
             match (options.boolean_of("required", true)?, context.is_compose()) {
                 (false, _) => {}
-                (true, true) => context.warn(
-                    &options,
-                    "that service is not enabled, so it is not waited for",
-                ),
+                (true, true) => {
+                    context.warn(&options, "that service is not enabled, so it is not waited for")
+                }
                 (true, false) => {
                     context.ignore(format!("{} (this stack has no {name})", options.path))
                 }
@@ -88,10 +80,8 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             continue;
         };
         if context.is_compose() && options.boolean_of("restart", false)? {
-            context.warn(
-                &options,
-                format_args!("{} is not restarted when {name} is updated", b.name),
-            );
+            context
+                .warn(&options, format_args!("{} is not restarted when {name} is updated", b.name));
         }
         let is_job = super::deploy::is_job(&other) || context.jobs.contains(&name);
         let until = match options.text_of("condition")?.as_str() {

@@ -32,12 +32,7 @@ struct Key {
 }
 
 const fn key(name: &'static str, compose: Rule, stack: Rule, note: &'static str) -> Key {
-    Key {
-        name,
-        compose,
-        stack,
-        note,
-    }
+    Key { name, compose, stack, note }
 }
 
 const fn both(name: &'static str, convert: Convert, note: &'static str) -> Key {
@@ -197,11 +192,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
     let Some(key) = KEYS.iter().find(|key| key.name == name) else {
         return value.fail("unknown key");
     };
-    match if context.is_compose() {
-        key.compose
-    } else {
-        key.stack
-    } {
+    match if context.is_compose() { key.compose } else { key.stack } {
         Rule::Convert(convert) => convert(builder, value)?,
         Rule::Elsewhere | Rule::NoEffect => {}
         Rule::LeftOut("") => context.ignore(value.path.clone()),

@@ -152,9 +152,7 @@ impl Stack {
         for (name, field) in project.part("services").map()? {
             let full = project.service_name(name);
             if !declared.insert(full.clone()) {
-                return field.fail(format!(
-                    "another service is also named {full} in the cluster"
-                ));
+                return field.fail(format!("another service is also named {full} in the cluster"));
             }
             if project.selection.selected.contains(name) {
                 services.push(service::convert(&context, name, field)?);

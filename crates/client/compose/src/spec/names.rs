@@ -19,9 +19,7 @@ impl Project {
     /// Maps the cluster name of every service, selected or not, to its name in the files.
     pub fn service_names(&self) -> BTreeMap<String, String> {
         let names = self.model["services"].as_object().into_iter().flatten();
-        names
-            .map(|(name, _)| (self.service_name(name), name.clone()))
-            .collect()
+        names.map(|(name, _)| (self.service_name(name), name.clone())).collect()
     }
 }
 
@@ -51,10 +49,7 @@ pub(super) fn derived(text: &str) -> String {
 /// change between releases, because existing volumes are looked up by these names.
 fn hashed(text: &str, bytes_max: usize) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let mut slug = words
-        .filter(|word| !word.is_empty())
-        .collect::<Vec<_>>()
-        .join("-");
+    let mut slug = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
     slug.truncate(bytes_max - 9);
     format!("{slug}-{:08x}", types::hash::fnv1a(text))
 }

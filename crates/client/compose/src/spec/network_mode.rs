@@ -98,10 +98,7 @@ pub(super) fn convert(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 }
 
 fn attach(b: &mut Builder<'_>, target: &str) {
-    b.networks.push(NetworkAttachmentConfig {
-        target: target.to_owned(),
-        ..<_>::default()
-    });
+    b.networks.push(NetworkAttachmentConfig { target: target.to_owned(), ..<_>::default() });
 }
 
 /// Links do not work between the bridges of two nodes, so linked services get the default network.

@@ -49,11 +49,7 @@ pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
 
 fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> Result<String> {
     let full = context.project.full_name(name, declared)?;
-    Ok(if is_external(declared)? {
-        full
-    } else {
-        names::valid_name(&full)
-    })
+    Ok(if is_external(declared)? { full } else { names::valid_name(&full) })
 }
 
 /// Attaches a service to a network, with its name in the file as an alias.
@@ -70,18 +66,11 @@ fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
     } else {
         aliases = self::aliases(b, options)?;
         let pairs = aliases.iter().map(|alias| ("alias", alias.clone()));
-        let pairs: Vec<_> = [("name", target.clone())]
-            .into_iter()
-            .chain(pairs)
-            .collect();
+        let pairs: Vec<_> = [("name", target.clone())].into_iter().chain(pairs).collect();
         b.flag("network", keyed(&pairs));
     }
     b.networks.retain(|known| known.target != target);
-    b.networks.push(NetworkAttachmentConfig {
-        target,
-        aliases,
-        ..<_>::default()
-    });
+    b.networks.push(NetworkAttachmentConfig { target, aliases, ..<_>::default() });
     Ok(())
 }
 
@@ -91,8 +80,7 @@ fn aliases(b: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
         match key {
             "aliases" => aliases.extend(value.texts()?),
             "ipv4_address" | "ipv6_address" => {
-                b.context
-                    .leave_out(&value, "remove the address and connect by service name");
+                b.context.leave_out(&value, "remove the address and connect by service name");
             }
             "driver_opts" | "gw_priority" | "interface_name" | "link_local_ips" | "mac_address" => {
                 b.context.leave_out(&value, REMOVE_HINT);
@@ -103,18 +91,8 @@ fn aliases(b: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
         }
     }
     if b.context.is_compose() {
-        aliases.extend([
-            b.field.text_of("container_name")?,
-            b.field.text_of("hostname")?,
-        ]);
-        aliases.extend(
-            b.context
-                .link_aliases
-                .get(b.name)
-                .into_iter()
-                .flatten()
-                .cloned(),
-        );
+        aliases.extend([b.field.text_of("container_name")?, b.field.text_of("hostname")?]);
+        aliases.extend(b.context.link_aliases.get(b.name).into_iter().flatten().cloned());
         let mut known = BTreeSet::new();
         aliases.retain(|alias| !alias.is_empty() && known.insert(alias.clone()));
     }
@@ -124,10 +102,7 @@ fn aliases(b: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
 /// The networks that services are on and that are not external.
 pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Vec<Network>> {
     let tasks = services.iter().flat_map(|service| &service.spec.task);
-    let mut used: BTreeSet<_> = tasks
-        .flat_map(|task| &task.networks)
-        .map(|n| &n.target)
-        .collect();
+    let mut used: BTreeSet<_> = tasks.flat_map(|task| &task.networks).map(|n| &n.target).collect();
     let mut declared = context.project.part("networks").map()?;
     if !declared.iter().any(|(name, _)| *name == "default") {
         declared.insert(0, ("default", Field::at("networks.default", &Value::Null)));
@@ -136,13 +111,8 @@ pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Ve
     for (name, field) in declared {
         let full = context.project.full_name(name, &field)?;
         let name = name_in_cluster(context, name, &field)?;
-        if given
-            .insert(name.clone(), full.clone())
-            .is_some_and(|other| other != full)
-        {
-            return field.fail(format!(
-                "another network is also named {name} in the cluster"
-            ));
+        if given.insert(name.clone(), full.clone()).is_some_and(|other| other != full) {
+            return field.fail(format!("another network is also named {name} in the cluster"));
         }
         if !is_external(&field)? && !NODE_NETWORKS.contains(&name.as_str()) && used.remove(&name) {
             networks.push(network(context, name, &field)?);
@@ -156,11 +126,7 @@ pub(super) fn external(context: &Context<'_>) -> Result<BTreeMap<String, String>
     let mut places = BTreeMap::new();
     for (name, field) in context.project.part("networks").map()? {
         if is_external(&field)? {
-            let place = format!(
-                "{}: {}",
-                context.project.origins.find(&field.path),
-                field.path
-            );
+            let place = format!("{}: {}", context.project.origins.find(&field.path), field.path);
             places.insert(name_in_cluster(context, name, &field)?, place);
         }
     }
@@ -169,26 +135,15 @@ pub(super) fn external(context: &Context<'_>) -> Result<BTreeMap<String, String>
 
 fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Network> {
     let (mut spec, mut flags) = (NetworkSpec::default(), Vec::new());
-    let mut annotations = Annotations {
-        name: name.clone(),
-        ..<_>::default()
-    };
-    let mut driver = Driver {
-        name: OVERLAY.to_owned(),
-        ..<_>::default()
-    };
+    let mut annotations = Annotations { name: name.clone(), ..<_>::default() };
+    let mut driver = Driver { name: OVERLAY.to_owned(), ..<_>::default() };
     let pairs = |flag: &str, value: &Field<'_>, flags: &mut Vec<String>| {
         let pairs = value.pairs()?;
         flags.extend(pairs.iter().map(|pair| format!("--{flag}={pair}")));
         labels(&pairs).or_else(|why| value.fail(why))
     };
-    let mut enabled = field
-        .map()?
-        .into_iter()
-        .filter(|(key, _)| *key == "enable_ipv6");
-    let has_ipv6 = enabled
-        .next()
-        .map_or(Ok(false), |(_, value)| value.boolean())?;
+    let mut enabled = field.map()?.into_iter().filter(|(key, _)| *key == "enable_ipv6");
+    let has_ipv6 = enabled.next().map_or(Ok(false), |(_, value)| value.boolean())?;
     for (key, value) in field.map()? {
         match key {
             "driver" => match value.text()?.as_str() {
@@ -219,17 +174,13 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
     }
     let stack = &context.project.name;
     flags.push(format!("--label={STACK_LABEL}={stack}"));
-    annotations
-        .labels
-        .insert(STACK_LABEL.to_owned(), stack.clone());
+    annotations.labels.insert(STACK_LABEL.to_owned(), stack.clone());
     (spec.annotations, spec.driver_config) = (Some(annotations), Some(driver));
     Ok(Network { name, spec, flags })
 }
 
 fn is_ipv6(config: &Value) -> bool {
-    config["subnet"]
-        .as_str()
-        .is_some_and(|subnet| subnet.contains(':'))
+    config["subnet"].as_str().is_some_and(|subnet| subnet.contains(':'))
 }
 
 fn ipam(
@@ -272,8 +223,5 @@ fn ipam(
         }
         configs.extend(Some(config).filter(|config| *config != IpamConfig::default()));
     }
-    Ok((!configs.is_empty()).then_some(IpamOptions {
-        driver: None,
-        configs,
-    }))
+    Ok((!configs.is_empty()).then_some(IpamOptions { driver: None, configs }))
 }

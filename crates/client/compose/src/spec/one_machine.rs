@@ -21,10 +21,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<()> {
 
 fn docker_socket(context: &Context<'_>, service: &Field<'_>) -> Result<()> {
     for mount in service.items_of("volumes")? {
-        if DOCKER_SOCKETS
-            .iter()
-            .any(|path| mount.value["source"] == *path)
-        {
+        if DOCKER_SOCKETS.iter().any(|path| mount.value["source"] == *path) {
             let what = "this socket shows only the containers of the task's own node, and they \
                         have no com.docker.compose labels; to route requests to services on all \
                         nodes, use x-routes or the discovery socket (swarmd --api …,read-only)";
@@ -46,9 +43,7 @@ fn host_network(context: &Context<'_>, services: &[(&str, Field<'_>)]) -> Result
     };
     for (name, service) in on_host {
         // The user has chosen the nodes of both.
-        let is_placed = constraints(service)
-            .and(constraints(first_service))
-            .is_some();
+        let is_placed = constraints(service).and(constraints(first_service)).is_some();
         if let Some(mode) = service.get("network_mode")?.filter(|_| !is_placed) {
             let what = format!(
                 "{name} and {first} may run on different nodes, and then cannot reach each other \

@@ -13,8 +13,7 @@ const ADDRESS_HINT: &str = "use another address, or remove it to open the port t
 
 pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     if b.context.is_compose() && b.field.value["network_mode"] == "host" {
-        b.context
-            .warn(value, "ports have no effect with network_mode: host");
+        b.context.warn(value, "ports have no effect with network_mode: host");
         return Ok(());
     }
     let mut known = HashSet::new();

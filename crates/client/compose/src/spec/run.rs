@@ -77,10 +77,7 @@ pub(super) fn security(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
     for item in value.items() {
         let read = |path: &str| {
-            let path = context
-                .project
-                .path(&item, path)
-                .map_err(|why| why.to_string())?;
+            let path = context.project.path(&item, path).map_err(|why| why.to_string())?;
             context.host.text(&path).map_err(|why| why.to_string())
         };
         let option = run::security(&item.text()?, read).or_else(|why| item.fail(why))?;

@@ -149,9 +149,7 @@ impl Builder<'_> {
         let image = self.field.text_of("image")?;
         match self.field.get("build")? {
             _ if image.ends_with(':') => {
-                return self
-                    .field
-                    .fail(format!("image \"{image}\" has an empty tag"));
+                return self.field.fail(format!("image \"{image}\" has an empty tag"));
             }
             _ if !image.is_empty() => {}
             Some(build) if self.context.is_compose() && !build.is_null() => {
@@ -171,19 +169,16 @@ impl Builder<'_> {
     fn finish(mut self) -> Result<Service> {
         let (name, image) = (self.context.project.service_name(self.name), self.image()?);
         let of_stack = format!("{STACK_LABEL}={}", self.context.project.name);
-        self.add(
-            List::Label,
-            [of_stack.clone(), format!("{IMAGE_LABEL}={image}")],
-        );
+        self.add(List::Label, [of_stack.clone(), format!("{IMAGE_LABEL}={image}")]);
         self.add(List::ContainerLabel, [of_stack]);
         let own_choice = &self.field.value["deploy"]["labels"][RESOLVE_STARTING_LABEL];
         if self.context.is_compose() && own_choice.is_null() {
             self.add(List::Label, [format!("{RESOLVE_STARTING_LABEL}=true")]);
         }
         let spec = self.spec(&name, &image).or_else(|error| match error {
-            SpecError::Flag { flag, value, why } => self
-                .field
-                .fail(format!("invalid {flag} \"{value}\": {why}")),
+            SpecError::Flag { flag, value, why } => {
+                self.field.fail(format!("invalid {flag} \"{value}\": {why}"))
+            }
             error => self.field.fail(error),
         })?;
         Ok(Service {
@@ -206,12 +201,7 @@ impl Builder<'_> {
 
     fn spec(&self, name: &str, image: &str) -> std::result::Result<ServiceSpec, SpecError> {
         let own = self.container.clone();
-        let new = build::New {
-            name,
-            mode: &self.mode,
-            image,
-            args: &own.args,
-        };
+        let new = build::New { name, mode: &self.mode, image, args: &own.args };
         let changes = build::Changes {
             spec: &self.args,
             policies: &self.policies,
@@ -238,9 +228,7 @@ impl Builder<'_> {
 fn last_of_each_name(variables: Vec<String>) -> Vec<String> {
     let (mut kept, mut places) = (Vec::new(), HashMap::new());
     for variable in variables {
-        let place = *places
-            .entry(env::name(&variable).to_owned())
-            .or_insert(kept.len());
+        let place = *places.entry(env::name(&variable).to_owned()).or_insert(kept.len());
         match kept.get_mut(place) {
             Some(old) => *old = variable,
             None => kept.push(variable),

@@ -14,10 +14,7 @@ fn service(dir: &Dir, text: &str) -> Result<Service, ComposeError> {
 fn a_service_without_an_image_is_named_after_its_project() {
     let dir = Dir::with(&[]);
     let web = service(&dir, "services: {Web: {build: .}}").unwrap();
-    let expected = Build {
-        context: dir.path().display().to_string(),
-        ..Build::default()
-    };
+    let expected = Build { context: dir.path().display().to_string(), ..Build::default() };
     assert_eq!((&*web.image, web.build), ("shop-web", Some(expected)));
 }
 

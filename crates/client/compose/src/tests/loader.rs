@@ -6,61 +6,36 @@ use super::Dir;
 use crate::{Dialect, Options};
 
 fn model(dir: &Dir) -> Value {
-    dir.load(&Options::default())
-        .unwrap_or_else(|error| panic!("{error}"))
-        .rendered()
+    dir.load(&Options::default()).unwrap_or_else(|error| panic!("{error}")).rendered()
 }
 
 fn refused(files: &[(&str, &str)]) -> String {
-    Dir::with(files)
-        .stack(&Options::default())
-        .unwrap_err()
-        .to_string()
+    Dir::with(files).stack(&Options::default()).unwrap_err().to_string()
 }
 
 #[test]
 fn the_file_its_override_and_env_are_found_from_a_subdirectory() {
     let dir = Dir::with(&[
-        (
-            "docker-compose.yml",
-            "services: {a: {image: 'a:${TAG:-old}', user: $WHO}}",
-        ),
-        (
-            "docker-compose.override.yml",
-            "services: {a: {hostname: $COMPOSE_PROJECT_NAME}}",
-        ),
+        ("docker-compose.yml", "services: {a: {image: 'a:${TAG:-old}', user: $WHO}}"),
+        ("docker-compose.override.yml", "services: {a: {hostname: $COMPOSE_PROJECT_NAME}}"),
         (".env", "TAG=new\nWHO=file"),
         ("src/main.c", ""),
     ]);
-    let host = crate::Host::new(
-        &dir.path().join("src"),
-        [("WHO".to_owned(), "shell".to_owned())],
-    );
-    let found = crate::Project::load(&host, &Options::default())
-        .unwrap()
-        .rendered();
+    let host = crate::Host::new(&dir.path().join("src"), [("WHO".to_owned(), "shell".to_owned())]);
+    let found = crate::Project::load(&host, &Options::default()).unwrap().rendered();
     let expected = json!({
         "hostname": "shop", "image": "a:new", "networks": {"default": null}, "user": "shell"
     });
     assert_eq!(found["services"]["a"], expected);
-    let named = Options {
-        files: vec!["docker-compose.yml".into()],
-        ..Options::default()
-    };
-    assert_eq!(
-        dir.load(&named).unwrap().rendered()["services"]["a"].get("hostname"),
-        None
-    );
+    let named = Options { files: vec!["docker-compose.yml".into()], ..Options::default() };
+    assert_eq!(dir.load(&named).unwrap().rendered()["services"]["a"].get("hostname"), None);
 }
 
 #[test]
 fn the_name_comes_from_the_environment_the_file_or_the_directory() {
     let dir = Dir::with(&[("compose.yaml", "name: My.${SITE:-App}\nservices: {}")]);
     assert_eq!(model(&dir)["name"], "myapp");
-    dir.write(
-        ".env",
-        "COMPOSE_PROJECT_NAME=other\nCOMPOSE_FILE=b.yml:c.yml",
-    );
+    dir.write(".env", "COMPOSE_PROJECT_NAME=other\nCOMPOSE_FILE=b.yml:c.yml");
     dir.write("b.yml", "services: {b: {image: b}}");
     dir.write("c.yml", "services: {b: {image: c}}");
     assert_eq!(
@@ -112,14 +87,9 @@ services:
     )]);
     let selected = |profiles: &[&str], services: &[&str]| {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let options = Options {
-            profiles: owned(profiles),
-            services: owned(services),
-            ..Options::default()
-        };
-        let project = dir
-            .load(&options)
-            .map(|p| p.services().collect::<Vec<_>>().join(" "));
+        let options =
+            Options { profiles: owned(profiles), services: owned(services), ..Options::default() };
+        let project = dir.load(&options).map(|p| p.services().collect::<Vec<_>>().join(" "));
         project.unwrap_or_else(|error| error.to_string())
     };
     assert_eq!(selected(&[], &[]), "db web");
@@ -168,10 +138,7 @@ fn rejects_cycles_and_exponential_expansion() {
 
     let dir = Dir::with(&[("compose.yaml", "include: [0.yml]"), ("20.yml", "")]);
     for n in 0..20 {
-        dir.write(
-            &format!("{n}.yml"),
-            format!("include: [{0}.yml, {0}.yml]", n + 1),
-        );
+        dir.write(&format!("{n}.yml"), format!("include: [{0}.yml, {0}.yml]", n + 1));
     }
     let said = dir.load(&Options::default()).unwrap_err().to_string();
     assert!(said.contains("more than 512 compose files"), "{said}");
@@ -181,11 +148,8 @@ fn rejects_cycles_and_exponential_expansion() {
 fn encodings_and_line_endings_do_not_change_the_model() {
     let file = "services:\n  a:\n    image: a\n    env_file: a.env\n    user: \
         \"$WHO:\tx\"\n    command: |\n      one:\ttwo\n";
-    let texts = [
-        ("compose.yaml", file),
-        (".env", "WHO=me # who\n"),
-        ("a.env", "A=\"1\n2\"\nB=3\n"),
-    ];
+    let texts =
+        [("compose.yaml", file), (".env", "WHO=me # who\n"), ("a.env", "A=\"1\n2\"\nB=3\n")];
     let saves: [fn(&str) -> Vec<u8>; 5] = [
         |text| text.replace('\n', "\r\n").into(),
         |text| format!("\u{feff}{text}").into(),
@@ -202,23 +166,12 @@ fn encodings_and_line_endings_do_not_change_the_model() {
     assert_eq!(clean["services"]["a"]["user"], "me:\tx");
     for save in saves {
         let dir = Dir::with(&[]);
-        texts
-            .iter()
-            .for_each(|(name, text)| dir.write(name, save(text)));
+        texts.iter().for_each(|(name, text)| dir.write(name, save(text)));
         assert_eq!(model(&dir), clean);
     }
-    let stack = Options {
-        dialect: Dialect::Stack,
-        ..Options::default()
-    };
-    let dir = Dir::with(&[(
-        "compose.yaml",
-        "services:\n  web:\n    image:\tbusybox:latest\n",
-    )]);
-    assert_eq!(
-        dir.stack(&stack).unwrap().services[0].image,
-        "busybox:latest"
-    );
+    let stack = Options { dialect: Dialect::Stack, ..Options::default() };
+    let dir = Dir::with(&[("compose.yaml", "services:\n  web:\n    image:\tbusybox:latest\n")]);
+    assert_eq!(dir.stack(&stack).unwrap().services[0].image, "busybox:latest");
     assert!(
         refused(&[("compose.yaml", "services:\n  a:\n\timage: a")])
             .contains("line 3 is indented with a tab")

@@ -23,10 +23,7 @@ struct Dir {
 
 impl Dir {
     fn with(files: &[(&str, &str)]) -> Self {
-        let dir = Self {
-            root: tempfile::tempdir().unwrap(),
-            variables: Vec::new(),
-        };
+        let dir = Self { root: tempfile::tempdir().unwrap(), variables: Vec::new() };
         std::fs::create_dir(dir.path()).unwrap();
         files.iter().for_each(|(name, text)| dir.write(name, text));
         dir

@@ -54,10 +54,7 @@ fn a_member_brings_its_owner_and_an_unused_one_changes_nothing() {
   web: {IMAGE}
   debug: {IMAGE, network_mode: 'service:web', profiles: [tools]}";
     assert_eq!(networking(&stack(file)), ["shop_web shop_default"]);
-    let options = Options {
-        services: vec!["debug".to_owned()],
-        ..Options::default()
-    };
+    let options = Options { services: vec!["debug".to_owned()], ..Options::default() };
     let both = networking(&load(file, &options).unwrap());
     assert_eq!(both[0], "shop_web shareable shop_default");
 }
@@ -69,18 +66,9 @@ fn refuses_what_cannot_share_a_namespace() {
         ("network_mode: 'service:c'", "a cycle: a -> c -> a"),
         ("network_mode: 'service:gone'", "\"gone\" is not defined"),
         ("network_mode: 'container:gone'", "has this container_name"),
-        (
-            "network_mode: 'service:b', ports: [80]",
-            "a.ports: the service shares",
-        ),
-        (
-            "network_mode: 'service:b', dns: 192.0.2.1",
-            "a.dns: the service shares",
-        ),
-        (
-            "network_mode: 'service:b', networks: [default]",
-            "combined with networks",
-        ),
+        ("network_mode: 'service:b', ports: [80]", "a.ports: the service shares"),
+        ("network_mode: 'service:b', dns: 192.0.2.1", "a.dns: the service shares"),
+        ("network_mode: 'service:b', networks: [default]", "combined with networks"),
         ("network_mode: bridge, links: [b]", "`links` cannot reach b"),
     ] {
         let file = format!(
@@ -99,11 +87,8 @@ fn linked_services_leave_the_default_bridge() {
   db: {IMAGE, network_mode: bridge}
   other: {IMAGE, network_mode: bridge}",
     );
-    let expected = [
-        "shop_app shop_default shop_db:started",
-        "shop_db shop_default",
-        "shop_other bridge",
-    ];
+    let expected =
+        ["shop_app shop_default shop_db:started", "shop_db shop_default", "shop_other bridge"];
     assert_eq!(networking(&stack), expected);
 }
 
@@ -113,40 +98,22 @@ fn warns_where_several_nodes_make_a_difference() {
     let tunnel = "cap_add: [net_admin], healthcheck: {test: x}";
     let (host, global) = ("network_mode: host", "deploy: {mode: global}");
     for (a, b, warning) in [
-        (
-            socket,
-            "",
-            Some("only the containers of the task's own node"),
-        ),
+        (socket, "", Some("only the containers of the task's own node")),
         (&format!("{socket}, {global}"), "", None),
         (host, host, Some("b and a may run on different nodes")),
         (host, &format!("{host}, {global}"), None),
-        (
-            tunnel,
-            "network_mode: 'service:a'",
-            Some("before a is healthy"),
-        ),
+        (tunnel, "network_mode: 'service:a'", Some("before a is healthy")),
     ] {
         let warnings = stack(&format!("\n  a: {{IMAGE, {a}}}\n  b: {{IMAGE, {b}}}")).warnings;
-        assert_eq!(
-            warnings.len(),
-            usize::from(warning.is_some()),
-            "{warnings:?}"
-        );
-        assert!(
-            warning.is_none_or(|w| warnings[0].contains(w)),
-            "{warnings:?}"
-        );
+        assert_eq!(warnings.len(), usize::from(warning.is_some()), "{warnings:?}");
+        assert!(warning.is_none_or(|w| warnings[0].contains(w)), "{warnings:?}");
     }
 }
 
 #[test]
 fn stack_deploy_says_that_it_leaves_the_tunnel_out() {
-    let options = Options {
-        dialect: Dialect::Stack,
-        name: Some("shop".to_owned()),
-        ..Options::default()
-    };
+    let options =
+        Options { dialect: Dialect::Stack, name: Some("shop".to_owned()), ..Options::default() };
     let file = "\n  a: {IMAGE, network_mode: 'service:b'}\n  b: {IMAGE}";
     let warnings = load(file, &options).unwrap().warnings.join("\n");
     assert!(warnings.contains("does not pass through b"), "{warnings}");

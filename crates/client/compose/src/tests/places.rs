@@ -12,10 +12,7 @@ pub(super) fn load(file: &str, options: &Options) -> Result<Stack, ComposeError>
     let file = file.replace("IMAGE", "image: a");
     let file = file.replace("TWO", "deploy: {replicas: 2}");
     let file = file.replace("GLOBAL", "deploy: {mode: global}");
-    let options = Options {
-        files: vec!["compose.yaml".into()],
-        ..options.clone()
-    };
+    let options = Options { files: vec!["compose.yaml".into()], ..options.clone() };
     Dir::with(&[("compose.yaml", &file), ("data/.keep", "")]).stack(&options)
 }
 
@@ -103,11 +100,7 @@ fn one_name_or_path_is_one_copy_for_writers_and_readers() {
 
 #[test]
 fn a_second_deploy_changes_no_spec() {
-    let first: Vec<_> = stack(EVERY_KIND)
-        .services
-        .into_iter()
-        .map(|s| s.spec)
-        .collect();
+    let first: Vec<_> = stack(EVERY_KIND).services.into_iter().map(|s| s.spec).collect();
     for deployed in [first, deployed_earlier(EVERY_KIND)] {
         let again = deployed_again(EVERY_KIND, &deployed).services;
         assert_eq!(Vec::from_iter(again.into_iter().map(|s| s.spec)), deployed);
@@ -144,26 +137,14 @@ volumes: {v: , w: }";
         ]
     );
     let chosen = "{type: bind, source: /srv/db, target: /db, x-copies: one}";
-    let changed = old
-        .replace("'/srv/db:/db'", chosen)
-        .replace("/conf:ro", "/conf");
+    let changed = old.replace("'/srv/db:/db'", chosen).replace("/conf:ro", "/conf");
     assert_eq!(
         mounts(&deployed_again(&changed, &deployed)),
-        [
-            "db:/conf copies=one",
-            "db:/db copies=one",
-            "db:/v",
-            "web:/all copies=one"
-        ]
+        ["db:/conf copies=one", "db:/db copies=one", "db:/v", "web:/all copies=one"]
     );
     assert_eq!(
         mounts(&deployed_again(&format!("x-copies: one{old}"), &deployed)),
-        [
-            "db:/conf bind",
-            "db:/db copies=one",
-            "db:/v copies=one",
-            "web:/all copies=one"
-        ]
+        ["db:/conf bind", "db:/db copies=one", "db:/v copies=one", "web:/all copies=one"]
     );
 }
 
@@ -225,28 +206,17 @@ services:
   a: {IMAGE, TWO, volumes: ['v:/v', 'w:/w', '/srv/a:/a',
       {type: bind, source: /srv/b, target: /b, x-backup: nas}]}
 volumes: {v: , w: {x-copies: one}}";
-    let options = Options {
-        dialect: Dialect::Stack,
-        name: Some("shop".to_owned()),
-        ..Options::default()
-    };
+    let options =
+        Options { dialect: Dialect::Stack, name: Some("shop".to_owned()), ..Options::default() };
     assert_eq!(
         mounts(&load(file, &options).unwrap()),
-        [
-            "a:/a bind",
-            "a:/b backup.to=nas copies=one",
-            "a:/v",
-            "a:/w copies=one"
-        ]
+        ["a:/a bind", "a:/b backup.to=nas copies=one", "a:/v", "a:/w copies=one"]
     );
 }
 
 #[test]
 fn the_specs_do_not_depend_on_the_selected_services() {
-    let options = Options {
-        services: vec!["web".to_owned()],
-        ..Options::default()
-    };
+    let options = Options { services: vec!["web".to_owned()], ..Options::default() };
     let file = EVERY_KIND.replace("TWO,", "TWO, command: sleep 9, env_file: absent.env,");
     let selected = load(&file, &options).unwrap();
     let mut all = mounts(&stack(EVERY_KIND));
@@ -313,11 +283,7 @@ fn contradictions_and_unknown_values_are_refused() {
     let file = |a: &str, b: &str| {
         let service =
             |keys| format!("{{IMAGE, volumes: [{{source: v, target: /v, type: volume, {keys}}}]}}");
-        format!(
-            "services: {{a: {}, b: {}}}\nvolumes: {{v: }}",
-            service(a),
-            service(b)
-        )
+        format!("services: {{a: {}, b: {}}}\nvolumes: {{v: }}", service(a), service(b))
     };
     for (a, b, why) in [
         ("x-copies: one", "x-copies: shared", "x-copies differs"),

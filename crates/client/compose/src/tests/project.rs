@@ -44,18 +44,12 @@ fn devices_and_gpus_are_read_in_each_of_their_forms() {
         ),
         ("gpus: all".to_owned(), "gpus all"),
         ("gpus: [{count: 2}]".to_owned(), "gpus count=2"),
-        (
-            reserved("{capabilities: [gpu]}"),
-            "gpus capabilities=gpu,count=all",
-        ),
+        (reserved("{capabilities: [gpu]}"), "gpus capabilities=gpu,count=all"),
         (
             reserved("{driver: nvidia, device_ids: ['0', '3']}"),
             "gpus device=0,device=3,driver=nvidia",
         ),
-        (
-            reserved("{driver: cdi, device_ids: [a.com/gpu=all]}"),
-            "device a.com/gpu=all",
-        ),
+        (reserved("{driver: cdi, device_ids: [a.com/gpu=all]}"), "device a.com/gpu=all"),
         ("privileged: 'true'".to_owned(), "privileged true"),
         ("userns_mode: host".to_owned(), "userns host"),
         ("pull_policy: never".to_owned(), "pull never"),
@@ -67,10 +61,7 @@ fn devices_and_gpus_are_read_in_each_of_their_forms() {
 #[test]
 fn embeds_the_seccomp_profile_in_the_spec() {
     let dir = Dir::with(&[("profile.json", "\u{feff}{\r\n  \"a\": 1\r\n}\r\n")]);
-    let stack = stack(
-        &dir,
-        "  web: {image: a, security_opt: ['seccomp:./profile.json']}",
-    );
+    let stack = stack(&dir, "  web: {image: a, security_opt: ['seccomp:./profile.json']}");
     let (_, container) = parts(&stack.unwrap(), 0);
     assert_eq!(run_options(&container), [r#"security-opt seccomp={"a":1}"#]);
 }
@@ -86,10 +77,7 @@ fn converts_keys_that_the_stack_dialect_ignores() {
     );
     let resources = task.resources.unwrap();
     let limits = resources.limits.unwrap();
-    assert_eq!(
-        (limits.memory_bytes, limits.nano_cpus),
-        (1 << 30, 500_000_000)
-    );
+    assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000));
     assert_eq!(resources.swap_bytes, Some(2 << 30));
     assert_eq!(task.placement.unwrap().platforms[0].architecture, "arm64");
     assert_eq!(task.networks[0].aliases, ["web", "shop-web", "www"]);
@@ -113,17 +101,10 @@ fn maps_restart_settings_to_restart_conditions() {
         ("restart: 'no'", RestartCondition::None),
         ("restart: unless-stopped", RestartCondition::Any),
         ("deploy: {mode: replicated-job}", RestartCondition::None),
-        (
-            "restart: 'no', deploy: {restart_policy: {delay: 1s}}",
-            RestartCondition::Any,
-        ),
+        ("restart: 'no', deploy: {restart_policy: {delay: 1s}}", RestartCondition::Any),
     ] {
         let policy = converted(keys).0.restart;
-        assert_eq!(
-            policy.map_or(RestartCondition::Any, |p| p.condition()),
-            condition,
-            "{keys}"
-        );
+        assert_eq!(policy.map_or(RestartCondition::Any, |p| p.condition()), condition, "{keys}");
     }
 }
 
@@ -134,18 +115,11 @@ fn a_link_is_an_alias_and_an_anonymous_volume_stays_with_its_slot() {
         "  web: {image: a, links: ['db:sql']}\n  db: {image: a, volumes: [/data]}",
     )
     .unwrap();
-    assert!(
-        stack.services[0]
-            .flags
-            .contains(&"--depends-on=shop_db:started".to_owned())
-    );
+    assert!(stack.services[0].flags.contains(&"--depends-on=shop_db:started".to_owned()));
     let (task, container) = parts(&stack, 1);
     assert_eq!(task.networks[0].aliases, ["db", "sql"]);
     // This name must never change, or existing services would lose their volumes.
-    assert_eq!(
-        container.mounts[0].source,
-        "shop_db-data-0d7479cd-{{.Task.Slot}}"
-    );
+    assert_eq!(container.mounts[0].source, "shop_db-data-0d7479cd-{{.Task.Slot}}");
 }
 
 #[test]
@@ -162,10 +136,9 @@ fn reports_all_unsupported_keys_with_line_and_hint() {
         ("build: {bogus: 1}", "build.bogus"),
     ];
     let lines: Vec<_> = keys.iter().map(|(line, _)| *line).collect();
-    let Err(ComposeError::Unsupported(problems)) = stack(
-        &Dir::with(&[]),
-        &format!("  web:\n    {}", lines.join("\n    ")),
-    ) else {
+    let Err(ComposeError::Unsupported(problems)) =
+        stack(&Dir::with(&[]), &format!("  web:\n    {}", lines.join("\n    ")))
+    else {
         panic!("the keys were not refused");
     };
     assert_eq!(problems.len(), keys.len());
@@ -193,16 +166,8 @@ fn bound_project_files_become_configs_and_secrets() {
         let Some(config_reference::Target::File(target)) = &config.target else {
             panic!("{config:?}");
         };
-        let file = stack
-            .files
-            .iter()
-            .find(|file| file.name == config.config_name)
-            .unwrap();
-        (
-            target.name.as_str(),
-            target.mode,
-            str::from_utf8(&file.data).unwrap(),
-        )
+        let file = stack.files.iter().find(|file| file.name == config.config_name).unwrap();
+        (target.name.as_str(), target.mode, str::from_utf8(&file.data).unwrap())
     });
     let expected = [
         ("/app.conf", 0o644, "a"),
@@ -210,20 +175,10 @@ fn bound_project_files_become_configs_and_secrets() {
         ("/www/index.html", 0o644, "b"),
     ];
     assert_eq!(files.collect::<Vec<_>>(), expected);
-    let secret = stack
-        .files
-        .iter()
-        .find(|file| file.kind == FileKind::Secret)
-        .unwrap();
-    assert_eq!(
-        (&secret.name, &secret.data[..]),
-        (&container.secrets[0].secret_name, &b"k"[..])
-    );
-    let mounts: Vec<_> = container
-        .mounts
-        .iter()
-        .map(|m| (m.target.as_str(), m.source.as_str()))
-        .collect();
+    let secret = stack.files.iter().find(|file| file.kind == FileKind::Secret).unwrap();
+    assert_eq!((&secret.name, &secret.data[..]), (&container.secrets[0].secret_name, &b"k"[..]));
+    let mounts: Vec<_> =
+        container.mounts.iter().map(|m| (m.target.as_str(), m.source.as_str())).collect();
     let up = dir.root.path().join("up").display().to_string();
     let (up, absolute) = (volume_name(&up), volume_name("/abs"));
     assert_eq!(mounts, [("/www", ""), ("/up", &up), ("/abs", &absolute)]);
@@ -235,24 +190,15 @@ fn bound_project_files_become_configs_and_secrets() {
 
 #[test]
 fn the_manual_has_the_table_of_keys() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../../docs/reference/compose-file.md"
-    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/compose-file.md");
     let page = std::fs::read_to_string(path).unwrap();
     let start = page.find("| Key | `compose up` |").unwrap();
-    let end = page[start..]
-        .find("\n\n")
-        .map_or(page.len(), |at| start + at + 1);
+    let end = page[start..].find("\n\n").map_or(page.len(), |at| start + at + 1);
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         return std::fs::write(path, [&page[..start], &key_table(), &page[end..]].concat())
             .unwrap();
     }
-    assert_eq!(
-        page[start..end],
-        key_table(),
-        "UPDATE_EXPECT=1 writes the table"
-    );
+    assert_eq!(page[start..end], key_table(), "UPDATE_EXPECT=1 writes the table");
 }
 
 #[test]
@@ -268,14 +214,8 @@ secrets: {pw: {environment: PW}}";
         ("db/.env", "PW=inner\nOUTER=inner"),
         ("db/more.env", "COPY=${PW}"),
     ]);
-    let stack = dir
-        .set("OUTER", "outer")
-        .stack(&Options::default())
-        .unwrap();
-    assert_eq!(
-        parts(&stack, 0).1.env,
-        ["COPY=inner", "OUTER=outer", "PW=inner"]
-    );
+    let stack = dir.set("OUTER", "outer").stack(&Options::default()).unwrap();
+    assert_eq!(parts(&stack, 0).1.env, ["COPY=inner", "OUTER=outer", "PW=inner"]);
     assert!(!parts(&stack, 1).1.env.contains(&"PW=inner".to_owned()));
     assert_eq!(stack.files[0].data, b"inner");
 }

@@ -57,11 +57,7 @@ fn a_written_directory_is_one_volume_for_everything_in_it() {
     let inner = "./data/:/b:ro, ./data/app.conf:/app.conf:ro, ./data/new/sub:/sub";
     let converted = convert(&dir, &["./data:/a", inner]);
     assert_eq!(mounts(&converted, 0), ["/a=./data[]:rw"]);
-    let expected = [
-        "/b=./data[]:ro",
-        "/app.conf=./data[app.conf]:ro",
-        "/sub=./data[new/sub]:rw",
-    ];
+    let expected = ["/b=./data[]:ro", "/app.conf=./data[app.conf]:ro", "/sub=./data[new/sub]:rw"];
     assert_eq!(mounts(&converted, 1), expected);
     // This name must never change, or existing services would lose their volumes.
     assert_eq!(converted.seeds[0].volume, "shop_data-56bad212");
@@ -139,10 +135,8 @@ fn a_read_only_source_beyond_the_limits_of_configs_becomes_a_copy() {
     dir.write("large/a", vec![0; 1 << 20]);
     let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("odd/s")).unwrap();
     (0..300).for_each(|n| dir.write(&format!("many/{n}"), "a"));
-    let volumes = [
-        "./large:/l:ro, ./large/a:/a:ro, ./many:/m:ro, ./odd:/o:ro",
-        "./large/uploads:/uploads",
-    ];
+    let volumes =
+        ["./large:/l:ro, ./large/a:/a:ro, ./many:/m:ro, ./odd:/o:ro", "./large/uploads:/uploads"];
     let converted = convert(&dir, &volumes);
     let expected = [
         "/l=./large[]:copy",

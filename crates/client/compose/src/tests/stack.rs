@@ -11,21 +11,13 @@ use crate::{ComposeError, Dialect, Options, Service, Stack};
 
 fn project(texts: &[&str]) -> (Dir, Options) {
     let dir = Dir::with(&[("password.txt", "hunter2"), ("web.env", "")]);
-    let mut options = Options {
-        dialect: Dialect::Stack,
-        name: Some("shop".to_owned()),
-        ..Options::default()
-    };
+    let mut options =
+        Options { dialect: Dialect::Stack, name: Some("shop".to_owned()), ..Options::default() };
     for (at, text) in texts.iter().enumerate() {
         dir.write(&format!("{at}.yml"), text);
         options.files.push(format!("{at}.yml").into());
     }
-    (
-        dir.set("TAG", "1.27")
-            .set("HOME", "/home/me")
-            .set("EMPTY", ""),
-        options,
-    )
+    (dir.set("TAG", "1.27").set("HOME", "/home/me").set("EMPTY", ""), options)
 }
 
 /// The flags of `service create` that a dry run prints.
@@ -127,10 +119,7 @@ fn a_usual_file_becomes_services_on_a_network_of_their_own() {
     let [web, db] = &stack.services[..] else {
         panic!("{:?}", stack.services);
     };
-    assert_eq!(
-        (web.name.as_str(), web.image.as_str()),
-        ("shop_web", "nginx:1.27")
-    );
+    assert_eq!((web.name.as_str(), web.image.as_str()), ("shop_web", "nginx:1.27"));
     assert_eq!(
         web.flags,
         [
@@ -169,18 +158,13 @@ fn prints_equivalent_commands() {
     let commands = dir.stack(&options).unwrap().commands(&[]);
     let path = dir.path().display().to_string();
     let label = "--label=com.docker.stack.namespace=shop";
-    assert_eq!(
-        commands[0],
-        format!("swarmctl network create {label} shop_default")
-    );
+    assert_eq!(commands[0], format!("swarmctl network create {label} shop_default"));
     assert_eq!(
         commands[1],
         format!("swarmctl secret create {label} shop_password {path}/password.txt")
     );
     assert!(commands[2].contains("'--constraint=node.role == worker'"));
-    assert!(commands[2].contains(&format!(
-        "{label} --label=com.docker.stack.image=nginx:latest"
-    )));
+    assert!(commands[2].contains(&format!("{label} --label=com.docker.stack.image=nginx:latest")));
     assert!(commands[3].ends_with("--name=shop_db postgres postgres -c 'max connections=5'"));
 }
 
@@ -203,10 +187,7 @@ configs:
     .unwrap();
     let names: Vec<_> = stack.networks.iter().map(|n| n.name.as_str()).collect();
     assert_eq!(names, ["shop_front", "backbone"]);
-    assert_eq!(
-        stack.networks[0].flags,
-        ["--internal", "--attachable", "--subnet=10.9.0.0/24"]
-    );
+    assert_eq!(stack.networks[0].flags, ["--internal", "--attachable", "--subnet=10.9.0.0/24"]);
     assert!(stack.files.is_empty());
     assert_eq!(
         stack.services[0].flags,
@@ -222,52 +203,22 @@ configs:
 #[test]
 fn each_key_of_a_service_has_its_flags() {
     for (text, expected) in [
-        (
-            "    entrypoint: [sh, -c, \"a 'b'\"]",
-            r"--entrypoint='sh' '-c' 'a '\''b'\'''",
-        ),
-        (
-            "    healthcheck: {test: [CMD, pg_isready, -q]}",
-            "--health-exec='pg_isready' '-q'",
-        ),
-        (
-            "    healthcheck: {test: [CMD-SHELL, a || b]}",
-            "--health-cmd=a || b",
-        ),
-        (
-            "    healthcheck: {interval: 5s, disable: true}",
-            "--no-healthcheck",
-        ),
-        (
-            "    healthcheck: {test: [NONE], interval: 5s}",
-            "--no-healthcheck",
-        ),
+        ("    entrypoint: [sh, -c, \"a 'b'\"]", r"--entrypoint='sh' '-c' 'a '\''b'\'''"),
+        ("    healthcheck: {test: [CMD, pg_isready, -q]}", "--health-exec='pg_isready' '-q'"),
+        ("    healthcheck: {test: [CMD-SHELL, a || b]}", "--health-cmd=a || b"),
+        ("    healthcheck: {interval: 5s, disable: true}", "--no-healthcheck"),
+        ("    healthcheck: {test: [NONE], interval: 5s}", "--no-healthcheck"),
         ("    restart: on-failure", "--restart-condition=on-failure"),
-        (
-            "    credential_spec: {file: a.json}",
-            "--credential-spec=file://a.json",
-        ),
-        (
-            "    healthcheck: {start_period: 5s}",
-            "--health-start-period=5s",
-        ),
-        (
-            "    ulimits: {nofile: {soft: 10, hard: 20}}",
-            "--ulimit=nofile=10:20",
-        ),
+        ("    credential_spec: {file: a.json}", "--credential-spec=file://a.json"),
+        ("    healthcheck: {start_period: 5s}", "--health-start-period=5s"),
+        ("    ulimits: {nofile: {soft: 10, hard: 20}}", "--ulimit=nofile=10:20"),
         ("    ulimits: {nproc: 65535}", "--ulimit=nproc=65535"),
         ("    extra_hosts: {db: 10.0.0.1}", "--host=db:10.0.0.1"),
         ("    extra_hosts: [\"db:10.0.0.1\"]", "--host=db:10.0.0.1"),
         ("    labels: {a: b}", "--container-label=a=b"),
         ("    deploy: {labels: [a=b]}", "--label=a=b"),
-        (
-            "    deploy: {restart_policy: {max_attempts: 3}}",
-            "--restart-max-attempts=3",
-        ),
-        (
-            "    deploy: {endpoint_mode: dnsrr}",
-            "--endpoint-mode=dnsrr",
-        ),
+        ("    deploy: {restart_policy: {max_attempts: 3}}", "--restart-max-attempts=3"),
+        ("    deploy: {endpoint_mode: dnsrr}", "--endpoint-mode=dnsrr"),
         ("    stop_grace_period: 1m30s", "--stop-grace-period=1m30s"),
         ("    tmpfs: /run", "--mount=type=tmpfs,target=/run"),
         (
@@ -302,10 +253,7 @@ fn interpolates_defaults_and_required_variables() {
     assert_eq!(image("a${EMPTY:-x}").unwrap(), "ax");
     assert_eq!(image("a${TAG:+x}$$").unwrap(), "ax$");
     let missing = image("${NONE:?say which}").unwrap_err().to_string();
-    assert_eq!(
-        missing,
-        "0.yml:1: services.web.image: variable NONE: say which"
-    );
+    assert_eq!(missing, "0.yml:1: services.web.image: variable NONE: say which");
     assert!(image("$2y").is_err() && image("${TAG").is_err() && image("${TAG!}").is_err());
 }
 
@@ -316,16 +264,8 @@ fn later_files_add_to_earlier_ones_and_override_them() {
     let second = "services: {web: {image: b, command: [c], cap_add: [CHOWN]}}";
     let stack = stack(&[first, second]).unwrap();
     let web = &stack.services[0];
-    assert_eq!(
-        (web.image.as_str(), &web.command[..]),
-        ("b", &["c".to_owned()][..])
-    );
-    let expected = [
-        "--tty=true",
-        "--user=a",
-        "--cap-add=KILL",
-        "--cap-add=CHOWN",
-    ];
+    assert_eq!((web.image.as_str(), &web.command[..]), ("b", &["c".to_owned()][..]));
+    let expected = ["--tty=true", "--user=a", "--cap-add=KILL", "--cap-add=CHOWN"];
     assert_eq!(web.flags[..4], expected);
 }
 
@@ -411,12 +351,7 @@ networks: {n: {name: \"$NONE\"}}";
 
 #[test]
 fn modes_of_files_are_octal_however_they_are_written() {
-    for (mode, octal) in [
-        ("0440", "0440"),
-        ("0o440", "440"),
-        ("288", "440"),
-        ("'440'", "440"),
-    ] {
+    for (mode, octal) in [("0440", "0440"), ("0o440", "440"), ("288", "440"), ("'440'", "440")] {
         let file = format!(
             "services: {{web: {{image: a, secrets: [{{source: s, mode: {mode}}}]}}}}\n\
              secrets: {{s: {{external: true}}}}"
@@ -435,10 +370,7 @@ fn depends_on_skips_missing_services_and_implies_jobs() {
         flags.unwrap_or_else(|error| error.to_string())
     };
     let ended = "{job: {condition: service_completed_successfully}}";
-    assert_eq!(
-        needs(ended, ", deploy: {mode: replicated-job}"),
-        "--depends-on=shop_job:completed"
-    );
+    assert_eq!(needs(ended, ", deploy: {mode: replicated-job}"), "--depends-on=shop_job:completed");
     assert_eq!(needs("[job]", ""), "--depends-on=shop_job:started");
     assert_eq!(needs(ended, ""), "--depends-on=shop_job:completed");
     assert!(needs("{other: {required: false}}", "").starts_with("--network"));
@@ -447,10 +379,7 @@ fn depends_on_skips_missing_services_and_implies_jobs() {
 #[test]
 fn errors_have_a_path_and_ignored_keys_are_listed() {
     let service = |text: &str| refused(&format!("services: {{web: {{image: a, {text}}}}}"));
-    assert_eq!(
-        service("imge: b"),
-        "0.yml:1: services.web.imge: unknown key"
-    );
+    assert_eq!(service("imge: b"), "0.yml:1: services.web.imge: unknown key");
     assert_eq!(
         service("networks: [x]"),
         "0.yml:1: services.web.networks[0]: network \"x\" is not declared under networks"
@@ -479,11 +408,7 @@ fn errors_have_a_path_and_ignored_keys_are_listed() {
 
 #[test]
 fn rejects_ports_on_unsupported_addresses() {
-    for port in [
-        "'[::1]:80:80/udp'",
-        "'[fe80::1]:80-81:80-81'",
-        "{target: 80, host_ip: '::1'}",
-    ] {
+    for port in ["'[::1]:80:80/udp'", "'[fe80::1]:80-81:80-81'", "{target: 80, host_ip: '::1'}"] {
         let said = refused(&format!("services: {{a: {{image: a, ports: [{port}]}}}}"));
         assert!(said.contains("cannot be published on"), "{said}");
     }
@@ -494,33 +419,21 @@ fn accepts_dockers_syntax_with_the_same_meaning() {
     for (text, expected) in [
         ("stdin_open: yes", "--stdin-open=true"),
         ("ports: ['127.0.0.1:80:80']", "--publish=127.0.0.1:80:80"),
-        (
-            "ports: [{target: 80, host_ip: 127.0.0.1}]",
-            "--publish=target=80,host_ip=127.0.0.1",
-        ),
+        ("ports: [{target: 80, host_ip: 127.0.0.1}]", "--publish=target=80,host_ip=127.0.0.1"),
         ("ports: ['10.0.0.5:80:80']", "--publish=10.0.0.5:80:80"),
         (
             "ports: [{target: 80, x-interface: eth1, x-constraints: [node.role==worker]}]",
             "--publish=target=80,interface=eth1,constraint=node.role==worker",
         ),
         ("pids_limit: 9", "--limit-pids=9"),
-        (
-            "logging: {options: {tag: a}}",
-            "--log-driver= --log-opt=tag=a",
-        ),
-        (
-            "volumes: ['~/a:/a']",
-            "--mount=type=bind,source=/home/me/a,target=/a",
-        ),
+        ("logging: {options: {tag: a}}", "--log-driver= --log-opt=tag=a"),
+        ("volumes: ['~/a:/a']", "--mount=type=bind,source=/home/me/a,target=/a"),
         ("environment: ['END=a$']", "--env=END=a$"),
         (
             "deploy: {mode: global-job, x-job-deadline: 1m30s}",
             "--mode=global-job --job-deadline=1m30s",
         ),
-        (
-            "deploy: {mode: global-job, x-schedule: '@daily'}",
-            "--mode=global-job --schedule=@daily",
-        ),
+        ("deploy: {mode: global-job, x-schedule: '@daily'}", "--mode=global-job --schedule=@daily"),
         (
             "deploy: {mode: global-job, x-schedule: {cron: a, missed: skip}}",
             "--mode=global-job --schedule=a --schedule-missed=skip",
@@ -563,18 +476,12 @@ fn a_dollar_in_a_default_is_text_unless_the_default_can_be_expanded() {
         ("${NONE:-$HOME/a$$}", "/home/me/a$"),
         ("${NONE:-${TAG}}", "1.27"),
     ] {
-        assert_eq!(
-            flags(&format!("    user: '{written}'")),
-            [format!("--user={value}")]
-        );
+        assert_eq!(flags(&format!("    user: '{written}'")), [format!("--user={value}")]);
     }
     let Err(ComposeError::Invalid(problem)) = stack(&["a: b\nc: https://example.com/${1}"]) else {
         panic!("a group of a regular expression was taken for a variable");
     };
-    assert_eq!(
-        problem.to_string(),
-        "0.yml:2: c: ${1} is not a valid variable"
-    );
+    assert_eq!(problem.to_string(), "0.yml:2: c: ${1} is not a valid variable");
     assert!(problem.hint.unwrap().contains("$$"));
 }
 
@@ -588,17 +495,9 @@ fn routes_become_labels_and_a_stateless_service_updates_start_first() {
     let routed = spec(routes).unwrap();
     let labels = routed.annotations.unwrap().labels;
     assert_eq!(labels["swarm.route.a.test"], "host=a.test,port=80");
-    assert_eq!(
-        labels["swarm.route.a.test/api"],
-        "host=a.test,path=/api,port=81,strip=true"
-    );
+    assert_eq!(labels["swarm.route.a.test/api"], "host=a.test,path=/api,port=81,strip=true");
     assert_eq!(routed.update.unwrap().order().as_str_name(), "START_FIRST");
-    assert_eq!(
-        spec(&format!("{routes}, volumes: ['data:/d']"))
-            .unwrap()
-            .update,
-        None
-    );
+    assert_eq!(spec(&format!("{routes}, volumes: ['data:/d']")).unwrap().update, None);
     assert_eq!(spec(&format!("{routes}, x-scale: {{max: 3}}")), None);
     let keys = "x-routes: [{host: a.test, port: 80, weight: 1, sticky: true}], \
         x-scale: {min: 0, max: 3, cpu: 0.5}, \
@@ -621,10 +520,7 @@ fn the_backup_of_a_volume_becomes_labels_of_its_mounts() {
     assert!(flags("offsite").unwrap().contains("backup.to=offsite"));
     let full = flags("{to: s3, keep: {daily: 7, weekly: 4}, max-pause: 1m, service: db}").unwrap();
     for label in ["keep=daily=7,weekly=4", "max-pause=60s", "service=shop_db"] {
-        assert!(
-            full.contains(&format!("swarm.volume.backup.{label}")),
-            "{full}"
-        );
+        assert!(full.contains(&format!("swarm.volume.backup.{label}")), "{full}");
     }
     assert_eq!(flags("{to: s3, corn: '@daily'}"), None);
     assert_eq!(flags("{cron: '@daily'}"), None);
@@ -653,22 +549,12 @@ networks:
     let network = "--network=name=shop_in-side,alias=web.app";
     assert_eq!(
         web.flags,
-        [
-            "--user=me",
-            mount,
-            "--replicas=2",
-            network,
-            "--depends-on=shop_migrate:completed"
-        ]
+        ["--user=me", mount, "--replicas=2", network, "--depends-on=shop_migrate:completed"]
     );
     let read_only = format!("{mount},readonly=true");
     assert_eq!(
         migrate.flags[1..],
-        [
-            &read_only,
-            "--mode=replicated-job",
-            "--restart-condition=none"
-        ]
+        [&read_only, "--mode=replicated-job", "--restart-condition=none"]
     );
     let flags = ["--ipv6", "--subnet=10.9.0.0/24", "--subnet=fd00::/64"];
     assert_eq!(stack.networks[1].flags, flags);
@@ -678,10 +564,7 @@ networks:
 #[test]
 fn a_compose_file_can_encrypt_a_network() {
     let file = "services: {a: {image: a}}\nnetworks: {default: {driver_opts: {encrypted: ''}}}";
-    assert_eq!(
-        stack(&[file]).unwrap().networks[0].flags,
-        ["--opt=encrypted="]
-    );
+    assert_eq!(stack(&[file]).unwrap().networks[0].flags, ["--opt=encrypted="]);
 }
 
 #[test]
@@ -693,29 +576,17 @@ fn reports_dialect_differences_without_their_values() {
             name: Some("shop".to_owned()),
             ..Options::default()
         };
-        dir.load(&options)
-            .unwrap()
-            .differences(&dir.host(), &options)
-            .join("\n")
+        dir.load(&options).unwrap().differences(&dir.host(), &options).join("\n")
     };
     let file = "services: {a: {image: a, env_file: a.env, environment: ['PW=${PW:-changeme}']}}";
-    let said = differences(&[
-        ("compose.yaml", file),
-        (".env", "PW=hunter2"),
-        ("a.env", "A='1'\nB=2"),
-    ]);
+    let said =
+        differences(&[("compose.yaml", file), (".env", "PW=hunter2"), ("a.env", "A='1'\nB=2")]);
     assert!(said.starts_with(".env is not read"), "{said}");
     assert!(
         said.ends_with("values: services.a.environment.A, services.a.environment.PW"),
         "{said}"
     );
     let said = differences(&[("compose.yaml", USUAL), ("compose.override.yaml", "")]);
-    assert!(
-        said.starts_with("compose.override.yaml is not read"),
-        "{said}"
-    );
-    assert_eq!(
-        differences(&[("compose.yaml", USUAL), (".env", "UNUSED=1")]),
-        ""
-    );
+    assert!(said.starts_with("compose.override.yaml is not read"), "{said}");
+    assert_eq!(differences(&[("compose.yaml", USUAL), (".env", "UNUSED=1")]), "");
 }

@@ -20,9 +20,7 @@ const APP: &str = "
 
 fn routes(stack: &Stack, at: usize) -> Vec<String> {
     let labels = &stack.services[at].spec.annotations.as_ref().unwrap().labels;
-    let routes = labels
-        .iter()
-        .filter(|(key, _)| key.starts_with("swarm.route."));
+    let routes = labels.iter().filter(|(key, _)| key.starts_with("swarm.route."));
     routes.map(|(_, text)| text.clone()).collect()
 }
 
@@ -50,10 +48,8 @@ fn a_mapping_keeps_the_order_of_its_middleware_and_takes_lists() {
     let stack = Dir::with(&[("compose.yaml", file)]).stack(&Options::default());
     assert_eq!(
         routes(&stack.unwrap(), 0),
-        [
-            "host=a.test,port=80,rate-limit=5/s,allow=10.0.0.0/8 ::1,hsts,request-header=X-Gone:,\
-          request-header=\"X-Set: a, b\",response-header=X-One: 1,response-header=X-Two: 2"
-        ]
+        ["host=a.test,port=80,rate-limit=5/s,allow=10.0.0.0/8 ::1,hsts,request-header=X-Gone:,\
+          request-header=\"X-Set: a, b\",response-header=X-One: 1,response-header=X-Two: 2"]
     );
 }
 
@@ -63,17 +59,12 @@ fn the_printed_translation_can_be_deployed() {
     let mut project = dir.load(&Options::default()).unwrap();
     assert_eq!(project.translate_traefik(&dir.host()).unwrap(), []);
     let printed = project.to_yaml();
-    assert!(
-        !printed.contains("traefik") && !printed.contains("proxy"),
-        "{printed}"
-    );
+    assert!(!printed.contains("traefik") && !printed.contains("proxy"), "{printed}");
     dir.write("compose.yaml", printed);
     assert_eq!(
         routes(&dir.stack(&Options::default()).unwrap(), 0),
-        [
-            "host=a.test,port=8000,response-header=\"cache-control: private, no-store\",\
-          response-header=X-Frame-Options: DENY,hsts=60,hsts.preload=true"
-        ]
+        ["host=a.test,port=8000,response-header=\"cache-control: private, no-store\",\
+          response-header=X-Frame-Options: DENY,hsts=60,hsts.preload=true"]
     );
 }
 
@@ -101,10 +92,7 @@ fn a_middleware_on_an_entry_point_refuses_its_routers_in_both_dialects() {
             };
             let refused = dir.load(&options).unwrap().replace_traefik(&dir.host());
             let why = refused.unwrap_err().to_string();
-            assert!(
-                why.contains("router \"web\"") && why.contains(cause),
-                "{why}"
-            );
+            assert!(why.contains("router \"web\"") && why.contains(cause), "{why}");
         }
     }
 }

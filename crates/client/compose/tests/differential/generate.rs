@@ -12,10 +12,7 @@ const WORDS: [&str; 12] = ["a", "b c", "/", ":", ".", "=", "é", "#", "%", "@", 
 
 /// Values of service keys, in their short and long forms.
 const KEYS: [(&str, &[&str]); 17] = [
-    (
-        "environment",
-        &["[A=1, B=2]", "{A: 3, C: }", "[SET, B]", "{B: '', D: x}"],
-    ),
+    ("environment", &["[A=1, B=2]", "{A: 3, C: }", "[SET, B]", "{B: '', D: x}"]),
     ("labels", &["[a=1, b]", "{a: 2, c: x}"]),
     ("command", &["a b", "[c]", "null", "[]"]),
     ("user", &["me", "you"]),
@@ -41,22 +38,8 @@ const KEYS: [(&str, &[&str]); 17] = [
     ("dns", &["1.1.1.1", "[1.1.1.1, 9.9.9.9]"]),
     ("cap_add", &["[KILL]", "[CHOWN, KILL]"]),
     ("tmpfs", &["/run", "[/run, /tmp]"]),
-    (
-        "extra_hosts",
-        &[
-            "['a:10.0.0.1']",
-            "{a: 10.0.0.2, b: '::1'}",
-            "['b=10.0.0.3']",
-        ],
-    ),
-    (
-        "networks",
-        &[
-            "[front]",
-            "{front: {aliases: [x]}, back: }",
-            "{front: {aliases: [y, x]}}",
-        ],
-    ),
+    ("extra_hosts", &["['a:10.0.0.1']", "{a: 10.0.0.2, b: '::1'}", "['b=10.0.0.3']"]),
+    ("networks", &["[front]", "{front: {aliases: [x]}, back: }", "{front: {aliases: [y, x]}}"]),
     (
         "depends_on",
         &[
@@ -67,32 +50,12 @@ const KEYS: [(&str, &[&str]); 17] = [
     ),
     (
         "logging",
-        &[
-            "{driver: syslog, options: {tag: a}}",
-            "{driver: local}",
-            "{options: {mode: x}}",
-        ],
+        &["{driver: syslog, options: {tag: a}}", "{driver: local}", "{options: {mode: x}}"],
     ),
-    (
-        "healthcheck",
-        &[
-            "{test: 'true', retries: 2}",
-            "{test: [CMD, a], interval: 5s}",
-        ],
-    ),
-    (
-        "ulimits",
-        &["{nofile: 10}", "{nofile: {soft: 1, hard: 2}, nproc: 3}"],
-    ),
+    ("healthcheck", &["{test: 'true', retries: 2}", "{test: [CMD, a], interval: 5s}"]),
+    ("ulimits", &["{nofile: 10}", "{nofile: {soft: 1, hard: 2}, nproc: 3}"]),
     ("sysctls", &["[a.b=1]", "{a.b: 2, c: 3}"]),
-    (
-        "env_file",
-        &[
-            "one.env",
-            "[two.env, one.env]",
-            "[{path: none.env, required: false}]",
-        ],
-    ),
+    ("env_file", &["one.env", "[two.env, one.env]", "[{path: none.env, required: false}]"]),
 ];
 
 pub(crate) struct Generator(SeededEntropy);
@@ -133,20 +96,11 @@ impl Generator {
             let name = g.pick(&NAMES);
             match g.0.below(40) {
                 0 => g
-                    .pick(&[
-                        "${1}",
-                        "${}",
-                        "${SET!}",
-                        "${SET:}",
-                        "${ SET}",
-                        "${UNSET?no}",
-                    ])
+                    .pick(&["${1}", "${}", "${SET!}", "${SET:}", "${ SET}", "${UNSET?no}"])
                     .to_owned(),
                 1..8 => format!("${name}"),
                 8..14 => format!("${{{name}}}"),
-                14..18 => g
-                    .pick(&["$$", "$$SET", "$1", "$ ", "$-", "$${SET}"])
-                    .to_owned(),
+                14..18 => g.pick(&["$$", "$$SET", "$1", "$ ", "$-", "$${SET}"]).to_owned(),
                 18..30 if depth > 0 => {
                     let operator = g.pick(&[":-", "-", ":+", "+"]);
                     format!("${{{name}{operator}{}}}", g.template(depth - 1))
@@ -212,10 +166,8 @@ impl Generator {
             1..4 => "\n  # a comment's text\n".to_owned(),
             4..7 => format!("{name}\n"),
             _ => {
-                let (before, sign) = (
-                    self.pick(&["", "", "export ", "  "]),
-                    self.pick(&["=", "=", " = ", ": "]),
-                );
+                let (before, sign) =
+                    (self.pick(&["", "", "export ", "  "]), self.pick(&["=", "=", " = ", ": "]));
                 format!("{before}{name}{sign}{value}\n")
             }
         }
@@ -228,35 +180,20 @@ impl Generator {
         for name in [".env", "one.env", "two.env"] {
             let text = self.some(4, Self::env_line);
             // Docker keeps the carriage return in a value of two lines.
-            case.push((
-                name,
-                if text.contains("two lines") {
-                    text
-                } else {
-                    self.saved(text)
-                },
-            ));
+            case.push((name, if text.contains("two lines") { text } else { self.saved(text) }));
         }
         case
     }
 
     /// A scalar in one of YAML's styles, for a key that is indented by six spaces.
     fn scalar(&mut self) -> String {
-        let text = format!(
-            "x{}y",
-            self.of(3, &["a", " ", "#", ":", "é", ",", "[", "-", "\t"])
-        );
+        let text = format!("x{}y", self.of(3, &["a", " ", "#", ":", "é", ",", "[", "-", "\t"]));
         let text = text.replace(": ", ":").replace(":\t", ":");
         match self.0.below(7) {
             0 => format!("'{text}''s:\tq'"),
             1 => format!("\"{text}\\n\\t\\u00e9\\\"\""),
-            2 => format!(
-                "{}\n        {text}\n\n        b:\tc",
-                self.pick(&["|", "|-", ">", ">-"])
-            ),
-            3 => self
-                .pick(&["*shared", "!!str 5", "yes", "off", "22:22", "''", "42"])
-                .to_owned(),
+            2 => format!("{}\n        {text}\n\n        b:\tc", self.pick(&["|", "|-", ">", ">-"])),
+            3 => self.pick(&["*shared", "!!str 5", "yes", "off", "22:22", "''", "42"]).to_owned(),
             _ => text,
         }
     }
@@ -265,11 +202,7 @@ impl Generator {
         let mut text = "x-a: &shared text\nx-b: &base {A: inherited, Z: z}\nservices:\n  \
             a:\n    image: a\n    environment:\n"
             .to_owned();
-        text += self.pick(&[
-            "",
-            "      <<: *base\n",
-            "      <<: [*base, {Z: late, W: w}]\n",
-        ]);
+        text += self.pick(&["", "      <<: *base\n", "      <<: [*base, {Z: late, W: w}]\n"]);
         for name in ["A", "B", "C"] {
             let blank = self.pick(&[" ", "\t", "  ", " \t"]);
             text += &format!("      {name}:{blank}{}\n", scalar(self));
@@ -289,10 +222,7 @@ impl Generator {
             "a", " ", "  ", "'b c'", "\"d e\"", "\\ ", "#", "''", "\"\\\"\"", "'\\'", "=", " && ",
             ";", " 2>", "\n",
         ];
-        let text = format!(
-            "{text}    command: {}\n",
-            json!(format!("run{}", self.of(6, &words)))
-        );
+        let text = format!("{text}    command: {}\n", json!(format!("run{}", self.of(6, &words))));
         vec![("compose.yaml", self.saved(text))]
     }
 
@@ -300,10 +230,8 @@ impl Generator {
         let first = self.yaml(Self::scalar) + "    env_file: one.env\n";
         let line = |g: &mut Self| {
             let value = g.of(3, &["x", " ", "\"", "'", " #", "$SET", "=", "\\n"]);
-            g.pick(&[
-                "A=@\n", "E=@\n", "  F=@\n", "# @\n", "SET\n", "UNSET\n", "\n",
-            ])
-            .replace('@', &value)
+            g.pick(&["A=@\n", "E=@\n", "  F=@\n", "# @\n", "SET\n", "UNSET\n", "\n"])
+                .replace('@', &value)
         };
         let env = self.some(5, line);
         let over = self.pick(&["[A=1, G=2]", "{B: b, H: h}", "[SET]", "[]"]);
@@ -323,11 +251,7 @@ impl Generator {
                 let tag = self.pick(&["", "", "", "", "!reset ", "!override "]);
                 let value = self.pick(values);
                 // Docker takes a tagged null for the text "null".
-                let tag = if may_replace && value != "null" {
-                    tag
-                } else {
-                    ""
-                };
+                let tag = if may_replace && value != "null" { tag } else { "" };
                 text += &format!("    {key}: {tag}{value}\n");
             }
         }
@@ -357,10 +281,7 @@ impl Generator {
                 ("lib/a.yml", format!("services:\n  base:\n{under}")),
             ],
             _ => vec![
-                (
-                    "compose.yaml",
-                    "include: [{path: [lib/a.yml, lib/b.yml]}]\n".to_owned(),
-                ),
+                ("compose.yaml", "include: [{path: [lib/a.yml, lib/b.yml]}]\n".to_owned()),
                 ("lib/a.yml", format!("services:\n  a:\n{under}{rest}")),
                 ("lib/b.yml", format!("services:\n  a:\n{over}")),
             ],

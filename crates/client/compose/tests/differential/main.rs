@@ -19,30 +19,20 @@ use yaml_rust2::YamlLoader;
 
 use self::generate::{Case, Generator};
 
-const VARIABLES: [(&str, &str); 4] = [
-    ("SET", "value"),
-    ("EMPTY", ""),
-    ("TRICKY", "a $SET 'b' #c"),
-    ("HOME", "/home/me"),
-];
+const VARIABLES: [(&str, &str); 4] =
+    [("SET", "value"), ("EMPTY", ""), ("TRICKY", "a $SET 'b' #c"), ("HOME", "/home/me")];
 
 /// What a program read, or why it refused the files.
 type Reading = Result<Value, String>;
 
 fn run(program: &str, args: &[&str], dir: &Path) -> Result<String, String> {
     let mut command = Command::new(program);
-    command
-        .args(args)
-        .current_dir(dir)
-        .env_clear()
-        .envs(VARIABLES);
+    command.args(args).current_dir(dir).env_clear().envs(VARIABLES);
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
         .env("DOCKER_CONFIG", dir)
         .env("DOCKER_HOST", format!("unix://{}/none.sock", dir.display()));
-    let output = command
-        .output()
-        .unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
+    let output = command.output().unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
     match output.status.success() {
         true => Ok(String::from_utf8(output.stdout).unwrap()),
         false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
@@ -50,19 +40,13 @@ fn run(program: &str, args: &[&str], dir: &Path) -> Result<String, String> {
 }
 
 fn host(dir: &Path) -> Host {
-    Host::new(
-        dir,
-        VARIABLES.map(|(name, value)| (name.to_owned(), value.to_owned())),
-    )
+    Host::new(dir, VARIABLES.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 /// Runs generated cases through both readers. They must agree, also on what they refuse.
 fn compare(generate: fn(&mut Generator) -> Case, read: impl Fn(&Path) -> (Reading, Reading)) {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (first, count) = (
-        number("DIFFERENTIAL_SEED", 0),
-        number("DIFFERENTIAL_CASES", 100),
-    );
+    let (first, count) = (number("DIFFERENTIAL_SEED", 0), number("DIFFERENTIAL_CASES", 100));
     let (mut accepted, mut failures) = (0, Vec::new());
     for seed in first..first + count {
         let root = tempfile::tempdir().unwrap();
@@ -84,16 +68,8 @@ fn compare(generate: fn(&mut Generator) -> Case, read: impl Fn(&Path) -> (Readin
         failures
             .extend(difference.map(|difference| format!("seed {seed}: {difference}\n{case:?}")));
     }
-    assert!(
-        failures.is_empty(),
-        "{} of {count} differ:\n{}",
-        failures.len(),
-        failures.join("\n")
-    );
-    assert!(
-        accepted * 2 >= count,
-        "only {accepted} of {count} cases are valid"
-    );
+    assert!(failures.is_empty(), "{} of {count} differ:\n{}", failures.len(), failures.join("\n"));
+    assert!(accepted * 2 >= count, "only {accepted} of {count} cases are valid");
 }
 
 fn difference(path: &str, ours: &Value, theirs: &Value) -> Option<String> {
@@ -119,13 +95,8 @@ fn normalized(key: &str, value: Value) -> Value {
     };
     match value {
         Value::Object(fields) => {
-            let fields = fields
-                .into_iter()
-                .map(|(key, value)| (normalized(&key, value), key));
-            fields
-                .filter(|(value, key)| !is_default(key, value))
-                .map(|(v, key)| (key, v))
-                .collect()
+            let fields = fields.into_iter().map(|(key, value)| (normalized(&key, value), key));
+            fields.filter(|(value, key)| !is_default(key, value)).map(|(v, key)| (key, v)).collect()
         }
         Value::Array(mut items) => {
             if key == "extra_hosts" {
@@ -152,9 +123,8 @@ fn with_compose(generate: fn(&mut Generator) -> Case) {
 /// Compares the environment of service `a`.
 fn with_stack(generate: fn(&mut Generator) -> Case) {
     compare(generate, |dir| {
-        let names = ["compose.yaml", "second.yaml"]
-            .into_iter()
-            .filter(|name| dir.join(name).exists());
+        let names =
+            ["compose.yaml", "second.yaml"].into_iter().filter(|name| dir.join(name).exists());
         let names: Vec<_> = names.collect();
         let options = Options {
             dialect: Dialect::Stack,
@@ -172,10 +142,8 @@ fn with_stack(generate: fn(&mut Generator) -> Case) {
         });
         let theirs = run("docker", &["stack", "config", "-c", &names.join(",")], dir).map(|text| {
             let printed = YamlLoader::load_from_str(&text).unwrap();
-            let variables = printed[0]["services"]["a"]["environment"]
-                .as_hash()
-                .into_iter()
-                .flatten();
+            let variables =
+                printed[0]["services"]["a"]["environment"].as_hash().into_iter().flatten();
             let pairs = variables.filter_map(|(name, value)| name.as_str().zip(value.as_str()));
             json!(pairs.collect::<BTreeMap<_, _>>())
         });

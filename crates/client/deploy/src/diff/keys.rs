@@ -126,11 +126,7 @@ impl Place {
 }
 
 fn join(parent: &str, child: &str) -> String {
-    let dot = if parent.is_empty() || child.is_empty() {
-        ""
-    } else {
-        "."
-    };
+    let dot = if parent.is_empty() || child.is_empty() { "" } else { "." };
     format!("{parent}{dot}{child}")
 }
 
@@ -151,10 +147,8 @@ fn snake_case(name: &str) -> String {
 /// Returns the keys of a spec.
 pub(super) fn of(spec: &Value) -> Keys {
     let spec = object::printed(spec);
-    let mut reader = Reader {
-        prefix: format!("{}_", text(&spec["Labels"][STACK_LABEL])),
-        keys: Keys::new(),
-    };
+    let mut reader =
+        Reader { prefix: format!("{}_", text(&spec["Labels"][STACK_LABEL])), keys: Keys::new() };
     let modes = spec["Mode"].as_object().into_iter().flatten();
     for (mode, _) in modes {
         reader.add("deploy.mode", snake_case(mode).replace('_', "-"));
@@ -258,16 +252,8 @@ impl Reader {
                 let kind = text(&take("Type"));
                 let mode = if take("ReadOnly") == true { ":ro" } else { "" };
                 match source.is_empty() {
-                    true => (
-                        "volumes",
-                        target.clone(),
-                        format!("{target}{mode} ({kind})"),
-                    ),
-                    false => (
-                        "volumes",
-                        source.clone(),
-                        format!("{source}:{target}{mode}"),
-                    ),
+                    true => ("volumes", target.clone(), format!("{target}{mode} ({kind})")),
+                    false => ("volumes", source.clone(), format!("{source}:{target}{mode}")),
                 }
             }
             "Networks" => {
@@ -299,11 +285,7 @@ impl Reader {
     }
 
     fn options(&mut self, list: &Place, key: String, options: Value) {
-        let place = Place {
-            path: list.path.clone(),
-            key: key.clone(),
-            item: key,
-        };
+        let place = Place { path: list.path.clone(), key: key.clone(), item: key };
         self.read(&place, "", &options);
     }
 }
@@ -326,11 +308,9 @@ fn port(port: &Value) -> String {
         number => format!("{number}:"),
     };
     let mut line = format!("{published}{}", text(&port["TargetPort"]));
-    for (field, default, before) in [
-        ("Protocol", "tcp", "/"),
-        ("PublishMode", "ingress", ", mode "),
-        ("Name", "", ", name "),
-    ] {
+    for (field, default, before) in
+        [("Protocol", "tcp", "/"), ("PublishMode", "ingress", ", mode "), ("Name", "", ", name ")]
+    {
         let value = text(&port[field]);
         if !value.is_empty() && value != default {
             line += &format!("{before}{value}");

@@ -110,13 +110,7 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        Self {
-            specs,
-            nodes,
-            volumes,
-            unclaimed,
-            unpinned,
-        }
+        Self { specs, nodes, volumes, unclaimed, unpinned }
     }
 
     /// The paths to ask each node about.
@@ -164,9 +158,7 @@ impl<'a> Survey<'a> {
         };
         let agrees = |spec: &ServiceSpec| {
             let pinned: Vec<_> = mounts(spec).filter(|m| is_pinned(spec, m)).collect();
-            let mut known = pinned
-                .iter()
-                .flat_map(|m| locations(self.volumes, &m.source));
+            let mut known = pinned.iter().flat_map(|m| locations(self.volumes, &m.source));
             pinned.is_empty()
                 || (may_run(spec, node) && known.all(|at| at.node_id == node.id.to_string()))
         };
@@ -199,10 +191,7 @@ struct Found<'a> {
 
 impl<'a> Found<'a> {
     fn at(path: &'a str, nodes: impl Iterator<Item = &'a Node>, answers: &Answers) -> Self {
-        let mut found = Self {
-            path,
-            ..Self::default()
-        };
+        let mut found = Self { path, ..Self::default() };
         for node in nodes {
             match answers.get(&node.id).and_then(|all| all.get(path)) {
                 Some(Content::Directory | Content::File) => found.data.push(node),

@@ -8,17 +8,12 @@ use wire::swarm::v1::{LocalVolume, VolumeLocation};
 use super::*;
 
 fn volume(source: &str, labels: &[(&str, &str)]) -> Mount {
-    let labels = labels
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+    let labels = labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
     Mount {
         kind: MountKind::Volume,
         source: source.to_owned(),
         target: "/data".to_owned(),
-        volume: Some(VolumeOptions {
-            labels: labels.collect(),
-            ..<_>::default()
-        }),
+        volume: Some(VolumeOptions { labels: labels.collect(), ..<_>::default() }),
         ..Mount::default()
     }
 }
@@ -33,10 +28,8 @@ fn job_with(mounts: Vec<Mount>) -> ServiceSpec {
     spec.annotations.labels.extend([proxied]);
     spec.options.routes = [("web".to_owned(), "a.test:80".parse().unwrap())].into();
     spec.options.affinities = vec!["service!=shop_web".into(), "service==shop_db".into()];
-    spec.task.networks = vec![NetworkAttachmentConfig {
-        aliases: vec!["web".to_owned()],
-        ..<_>::default()
-    }];
+    spec.task.networks =
+        vec![NetworkAttachmentConfig { aliases: vec!["web".to_owned()], ..<_>::default() }];
     spec.task.container_mut().unwrap().mounts = mounts;
     let how = OneOffOptions {
         name: "shop_web-run-1".to_owned(),
@@ -65,12 +58,7 @@ fn copies(name: &str, all: &[(&str, Status, u64)]) -> Volumes {
 }
 
 fn task(slot: u64, node: &str, desired: TaskState) -> api::Task {
-    api::Task {
-        slot,
-        node_id: node.to_owned(),
-        desired_state: desired.into(),
-        ..<_>::default()
-    }
+    api::Task { slot, node_id: node.to_owned(), desired_state: desired.into(), ..<_>::default() }
 }
 
 fn constraints(spec: &ServiceSpec) -> Vec<String> {
@@ -79,23 +67,14 @@ fn constraints(spec: &ServiceSpec) -> Vec<String> {
 
 #[test]
 fn a_job_gets_no_requests_backups_or_data_of_a_replica() {
-    let data = volume(
-        "shop_data",
-        &[(backup::TARGET, "off"), (COPIES_LABEL, "one")],
-    );
+    let data = volume("shop_data", &[(backup::TARGET, "off"), (COPIES_LABEL, "one")]);
     let anonymous = volume("shop_web-cache-{{.Task.Slot}}", &[(PIN_LABEL, "true")]);
     let job = job_with(vec![data, anonymous]);
     assert_eq!(OneOff::of(&job), Some(OneOff::Attached));
     assert!(job.options.routes.is_empty() && job.task.networks[0].aliases.is_empty());
     assert_eq!(job.options.affinities, ["service==shop_db"]);
-    assert_eq!(
-        Vec::from_iter(job.annotations.labels.keys()),
-        [ORIGIN_LABEL]
-    );
-    let expected = [
-        volume("shop_data", &[(COPIES_LABEL, "one")]),
-        volume("", &[]),
-    ];
+    assert_eq!(Vec::from_iter(job.annotations.labels.keys()), [ORIGIN_LABEL]);
+    let expected = [volume("shop_data", &[(COPIES_LABEL, "one")]), volume("", &[])];
     assert_eq!(job.task.container().unwrap().mounts, expected);
 }
 
@@ -108,27 +87,14 @@ fn a_job_runs_where_the_first_replica_has_its_data() {
     ];
     let per_node = [(COPIES_LABEL, "per-node")];
     for (labels, locations, node, pin) in [
-        (
-            &[(COPIES_LABEL, "one")][..],
-            &[("data", Status::Pinned, 1)][..],
-            "data",
-            None,
-        ),
+        (&[(COPIES_LABEL, "one")][..], &[("data", Status::Pinned, 1)][..], "data", None),
         (
             &per_node[..],
-            &[
-                ("second", Status::Preferred, 2),
-                ("data", Status::Preferred, 1),
-            ][..],
+            &[("second", Status::Preferred, 2), ("data", Status::Preferred, 1)][..],
             "data",
             Some(false),
         ),
-        (
-            &[][..],
-            &[("first", Status::Unclaimed, 0)][..],
-            "first",
-            Some(false),
-        ),
+        (&[][..], &[("first", Status::Unclaimed, 0)][..], "first", Some(false)),
     ] {
         let mut job = job_with(vec![volume("shop_data", labels)]);
         follow_data(&mut job, &copies("shop_data", locations), &tasks);

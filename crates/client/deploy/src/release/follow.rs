@@ -30,12 +30,8 @@ pub async fn follow(
     lines: Vec<Line>,
     wait: &WaitArgs,
 ) -> Result<()> {
-    let mut follower = Follower {
-        release,
-        lines,
-        is_detached: wait.detach,
-        contact: Instant::now(),
-    };
+    let mut follower =
+        Follower { release, lines, is_detached: wait.detach, contact: Instant::now() };
     let timeout = wait.timeout.unwrap_or_default();
     let has_timed_out = tokio::select! {
         ended = Box::pin(follower.run(client)) => ended.map(|()| false)?,
@@ -51,9 +47,7 @@ pub async fn follow(
         _ if wait.detach && is_sent(release) => Ok(()),
         ReleaseState::Deploying => {
             let timeout = has_timed_out.then_some(timeout);
-            Err(CliError::NotConverged(
-                unfinished(client, release, timeout).await,
-            ))
+            Err(CliError::NotConverged(unfinished(client, release, timeout).await))
         }
         _ => Err(CliError::Failed(failure(client, release).await)),
     }
@@ -101,10 +95,8 @@ impl Follower {
     /// Reads one stream. Returns whether the wait is over.
     async fn watch(&mut self, client: &Client) -> Result<bool> {
         const ATTEMPT: &str = "watch the release";
-        let request = WatchReleaseRequest {
-            stack: self.release.stack.clone(),
-            number: self.release.number,
-        };
+        let request =
+            WatchReleaseRequest { stack: self.release.stack.clone(), number: self.release.number };
         let mut releases = client.reconnect().await?.releases();
         let mut stream = call(ATTEMPT, releases.watch(request)).await?;
         loop {

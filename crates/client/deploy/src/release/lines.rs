@@ -59,10 +59,8 @@ mod tests {
                 ..<_>::default()
             };
             let carried = service("b", ReleaseServiceState::Deploying);
-            let release = Release {
-                services: vec![service("a", state_of_a), carried],
-                ..<_>::default()
-            };
+            let release =
+                Release { services: vec![service("a", state_of_a), carried], ..<_>::default() };
             let due = take_due(&mut lines, &release).into_iter();
             due.map(|line| line.text).collect::<String>()
         };

@@ -56,10 +56,7 @@ async fn tasks(client: &Client, service_ids: Vec<String>) -> Vec<Task> {
     if service_ids.is_empty() {
         return Vec::new();
     }
-    let filters = api::list_tasks_request::Filters {
-        service_ids,
-        ..<_>::default()
-    };
+    let filters = api::list_tasks_request::Filters { service_ids, ..<_>::default() };
     (list::tasks(client, &filters, true).await).unwrap_or_default()
 }
 
@@ -130,10 +127,7 @@ pub(super) async fn find(
 
 async fn last_lines(client: &Client, task: &str) -> Option<Vec<String>> {
     let request = api::SubscribeLogsRequest {
-        selector: Some(api::LogSelector {
-            task_ids: vec![task.to_owned()],
-            ..<_>::default()
-        }),
+        selector: Some(api::LogSelector { task_ids: vec![task.to_owned()], ..<_>::default() }),
         options: Some(api::LogSubscriptionOptions {
             // The API's encoding of a number of lines from the end.
             tail: -1 - LINES_MAX as i64,
@@ -141,11 +135,7 @@ async fn last_lines(client: &Client, task: &str) -> Option<Vec<String>> {
         }),
     };
     let (mut logs, deadline) = (client.logs(), Instant::now() + LOG_TIMEOUT);
-    let stream = timeout_at(
-        deadline,
-        call("read the logs", logs.subscribe_logs(request)),
-    )
-    .await;
+    let stream = timeout_at(deadline, call("read the logs", logs.subscribe_logs(request))).await;
     let (mut stream, mut assembler) = (stream.ok()?.ok()?, Assembler::default());
     let mut lines = Vec::new();
     let is_complete = loop {
@@ -202,14 +192,11 @@ mod tests {
 
     #[test]
     fn no_output_has_a_control_character_once_it_is_printable() {
-        let pieces = [
-            "\x1b", "[", "m", "3", ";", "\r", "\u{9b}", "\u{202e}", "\x08", "a",
-        ];
+        let pieces = ["\x1b", "[", "m", "3", ";", "\r", "\u{9b}", "\u{202e}", "\x08", "a"];
         for seed in 0..2_000 {
             let mut random = SeededEntropy::new(seed);
-            let text: String = (0..12)
-                .map(|_| pieces[random.below(pieces.len() as u64) as usize])
-                .collect();
+            let text: String =
+                (0..12).map(|_| pieces[random.below(pieces.len() as u64) as usize]).collect();
             let shown = printable(text.as_bytes());
             let steers = |c: char| c.is_control() || c == '\u{202e}';
             assert!(!shown.contains(steers), "seed {seed}: {shown:?}");

@@ -68,10 +68,7 @@ pub(super) fn live(
         1 => format!("{elapsed}, 1 warning"),
         count => format!("{elapsed}, {count} warnings"),
     };
-    let (title, remark) = (
-        style().bold().apply_to(title),
-        style().dim().apply_to(remark),
-    );
+    let (title, remark) = (style().bold().apply_to(title), style().dim().apply_to(remark));
     let mut rows: Vec<_> = all.iter().zip(heads(all, width, Some(time))).collect();
     let room = height.saturating_sub(3).max(1);
     let hidden = rows.len().saturating_sub(room);
@@ -95,8 +92,7 @@ pub(super) fn live(
 /// Returns the lines that stay on a terminal after a deploy.
 pub(super) fn settled(all: &[Status], width: usize) -> Vec<String> {
     let rows = all.iter().zip(heads(all, width, None));
-    rows.flat_map(|(status, head)| wrap(&head, &escape::line(&status.detail), width))
-        .collect()
+    rows.flat_map(|(status, head)| wrap(&head, &escape::line(&status.detail), width)).collect()
 }
 
 /// Returns the line of a service for a log, or `None` if there is nothing to say yet.
@@ -178,12 +174,7 @@ mod tests {
     fn the_settled_view_wraps_and_keeps_commands_whole() {
         let all = [
             status("db", Mark::Done, "unchanged", "1/1 running"),
-            status(
-                "web",
-                Mark::Failed,
-                "failed",
-                "see `x y z w v u t s r q p` now",
-            ),
+            status("web", Mark::Failed, "failed", "see `x y z w v u t s r q p` now"),
         ];
         let expected = [
             " ✔ db   unchanged  1/1 running",

@@ -82,10 +82,7 @@ impl<'a> Observer<'a> {
         redraw.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             for (at, row) in self.rows.iter().enumerate() {
-                if let Some(service) = row
-                    .service
-                    .as_ref()
-                    .filter(|s| watched.insert(s.id.clone()))
+                if let Some(service) = row.service.as_ref().filter(|s| watched.insert(s.id.clone()))
                 {
                     let (client, id) = (self.client.clone(), service.id.clone());
                     watchers.spawn(wait::watch_service(client, id, at, sender.clone()));
@@ -176,8 +173,7 @@ impl<'a> Observer<'a> {
 
     pub(super) fn final_statuses(&self, has_succeeded: bool) -> Vec<Status> {
         let rows = self.rows.iter();
-        rows.map(|row| row.final_status(&self.rows, has_succeeded))
-            .collect()
+        rows.map(|row| row.final_status(&self.rows, has_succeeded)).collect()
     }
 
     pub(super) async fn addresses(&self) -> Vec<Address> {
@@ -228,11 +224,8 @@ async fn current_progress(
     client: &Client,
     service: Option<&api::Service>,
 ) -> Option<ServiceProgress> {
-    let request = WatchServiceRequest {
-        service_id: service?.id.clone(),
-        tasks_max: 1,
-        until_settled: true,
-    };
+    let request =
+        WatchServiceRequest { service_id: service?.id.clone(), tasks_max: 1, until_settled: true };
     let mut cluster = client.cluster();
     let reports = call("watch the service", cluster.watch_service(request)).await;
     reports.ok()?.message().await.ok()?

@@ -78,11 +78,7 @@ impl Row {
 
     /// Takes the service that now has the row's name. A change of its mode replaces a service.
     pub(super) fn set_service(&mut self, service: api::Service) {
-        if self
-            .service
-            .as_ref()
-            .is_some_and(|old| old.id != service.id)
-        {
+        if self.service.as_ref().is_some_and(|old| old.id != service.id) {
             let is_restored = self.before.take().is_none();
             (self.revisions, self.progress) = (usize::from(is_restored), None);
         }
@@ -161,10 +157,8 @@ impl Row {
 
     fn is_going_back(&self, progress: &ServiceProgress) -> bool {
         let state = progress.update_status.as_ref().map(|status| status.state());
-        let is_rollback = matches!(
-            state,
-            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
-        );
+        let is_rollback =
+            matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted));
         // A deploy changes a service once, so a second change undoes the first.
         self.is_changed() && (is_rollback || (self.revisions > 1 && self.planned.is_some()))
     }

@@ -88,14 +88,8 @@ pub(super) struct Screen {
 impl Screen {
     pub(super) fn new(is_quiet: bool) -> Self {
         let is_live = !ProgressDrawTarget::stderr().is_hidden();
-        let state = State {
-            holds: is_live && !is_quiet,
-            ..State::default()
-        };
-        Self {
-            is_live,
-            state: Mutex::new(state),
-        }
+        let state = State { holds: is_live && !is_quiet, ..State::default() };
+        Self { is_live, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -160,11 +154,7 @@ impl Screen {
         write_err("");
         for Address { address, target } in all {
             let address = style().bold().apply_to(format!("{address:width$}"));
-            write_all(&layout::wrap(
-                &format!("  {address}  "),
-                target,
-                self.size().1,
-            ));
+            write_all(&layout::wrap(&format!("  {address}  "), target, self.size().1));
         }
     }
 

@@ -21,10 +21,8 @@ impl Plan {
     pub(crate) fn bind_in_place(&mut self, volume: &str, path: &str) -> Result<()> {
         self.each_container(|container| {
             for mount in container.mounts.iter_mut().filter(|m| m.source == volume) {
-                mount.volume_options.get_or_insert_default().driver_config = Some(Driver {
-                    name: String::new(),
-                    options: host_path::driver_options(path),
-                });
+                mount.volume_options.get_or_insert_default().driver_config =
+                    Some(Driver { name: String::new(), options: host_path::driver_options(path) });
             }
         })
     }
@@ -46,10 +44,7 @@ impl Plan {
             return declared.map(str::to_owned);
         }
         let (id, name) = (at.node_id.clone(), at.hostname.clone());
-        let (node, path) = (
-            Node { client, id, name },
-            format!("volumes/{}", seed.volume),
-        );
+        let (node, path) = (Node { client, id, name }, format!("volumes/{}", seed.volume));
         let asked = Box::pin(node.ask("inspect the volume", ("GET", &path), None));
         let found = timeout(CALL_TIMEOUT, asked).await.ok()?.ok()?.json();
         let device = found["Options"]["device"].as_str()?;

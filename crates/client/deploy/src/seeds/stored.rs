@@ -78,10 +78,7 @@ async fn find(client: &Client, seed: &Seed, checksum: Sha256) -> Result<Option<E
         }
         match commit(client, seed, blob).await {
             // A restored cluster has the secrets, but not the blobs.
-            Err(CliError::Call {
-                code: Code::NotFound,
-                ..
-            }) => {}
+            Err(CliError::Call { code: Code::NotFound, .. }) => {}
             result => return result.map(|()| Some(ticket)),
         }
     }
@@ -113,11 +110,7 @@ impl Plan {
         let mut ticket = File::new(&seed.secret(&self.stack.name, name.clone(), vec![0]));
         let labels = &mut ticket.new.labels;
         labels.insert(SOURCE_LABEL.to_owned(), seed.volume.clone());
-        ticket.upload = Some(Upload {
-            seed,
-            key,
-            checksum,
-        });
+        ticket.upload = Some(Upload { seed, key, checksum });
         self.files.push(ticket);
         Ok(name)
     }
@@ -252,9 +245,7 @@ pub(crate) async fn remove_unused(client: &Client, stack: &str) -> Result<()> {
         return Ok(());
     }
     let services = remove::with_one_offs(client, Some(stack)).await?;
-    let specs = services
-        .iter()
-        .flat_map(|s| s.spec.iter().chain(&s.previous_spec));
+    let specs = services.iter().flat_map(|s| s.spec.iter().chain(&s.previous_spec));
     let used = specs.filter_map(container).flat_map(|c| &c.secrets);
     let mut used: BTreeSet<_> = used.map(|secret| secret.secret_name.as_str()).collect();
     let releases = crate::release::list(client, stack).await?;

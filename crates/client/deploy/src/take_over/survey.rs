@@ -105,10 +105,7 @@ pub(super) fn adoptions(
             let Some(new) = found else { continue };
             let shares_data =
                 |known: &Adoption| new.origin.source().is_some() && known.origin == new.origin;
-            match all
-                .iter_mut()
-                .find(|k| k.volume == new.volume || shares_data(k))
-            {
+            match all.iter_mut().find(|k| k.volume == new.volume || shares_data(k)) {
                 None => all.push(new),
                 Some(known) if (&known.volume, &known.origin) == (&new.volume, &new.origin) => {
                     known.is_pinned |= new.is_pinned;
@@ -179,9 +176,7 @@ fn origin(old: &OldMount, new: &Mount) -> Option<Origin> {
         return (old.volume == new.source).then(|| Origin::Itself(Labels::new()));
     }
     if let Some(path) = new.host_path() {
-        let options = new
-            .local_options()
-            .filter(|_| Path::new(path) == Path::new(&old.source));
+        let options = new.local_options().filter(|_| Path::new(path) == Path::new(&old.source));
         return options.cloned().map(Origin::Itself);
     }
     options.labels.get(DIRECTORY_LABEL)?;
@@ -207,18 +202,10 @@ mod tests {
 
     fn listed(service: &str, number: u64, mounts: &[(&str, &str)]) -> Value {
         let mount = |(source, target): &(&str, &str)| {
-            let key = if source.starts_with('/') {
-                "Source"
-            } else {
-                "Name"
-            };
+            let key = if source.starts_with('/') { "Source" } else { "Name" };
             json!({key: source, "Destination": target, "RW": true})
         };
-        let after = if service == "app" {
-            "db:service_started:false"
-        } else {
-            ""
-        };
+        let after = if service == "app" { "db:service_started:false" } else { "" };
         json!({
             "Names": [format!("/shop-{service}-{number}")],
             "Mounts": mounts.iter().map(mount).collect::<Vec<_>>(),
@@ -248,10 +235,7 @@ mod tests {
         let all = adoptions(&containers(&json!(list)), &specs.collect())?;
         let shown = |one: &Adoption| {
             let stem = one.volume.split('-').next().unwrap();
-            format!(
-                "{stem}={}",
-                one.origin.source().map_or("", |s| &s[..s.len().min(11)])
-            )
+            format!("{stem}={}", one.origin.source().map_or("", |s| &s[..s.len().min(11)]))
         };
         Ok(all.iter().map(shown).collect())
     }
@@ -271,10 +255,7 @@ mod tests {
             (&b, "/var/db"),
             ("/no/longer", "/mounted"),
         ];
-        let list = [
-            listed("db", 1, &mounts),
-            listed("db", 2, &[(&c, "/var/db")]),
-        ];
+        let list = [listed("db", 1, &mounts), listed("db", 2, &[(&c, "/var/db")])];
         let expected = [
             "shop_data=",
             "shop_db=aaaaaaaaaaa",
@@ -296,10 +277,7 @@ mod tests {
         }
         let list = ["db", "app"].map(|service| listed(service, 1, &[(&anonymous, "/data")]));
         let why = adopt("", &list).unwrap_err();
-        assert!(
-            why.starts_with("container shop-app-1 shares /data"),
-            "{why}"
-        );
+        assert!(why.starts_with("container shop-app-1 shares /data"), "{why}");
     }
 
     #[test]

@@ -80,65 +80,22 @@ const fn flag(
     removed: &'static str,
     what: &'static str,
 ) -> Flag {
-    Flag {
-        list,
-        name,
-        short: None,
-        value,
-        removed: Some(removed),
-        what,
-    }
+    Flag { list, name, short: None, value, removed: Some(removed), what }
 }
 
 const fn short(letter: char, flag: Flag) -> Flag {
-    Flag {
-        short: Some(letter),
-        ..flag
-    }
+    Flag { short: Some(letter), ..flag }
 }
 
 const fn without_rm_flag(flag: Flag) -> Flag {
-    Flag {
-        removed: None,
-        ..flag
-    }
+    Flag { removed: None, ..flag }
 }
 
 const FLAGS: [Flag; 26] = [
-    short(
-        'e',
-        flag(
-            List::Env,
-            "env",
-            "NAME=VALUE",
-            "NAME",
-            "environment variable",
-        ),
-    ),
-    short(
-        'l',
-        flag(
-            List::Label,
-            "label",
-            "KEY=VALUE",
-            "KEY",
-            "label of the service",
-        ),
-    ),
-    flag(
-        List::ContainerLabel,
-        "container-label",
-        "KEY=VALUE",
-        "KEY",
-        "label of the containers",
-    ),
-    flag(
-        List::Mount,
-        "mount",
-        "MOUNT",
-        "TARGET",
-        "mount, such as type=bind,source=/a,target=/b",
-    ),
+    short('e', flag(List::Env, "env", "NAME=VALUE", "NAME", "environment variable")),
+    short('l', flag(List::Label, "label", "KEY=VALUE", "KEY", "label of the service")),
+    flag(List::ContainerLabel, "container-label", "KEY=VALUE", "KEY", "label of the containers"),
+    flag(List::Mount, "mount", "MOUNT", "TARGET", "mount, such as type=bind,source=/a,target=/b"),
     short(
         'p',
         flag(
@@ -184,84 +141,18 @@ const FLAGS: [Flag; 26] = [
         "PREF",
         "placement preference, such as spread=node.labels.zone",
     ),
-    flag(
-        List::Generic,
-        "generic-resource",
-        "KIND=VALUE",
-        "KIND",
-        "generic resource to reserve",
-    ),
-    flag(
-        List::Secret,
-        "secret",
-        "SECRET",
-        "SECRET",
-        "secret, by name or source=…,target=…",
-    ),
-    flag(
-        List::Config,
-        "config",
-        "CONFIG",
-        "CONFIG",
-        "config, by name or source=…,target=…",
-    ),
-    flag(
-        List::Network,
-        "network",
-        "NETWORK",
-        "NETWORK",
-        "network, by name or name=…,alias=…",
-    ),
-    flag(
-        List::Host,
-        "host",
-        "NAME:ADDRESS",
-        "NAME:ADDRESS",
-        "/etc/hosts entry",
-    ),
+    flag(List::Generic, "generic-resource", "KIND=VALUE", "KIND", "generic resource to reserve"),
+    flag(List::Secret, "secret", "SECRET", "SECRET", "secret, by name or source=…,target=…"),
+    flag(List::Config, "config", "CONFIG", "CONFIG", "config, by name or source=…,target=…"),
+    flag(List::Network, "network", "NETWORK", "NETWORK", "network, by name or name=…,alias=…"),
+    flag(List::Host, "host", "NAME:ADDRESS", "NAME:ADDRESS", "/etc/hosts entry"),
     flag(List::Dns, "dns", "ADDRESS", "ADDRESS", "DNS server"),
-    flag(
-        List::DnsOption,
-        "dns-option",
-        "OPTION",
-        "OPTION",
-        "option of the resolver",
-    ),
-    flag(
-        List::DnsSearch,
-        "dns-search",
-        "DOMAIN",
-        "DOMAIN",
-        "search domain",
-    ),
-    flag(
-        List::Group,
-        "group",
-        "GROUP",
-        "GROUP",
-        "supplementary group",
-    ),
-    without_rm_flag(flag(
-        List::CapAdd,
-        "cap-add",
-        "CAPABILITY",
-        "",
-        "Linux capability to add",
-    )),
-    without_rm_flag(flag(
-        List::CapDrop,
-        "cap-drop",
-        "CAPABILITY",
-        "",
-        "Linux capability to drop",
-    )),
-    flag(
-        List::Sysctl,
-        "sysctl",
-        "KEY=VALUE",
-        "KEY",
-        "kernel parameter",
-    ),
+    flag(List::DnsOption, "dns-option", "OPTION", "OPTION", "option of the resolver"),
+    flag(List::DnsSearch, "dns-search", "DOMAIN", "DOMAIN", "search domain"),
+    flag(List::Group, "group", "GROUP", "GROUP", "supplementary group"),
+    without_rm_flag(flag(List::CapAdd, "cap-add", "CAPABILITY", "", "Linux capability to add")),
+    without_rm_flag(flag(List::CapDrop, "cap-drop", "CAPABILITY", "", "Linux capability to drop")),
+    flag(List::Sysctl, "sysctl", "KEY=VALUE", "KEY", "kernel parameter"),
     flag(List::Ulimit, "ulimit", "NAME=SOFT:HARD", "NAME", "ulimit"),
     flag(
         List::Device,
@@ -334,27 +225,19 @@ impl Edits {
             let name = self.flag(flag.list);
             self.add.insert(flag.list, get(&name));
             if self.update && flag.removed.is_some() {
-                self.remove
-                    .insert(flag.list, get(&format!("{}-rm", flag.name)));
+                self.remove.insert(flag.list, get(&format!("{}-rm", flag.name)));
             }
         }
     }
 }
 
 fn repeated(name: String, value: &'static str, help: String) -> Arg {
-    Arg::new(name.clone())
-        .long(name)
-        .value_name(value)
-        .help(help)
-        .action(ArgAction::Append)
+    Arg::new(name.clone()).long(name).value_name(value).help(help).action(ArgAction::Append)
 }
 
 fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
-    chars
-        .next()
-        .map(|c| c.to_uppercase().chain(chars).collect())
-        .unwrap_or_default()
+    chars.next().map(|c| c.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }
 
 /// The lists of a command: of `service create`, or of `service update`.
@@ -369,10 +252,7 @@ pub type UpdateLists = Lists<true>;
 
 impl<const UPDATE: bool> Default for Lists<UPDATE> {
     fn default() -> Self {
-        Self(Edits {
-            update: UPDATE,
-            ..Edits::default()
-        })
+        Self(Edits { update: UPDATE, ..Edits::default() })
     }
 }
 
@@ -393,15 +273,9 @@ impl Args for CreateLists {
     fn augment_args(command: Command) -> Command {
         let args = FLAGS.iter().map(|flag| {
             let arg = repeated(flag.name.to_owned(), flag.value, capitalize(flag.what));
-            if let Some(letter) = flag.short {
-                arg.short(letter)
-            } else {
-                arg
-            }
+            if let Some(letter) = flag.short { arg.short(letter) } else { arg }
         });
-        command
-            .next_help_heading("Lists (flags may be repeated)")
-            .args(args)
+        command.next_help_heading("Lists (flags may be repeated)").args(args)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -412,29 +286,16 @@ impl Args for CreateLists {
 impl Args for UpdateLists {
     fn augment_args(command: Command) -> Command {
         let mut args = Vec::new();
-        for Flag {
-            name,
-            value,
-            removed,
-            what,
-            ..
-        } in &FLAGS
-        {
+        for Flag { name, value, removed, what, .. } in &FLAGS {
             let Some(removed) = removed else {
                 args.push(repeated((*name).to_owned(), value, capitalize(what)));
                 continue;
             };
             let help = format!("Add or replace: {what}");
             args.push(repeated(format!("{name}-add"), value, help));
-            args.push(repeated(
-                format!("{name}-rm"),
-                removed,
-                format!("Remove: {what}"),
-            ));
+            args.push(repeated(format!("{name}-rm"), removed, format!("Remove: {what}")));
         }
-        command
-            .next_help_heading("Lists (flags may be repeated)")
-            .args(args)
+        command.next_help_heading("Lists (flags may be repeated)").args(args)
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -38,42 +38,19 @@ pub struct Policies {
 fn policy_args(prefix: &str, what: &str, actions: &'static [&'static str]) -> Vec<Arg> {
     let arg = |name: &str, value: &'static str, help: &str| {
         let id = format!("{prefix}-{name}");
-        Arg::new(id.clone())
-            .long(id)
-            .value_name(value)
-            .help(help.replace("{}", what))
+        Arg::new(id.clone()).long(id).value_name(value).help(help.replace("{}", what))
     };
     vec![
-        arg(
-            "parallelism",
-            "N",
-            "Tasks replaced at the same time by {} (0 for all, default 1)",
-        )
-        .value_parser(value_parser!(u64)),
-        arg(
-            "delay",
-            "DURATION",
-            "Pause between two groups of tasks during {} (default 0s)",
-        )
-        .value_parser(scalar::duration),
-        arg(
-            "monitor",
-            "DURATION",
-            "Time that a task is watched for failure after {} (default 5s)",
-        )
-        .value_parser(scalar::duration),
-        arg(
-            "failure-action",
-            "ACTION",
-            "What happens when {} fails (default pause)",
-        )
-        .value_parser(PossibleValuesParser::new(actions)),
-        arg(
-            "max-failure-ratio",
-            "RATIO",
-            "Share of failed tasks that {} tolerates (default 0)",
-        )
-        .value_parser(scalar::ratio),
+        arg("parallelism", "N", "Tasks replaced at the same time by {} (0 for all, default 1)")
+            .value_parser(value_parser!(u64)),
+        arg("delay", "DURATION", "Pause between two groups of tasks during {} (default 0s)")
+            .value_parser(scalar::duration),
+        arg("monitor", "DURATION", "Time that a task is watched for failure after {} (default 5s)")
+            .value_parser(scalar::duration),
+        arg("failure-action", "ACTION", "What happens when {} fails (default pause)")
+            .value_parser(PossibleValuesParser::new(actions)),
+        arg("max-failure-ratio", "RATIO", "Share of failed tasks that {} tolerates (default 0)")
+            .value_parser(scalar::ratio),
         arg(
             "order",
             "ORDER",
@@ -137,10 +114,7 @@ impl Args for Policies {
     fn augment_args(command: Command) -> Command {
         let update = policy_args("update", "an update", &["pause", "continue", "rollback"]);
         let rollback = policy_args("rollback", "a rollback", &["pause", "continue"]);
-        command
-            .next_help_heading("Update and rollback")
-            .args(update)
-            .args(rollback)
+        command.next_help_heading("Update and rollback").args(update).args(rollback)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -151,10 +125,7 @@ impl Args for Policies {
 impl FromArgMatches for Policies {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let update = Policy::read(matches, "update");
-        Ok(Self {
-            update,
-            rollback: Policy::read(matches, "rollback"),
-        })
+        Ok(Self { update, rollback: Policy::read(matches, "rollback") })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -20,9 +20,7 @@ pub(super) fn push_line(to: &mut String, text: &str) {
 
 /// Escapes control characters except newlines and tabs.
 pub fn lines(text: &str) -> String {
-    escaped(text, |rest| {
-        rest.starts_with(['\n', '\t']) || rest.starts_with("\r\n")
-    })
+    escaped(text, |rest| rest.starts_with(['\n', '\t']) || rest.starts_with("\r\n"))
 }
 
 /// Escapes a line of program output. Tabs and colors are kept, and colors are reset at the end.
@@ -48,10 +46,9 @@ pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
     match given {
         Value::String(text) => escape(&text).into(),
         Value::Array(items) => items.into_iter().map(|item| value(item, escape)).collect(),
-        Value::Object(fields) => fields
-            .into_iter()
-            .map(|(k, v)| (key(k), value(v, escape)))
-            .collect(),
+        Value::Object(fields) => {
+            fields.into_iter().map(|(k, v)| (key(k), value(v, escape))).collect()
+        }
         plain => plain,
     }
 }
@@ -81,10 +78,7 @@ mod tests {
     #[test]
     fn output_keeps_its_colours_and_nothing_else() {
         assert_eq!(coloured("\x1b[1;31mred\t."), "\x1b[1;31mred\t.\x1b[0m");
-        assert_eq!(
-            coloured("\x1b[2J\r\x1b]0;m\x07"),
-            r"\u001b[2J\r\u001b]0;m\u0007"
-        );
+        assert_eq!(coloured("\x1b[2J\r\x1b]0;m\x07"), r"\u001b[2J\r\u001b]0;m\u0007");
     }
 
     proptest! {

@@ -7,11 +7,7 @@ use types::Timestamp;
 
 /// Formats how long ago a time was. Returns an empty string if it is not set.
 pub fn ago(moment: Timestamp, now: Timestamp) -> String {
-    if moment.is_set() {
-        format!("{} ago", duration(now.since(moment)))
-    } else {
-        String::new()
-    }
+    if moment.is_set() { format!("{} ago", duration(now.since(moment))) } else { String::new() }
 }
 
 /// A number of bytes with four digits and a binary unit, such as `1.5GiB`.
@@ -118,10 +114,7 @@ mod tests {
     fn go_durations_round_trip_through_the_parser() {
         for millis in [0, 1, 999, 1_500, 60_000, 90_250, 3_600_000, 86_399_001] {
             let length = Duration::from_millis(millis);
-            assert_eq!(
-                crate::parse::scalar::duration(&go_duration(length)),
-                Ok(length)
-            );
+            assert_eq!(crate::parse::scalar::duration(&go_duration(length)), Ok(length));
         }
     }
 }

@@ -105,9 +105,7 @@ impl Listing {
     /// Renders the header line.
     fn headers(&self, template: &Template) -> Result<String> {
         let all = self.columns.iter().chain(self.extra);
-        let headers: Row = all
-            .map(|(f, header)| ((*f).to_owned(), Value::from(*header)))
-            .collect();
+        let headers: Row = all.map(|(f, header)| ((*f).to_owned(), Value::from(*header))).collect();
         template.render_headers(&Value::from(headers))
     }
 }
@@ -227,10 +225,7 @@ mod tests {
     }
 
     fn render(format: &str) -> Result<String> {
-        listing().render(&ListArgs {
-            format: Some(format.into()),
-            ..ListArgs::default()
-        })
+        listing().render(&ListArgs { format: Some(format.into()), ..ListArgs::default() })
     }
 
     #[test]
@@ -245,10 +240,7 @@ mod tests {
             json.starts_with("{\"ID\":\"x1\",\"Name\":\"web\",\"Labels\":\"a=1\"}\n"),
             "{json}"
         );
-        let quiet = ListArgs {
-            quiet: true,
-            ..ListArgs::default()
-        };
+        let quiet = ListArgs { quiet: true, ..ListArgs::default() };
         assert_eq!(listing().render(&quiet).unwrap(), "x1\ny2\n");
     }
 
@@ -261,10 +253,7 @@ mod tests {
         let mut empty = listing();
         empty.rows.clear();
         for format in [last, "{{range split .Labels \",\"}}{{.}}{{end}}"] {
-            let args = ListArgs {
-                format: Some(format.into()),
-                ..ListArgs::default()
-            };
+            let args = ListArgs { format: Some(format.into()), ..ListArgs::default() };
             assert_eq!(empty.render(&args).unwrap(), "", "{format}");
         }
     }
@@ -279,10 +268,7 @@ mod tests {
         }
         let render = |format: &str| {
             let format = Some(format.to_owned());
-            let args = ListArgs {
-                format,
-                ..ListArgs::default()
-            };
+            let args = ListArgs { format, ..ListArgs::default() };
             listing.render(&args).unwrap()
         };
         let table = render("table {{.Name}}\\t{{.Label \"com.my-zone\"}}");
@@ -295,14 +281,8 @@ mod tests {
     fn reports_an_unknown_field_even_for_an_empty_list() {
         let mut empty = listing();
         empty.rows.clear();
-        let args = ListArgs {
-            format: Some("{{.Nmae}}".into()),
-            ..ListArgs::default()
-        };
+        let args = ListArgs { format: Some("{{.Nmae}}".into()), ..ListArgs::default() };
         let error = empty.render(&args).unwrap_err().to_string();
-        assert_eq!(
-            error,
-            "--format: no field \"Nmae\" in .Nmae; there are ID, Name, Labels"
-        );
+        assert_eq!(error, "--format: no field \"Nmae\" in .Nmae; there are ID, Name, Labels");
     }
 }

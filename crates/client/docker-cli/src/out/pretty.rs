@@ -51,20 +51,13 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
                 fields(item, depth + 1, &mut inner);
                 // The first line of an item gets the bullet.
                 let start = indent.len() + 2;
-                out.push_str(&format!(
-                    "{indent}- {}",
-                    inner.get(start..).unwrap_or(&inner)
-                ));
+                out.push_str(&format!("{indent}- {}", inner.get(start..).unwrap_or(&inner)));
             }
         }
         Value::String(text) => {
-            text.lines()
-                .for_each(|line| out.push_str(&format!("{indent}{line}\n")));
+            text.lines().for_each(|line| out.push_str(&format!("{indent}{line}\n")));
         }
-        other => out.push_str(&format!(
-            "{indent}{}\n",
-            plain("", other).unwrap_or_default()
-        )),
+        other => out.push_str(&format!("{indent}{}\n", plain("", other).unwrap_or_default())),
     }
 }
 

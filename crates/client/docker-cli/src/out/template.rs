@@ -41,10 +41,7 @@ impl Template {
     /// multiline value.
     #[must_use]
     pub fn keeping_lines(self, keeps_lines: bool) -> Self {
-        Self {
-            keeps_lines,
-            ..self
-        }
+        Self { keeps_lines, ..self }
     }
 
     /// Executes the template. Control characters from the value are escaped; those in the template
@@ -66,11 +63,7 @@ impl Template {
     }
 
     fn execute(&self, value: &Value, headers: bool) -> Result<String> {
-        let escape = if self.keeps_lines {
-            escape::lines
-        } else {
-            escape::line
-        };
+        let escape = if self.keeps_lines { escape::lines } else { escape::line };
         let dialect = eval::Format { headers, escape };
         self.parsed.execute(&dialect, value).map_err(FormatError)
     }
@@ -108,45 +101,24 @@ mod tests {
             ("{{.Spec.Labels | json}}", r#"{"tier":"front"}"#),
             ("{{range .Ports}}{{.Port}},{{end}}", "80,443,"),
             ("{{range .Empty}}x{{else}}none{{end}}", "none"),
-            (
-                "{{if .Spec.Mode.Global}}g{{else if .Spec.Mode.Replicated}}r{{else}}?{{end}}",
-                "r",
-            ),
-            (
-                "{{with .Spec.Mode.Replicated}}{{.Replicas}}{{$.ID}}{{end}}",
-                "3x1",
-            ),
+            ("{{if .Spec.Mode.Global}}g{{else if .Spec.Mode.Replicated}}r{{else}}?{{end}}", "r"),
+            ("{{with .Spec.Mode.Replicated}}{{.Replicas}}{{$.ID}}{{end}}", "3x1"),
             ("{{join .Env \" \"}}", "a=1 b=2"),
             ("{{upper .Spec.Name}}{{len .Ports}}", "WEB2"),
-            (
-                "{{index .Spec.Labels \"tier\"}}{{(index .Ports 1).Port}}",
-                "front443",
-            ),
+            ("{{index .Spec.Labels \"tier\"}}{{(index .Ports 1).Port}}", "front443"),
             ("a {{- .ID -}} b{{/* note */}}", "ax1b"),
             ("{{if and (eq .ID \"x1\") (not .Empty)}}yes{{end}}", "yes"),
             ("{{.Env}}", "[a=1 b=2]"),
             ("{{.Spec.Labels}}", "map[tier:front]"),
             ("{{println .ID}}", "x1\n"),
-            (
-                "{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}} {{end}}",
-                "tier=front ",
-            ),
-            (
-                "{{range $i, $v := .Env}}{{$i}}:{{$v}} {{end}}",
-                "0:a=1 1:b=2 ",
-            ),
-            (
-                "{{range $p := .Ports}}{{$p.Port}}{{.Port}}{{$.ID}} {{end}}",
-                "8080x1 443443x1 ",
-            ),
+            ("{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}} {{end}}", "tier=front "),
+            ("{{range $i, $v := .Env}}{{$i}}:{{$v}} {{end}}", "0:a=1 1:b=2 "),
+            ("{{range $p := .Ports}}{{$p.Port}}{{.Port}}{{$.ID}} {{end}}", "8080x1 443443x1 "),
             (
                 "{{$id := .ID}}{{with $m := .Spec.Mode}}{{$m.Replicated.Replicas}}{{$id}}{{end}}",
                 "3x1",
             ),
-            (
-                "{{printf \"%s|%4d|%-4v|%q|100%%\" .ID 7 .ID .ID}}",
-                "x1|   7|x1  |\"x1\"|100%",
-            ),
+            ("{{printf \"%s|%4d|%-4v|%q|100%%\" .ID 7 .ID .ID}}", "x1|   7|x1  |\"x1\"|100%"),
         ];
         for (text, expected) in cases {
             assert_eq!(render(text).unwrap(), expected, "{text}");
@@ -165,14 +137,8 @@ mod tests {
         let render = |text: &str| Template::parse(text)?.render(&value);
         let cases = [
             ("{{.Labels.tier}} {{.Labels.zone}}", "front <no value>"),
-            (
-                "{{json .Labels}} {{json .Labels.zone}}",
-                "{\"tier\":\"front\"} null",
-            ),
-            (
-                "{{with .Labels}}{{.zone}}{{end}}{{len .Labels}}",
-                "<no value>1",
-            ),
+            ("{{json .Labels}} {{json .Labels.zone}}", "{\"tier\":\"front\"} null"),
+            ("{{with .Labels}}{{.zone}}{{end}}{{len .Labels}}", "<no value>1"),
             ("{{$z := .Labels.zone}}{{if $z}}yes{{else}}no{{end}}", "no"),
             ("{{range $k, $v := .Labels}}{{$k}}{{end}}", "tier"),
             ("{{.Labels \"tier\"}}{{.Labels \"zone\"}}.", "front."),
@@ -193,46 +159,22 @@ mod tests {
     #[test]
     fn render_errors_name_the_cause() {
         let cases = [
-            (
-                "{{.Nope}}",
-                "no field \"Nope\" in .Nope; there are ID, Spec, Ports, Env, Empty",
-            ),
-            (
-                "{{.Spec.Nmae}}",
-                "no field \"Nmae\" in .Spec.Nmae; there are Name, Labels, Mode",
-            ),
-            (
-                "{{.ID.X}}",
-                "no field \"X\" in .ID.X: the value is not an object",
-            ),
+            ("{{.Nope}}", "no field \"Nope\" in .Nope; there are ID, Spec, Ports, Env, Empty"),
+            ("{{.Spec.Nmae}}", "no field \"Nmae\" in .Spec.Nmae; there are Name, Labels, Mode"),
+            ("{{.ID.X}}", "no field \"X\" in .ID.X: the value is not an object"),
             ("{{frob .ID}}", "unknown function \"frob\""),
-            (
-                "{{.ID",
-                "an action is not closed: \"}}\" is missing after \"{{.ID\"",
-            ),
+            ("{{.ID", "an action is not closed: \"}}\" is missing after \"{{.ID\""),
             ("{{if .ID}}x", "{{end}} is missing"),
             ("{{end}}", "{{end}} without a beginning"),
             ("{{}}", "an action is empty"),
             ("{{range .ID}}{{end}}", "cannot range over a text"),
             ("{{if .ID}}{{$x := .ID}}{{end}}{{$x}}", "no variable \"$x\""),
-            (
-                "{{with $a, $b := .ID}}{{end}}",
-                "too many variables in \"$a, $b := .ID\"",
-            ),
-            (
-                "{{printf \"%s %s\" .ID}}",
-                "printf has fewer values than its text has places",
-            ),
-            (
-                "{{printf \"%.2f\" .ID}}",
-                "printf fills %s, %v, %d and %q in, not \"%.2f\"",
-            ),
+            ("{{with $a, $b := .ID}}{{end}}", "too many variables in \"$a, $b := .ID\""),
+            ("{{printf \"%s %s\" .ID}}", "printf has fewer values than its text has places"),
+            ("{{printf \"%.2f\" .ID}}", "printf fills %s, %v, %d and %q in, not \"%.2f\""),
         ];
         for (text, expected) in cases {
-            assert_eq!(
-                render(text).unwrap_err().to_string(),
-                format!("--format: {expected}")
-            );
+            assert_eq!(render(text).unwrap_err().to_string(), format!("--format: {expected}"));
         }
     }
 

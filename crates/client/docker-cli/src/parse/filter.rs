@@ -14,10 +14,7 @@ pub struct FilterError {
 
 impl FilterError {
     fn new(value: &str, why: impl Into<String>) -> Self {
-        Self {
-            value: value.to_owned(),
-            why: why.into(),
-        }
+        Self { value: value.to_owned(), why: why.into() }
     }
 }
 
@@ -44,11 +41,7 @@ impl Filters {
             if value.is_empty() {
                 return Err(refuse("expected KEY=VALUE".into()));
             }
-            filters
-                .0
-                .entry(key.to_owned())
-                .or_default()
-                .push(value.to_owned());
+            filters.0.entry(key.to_owned()).or_default().push(value.to_owned());
         }
         Ok(filters)
     }

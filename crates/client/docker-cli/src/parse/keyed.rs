@@ -19,9 +19,9 @@ pub fn pairs(text: &str) -> Result<Vec<(String, String)>> {
         .map(|field| {
             let (key, value) = field.split_once('=').unwrap_or((&field, ""));
             match key.trim() {
-                "" => Err(format!(
-                    "expected KEY=VALUE pairs separated by commas, found \"{field}\""
-                )),
+                "" => {
+                    Err(format!("expected KEY=VALUE pairs separated by commas, found \"{field}\""))
+                }
                 key => Ok((key.to_lowercase(), value.to_owned())),
             }
         })
@@ -96,11 +96,7 @@ mod tests {
     #[test]
     fn pairs_keep_commas_inside_quotes() {
         let read = pairs(r#"type=volume,"volume-opt=o=a,b",readonly"#).unwrap();
-        let expected = [
-            ("type", "volume"),
-            ("volume-opt", "o=a,b"),
-            ("readonly", ""),
-        ];
+        let expected = [("type", "volume"), ("volume-opt", "o=a,b"), ("readonly", "")];
         assert_eq!(read, expected.map(|(k, v)| (k.to_owned(), v.to_owned())));
         assert!(pairs("a=1,=2").is_err());
         assert!(pairs("\"a=1").is_err());

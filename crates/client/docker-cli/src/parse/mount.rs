@@ -24,7 +24,7 @@ struct Options {
 pub fn mount(text: &str) -> Result<Mount> {
     if !text.contains('=') && text.contains(':') {
         return Err(
-            "expected type=bind,source=PATH,target=PATH or source=VOLUME,target=PATH".into(),
+            "expected type=bind,source=PATH,target=PATH or source=VOLUME,target=PATH".into()
         );
     }
     from_pairs(pairs(text)?)
@@ -35,10 +35,7 @@ pub fn mount(text: &str) -> Result<Mount> {
 /// # Errors
 /// As [`mount`].
 pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Mount> {
-    let mut mount = Mount {
-        r#type: Type::Volume.into(),
-        ..Mount::default()
-    };
+    let mut mount = Mount { r#type: Type::Volume.into(), ..Mount::default() };
     let mut options = Options::default();
     for (key, value) in pairs {
         match key.as_str() {
@@ -68,9 +65,7 @@ fn kind(value: &str) -> Result<Type> {
         "tmpfs" => Ok(Type::Tmpfs),
         "npipe" => Ok(Type::Npipe),
         "cluster" => Ok(Type::Cluster),
-        _ => Err(format!(
-            "type must be bind, volume, tmpfs, npipe or cluster, not \"{value}\""
-        )),
+        _ => Err(format!("type must be bind, volume, tmpfs, npipe or cluster, not \"{value}\"")),
     }
 }
 
@@ -137,11 +132,7 @@ fn volume(options: &mut VolumeOptions, key: &str, value: &str) -> Result<()> {
         "label" => options.labels.extend([label(value)?]),
         "driver" => options.driver_config.get_or_insert_default().name = value.to_owned(),
         "opt" => {
-            options
-                .driver_config
-                .get_or_insert_default()
-                .options
-                .extend([label(value)?]);
+            options.driver_config.get_or_insert_default().options.extend([label(value)?]);
         }
         _ => return Err(unknown(&format!("volume-{key}"))),
     }
@@ -196,10 +187,7 @@ mod tests {
     fn each_type_reads_its_options() {
         let read = mount("type=bind,src=/a,dst=/b,ro,bind-propagation=rslave").unwrap();
         assert_eq!((read.r#type(), read.readonly), (Type::Bind, true));
-        assert_eq!(
-            read.bind_options.unwrap().propagation(),
-            Propagation::Rslave
-        );
+        assert_eq!(read.bind_options.unwrap().propagation(), Propagation::Rslave);
         let read = mount("source=data,target=/d,volume-nocopy,volume-driver=nfs,volume-opt=o=x");
         let volume = read.unwrap().volume_options.unwrap();
         assert!(volume.nocopy);
@@ -222,10 +210,7 @@ mod tests {
             ("type=bind,target=/a", "source is required for this type"),
             ("target=/a,tmpfs-size=1m", "tmpfs-* options need type=tmpfs"),
             ("target=/a,colour=red", "unknown key \"colour\""),
-            (
-                "target=/a,readonly=perhaps",
-                "readonly must be true or false, not \"perhaps\"",
-            ),
+            ("target=/a,readonly=perhaps", "readonly must be true or false, not \"perhaps\""),
         ];
         for (text, why) in cases {
             assert_eq!(mount(text).unwrap_err(), why, "{text}");

@@ -17,11 +17,7 @@ type Result<T> = std::result::Result<T, String>;
 /// If a port is not from 1 to 65535, ranges differ in length, or no port can be opened at the
 /// address.
 pub fn publish(text: &str) -> Result<Vec<PortConfig>> {
-    if is_long(text) {
-        long(text).map(|port| vec![port])
-    } else {
-        short(text)
-    }
+    if is_long(text) { long(text).map(|port| vec![port]) } else { short(text) }
 }
 
 fn long(text: &str) -> Result<PortConfig> {
@@ -48,9 +44,7 @@ fn long(text: &str) -> Result<PortConfig> {
         (name, _) if name.is_empty() => {}
         (name, true) => config.name = name,
         (_, false) => {
-            return Err(
-                "a port with an address, interface or constraint cannot have a name".into(),
-            );
+            return Err("a port with an address, interface or constraint cannot have a name".into());
         }
     }
     match config.target_port {
@@ -72,10 +66,8 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     let protocol = protocol(name)?;
     let mut parts = ports.rsplitn(3, ':');
     let (target, published, address) = (parts.next(), parts.next(), parts.next());
-    let scope = PortScope {
-        bind: Bind::address(address.unwrap_or_default())?,
-        constraints: Vec::new(),
-    };
+    let scope =
+        PortScope { bind: Bind::address(address.unwrap_or_default())?, constraints: Vec::new() };
     let name = scope.name()?;
     let published = match published {
         None | Some("0") => None,
@@ -96,14 +88,10 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     let count = |range: &RangeInclusive<u32>| range.clone().count();
     match (count(&published), count(&target)) {
         // All published ports map to the one target.
-        (_, 1) => Ok(published
-            .map(|port| config(port, *target.start()))
-            .collect()),
+        (_, 1) => Ok(published.map(|port| config(port, *target.start())).collect()),
         (one, other) if one == other => {
             let pairs = published.zip(target);
-            Ok(pairs
-                .map(|(published, target)| config(published, target))
-                .collect())
+            Ok(pairs.map(|(published, target)| config(published, target)).collect())
         }
         _ => Err("both ranges must have the same length".into()),
     }
@@ -133,9 +121,7 @@ fn protocol(text: &str) -> Result<Protocol> {
         "tcp" => Ok(Protocol::Tcp),
         "udp" => Ok(Protocol::Udp),
         "sctp" => Ok(Protocol::Sctp),
-        _ => Err(format!(
-            "the protocol must be tcp, udp or sctp, not \"{text}\""
-        )),
+        _ => Err(format!("the protocol must be tcp, udp or sctp, not \"{text}\"")),
     }
 }
 
@@ -154,10 +140,7 @@ fn mode(text: &str) -> Result<PublishMode> {
 /// If it is not a port.
 pub fn targets(text: &str) -> Result<Vec<(u32, Protocol)>> {
     let ports = publish(text)?;
-    Ok(ports
-        .iter()
-        .map(|port| (port.target_port, port.protocol()))
-        .collect())
+    Ok(ports.iter().map(|port| (port.target_port, port.protocol())).collect())
 }
 
 /// Formats a published port, as in `*:8080->80/tcp`. If each node's engine chooses the port, only
@@ -196,29 +179,16 @@ mod tests {
         let host = publish("target=53,protocol=udp,mode=host").unwrap();
         assert_eq!(host[0].publish_mode(), PublishMode::Host);
         assert_eq!(publish("80").unwrap()[0].published_port, 0);
-        let ranged: Vec<_> = publish("8000-8002:80-82/udp")
-            .unwrap()
-            .iter()
-            .map(shown)
-            .collect();
-        assert_eq!(
-            ranged,
-            ["*:8000->80/udp", "*:8001->81/udp", "*:8002->82/udp"]
-        );
+        let ranged: Vec<_> = publish("8000-8002:80-82/udp").unwrap().iter().map(shown).collect();
+        assert_eq!(ranged, ["*:8000->80/udp", "*:8001->81/udp", "*:8002->82/udp"]);
     }
 
     #[test]
     fn preserves_a_localhost_bind_address() {
         let short = publish("127.0.0.1:8080:80").unwrap();
         assert_eq!(shown(&short[0]), "127.0.0.1:8080->80/tcp");
-        assert_eq!(
-            publish("published=8080,target=80,host_ip=127.0.0.1"),
-            Ok(short)
-        );
-        assert_eq!(
-            publish("127.0.0.1::80"),
-            publish("target=80,host_ip=127.0.0.1")
-        );
+        assert_eq!(publish("published=8080,target=80,host_ip=127.0.0.1"), Ok(short));
+        assert_eq!(publish("127.0.0.1::80"), publish("target=80,host_ip=127.0.0.1"));
         assert_eq!(publish("0.0.0.0:8080:80"), publish("8080:80"));
         assert!(publish("target=80,host_ip=127.0.0.1,name=web").is_err());
     }
@@ -228,10 +198,7 @@ mod tests {
         for (given, expected) in [
             ("10.0.0.5:80:81", "10.0.0.5:80->81/tcp"),
             ("[fd00::5]:80:81/udp", "[fd00::5]:80->81/udp"),
-            (
-                "published=80,target=81,host_ip=fd00::5",
-                "[fd00::5]:80->81/tcp",
-            ),
+            ("published=80,target=81,host_ip=fd00::5", "[fd00::5]:80->81/tcp"),
             (
                 "published=80,target=81,interface=eth1,constraint=node.labels.edge==true",
                 "eth1:80->81/tcp on node.labels.edge==true",
@@ -244,10 +211,7 @@ mod tests {
     #[test]
     fn several_published_ports_can_lead_to_one() {
         let ports = publish("8000-8001:80").unwrap();
-        let ports: Vec<_> = ports
-            .iter()
-            .map(|p| (p.published_port, p.target_port))
-            .collect();
+        let ports: Vec<_> = ports.iter().map(|p| (p.published_port, p.target_port)).collect();
         assert_eq!(ports, [(8000, 80), (8001, 80)]);
     }
 

@@ -53,8 +53,7 @@ pub fn file(text: &str) -> Result<FileReference> {
 fn mode(text: &str) -> Result<u32> {
     let mode = u32::from_str_radix(text.trim_start_matches("0o"), 8).ok();
     let is_meant = |mode: &u32| text.starts_with('0') || mode & 0o404 != 0o004;
-    mode.filter(is_meant)
-        .ok_or_else(|| "mode must be octal, such as 0444".into())
+    mode.filter(is_meant).ok_or_else(|| "mode must be octal, such as 0444".into())
 }
 
 /// `NAME`, or `name=NAME,alias=A,ip=ADDRESS,driver-opt=K=V`.
@@ -100,10 +99,7 @@ mod tests {
     #[test]
     fn a_bare_name_becomes_a_file_of_that_name() {
         let read = file("key").unwrap();
-        assert_eq!(
-            (read.source.as_str(), read.file.name.as_str()),
-            ("key", "key")
-        );
+        assert_eq!((read.source.as_str(), read.file.name.as_str()), ("key", "key"));
         assert_eq!(read.file.mode, 0o444);
         let read = file("source=key,target=/run/k,uid=33,mode=0400").unwrap();
         assert_eq!((read.file.uid.as_str(), read.file.mode), ("33", 0o400));

@@ -14,9 +14,7 @@ type Result<T> = std::result::Result<T, String>;
 /// # Errors
 /// If the kind or the value is missing, or a count is below 1.
 pub fn generic(text: &str) -> Result<GenericResource> {
-    let pair = text
-        .split_once('=')
-        .filter(|(kind, value)| !kind.is_empty() && !value.is_empty());
+    let pair = text.split_once('=').filter(|(kind, value)| !kind.is_empty() && !value.is_empty());
     let (kind, value) = pair.ok_or("expected KIND=COUNT such as gpu=2, or KIND=NAME")?;
     let kind = kind.to_owned();
     let resource = match value.parse::<i64>() {
@@ -27,9 +25,7 @@ pub fn generic(text: &str) -> Result<GenericResource> {
             Resource::NamedResourceSpec(NamedGenericResource { kind, value })
         }
     };
-    Ok(GenericResource {
-        resource: Some(resource),
-    })
+    Ok(GenericResource { resource: Some(resource) })
 }
 
 /// The kind of a generic resource.
@@ -66,10 +62,7 @@ const ULIMITS: [&str; 15] = [
 /// If there is no such limit, a number is missing or the soft limit exceeds the hard one.
 pub fn ulimit(text: &str) -> Result<Ulimit> {
     const EXPECTED: &str = "expected NAME=SOFT[:HARD] such as nofile=1024:2048";
-    let (name, limits) = text
-        .split_once('=')
-        .filter(|(n, _)| !n.is_empty())
-        .ok_or(EXPECTED)?;
+    let (name, limits) = text.split_once('=').filter(|(n, _)| !n.is_empty()).ok_or(EXPECTED)?;
     if !ULIMITS.contains(&name) {
         return Err(format!("no such limit, there are {}", ULIMITS.join(", ")));
     }
@@ -79,11 +72,7 @@ pub fn ulimit(text: &str) -> Result<Ulimit> {
     if hard != -1 && (soft > hard || soft == -1) {
         return Err("the soft limit exceeds the hard one".into());
     }
-    Ok(Ulimit {
-        name: name.to_owned(),
-        soft,
-        hard,
-    })
+    Ok(Ulimit { name: name.to_owned(), soft, hard })
 }
 
 /// `NAME:ADDRESS` as a line of a hosts file.
@@ -92,9 +81,7 @@ pub fn ulimit(text: &str) -> Result<Ulimit> {
 /// If either part is missing or the address is invalid.
 pub fn host(text: &str) -> Result<String> {
     const EXPECTED: &str = "expected NAME:ADDRESS such as db:10.0.0.7";
-    let split = text
-        .split_once([':', '='])
-        .filter(|(name, _)| !name.is_empty());
+    let split = text.split_once([':', '=']).filter(|(name, _)| !name.is_empty());
     let (name, address) = split.ok_or(EXPECTED)?;
     let address = address.trim_start_matches('[').trim_end_matches(']');
     if address != "host-gateway" && address.parse::<std::net::IpAddr>().is_err() {
@@ -110,12 +97,8 @@ pub fn host(text: &str) -> Result<String> {
 pub fn preference(text: &str) -> Result<PlacementPreference> {
     let over = text.strip_prefix("spread=").filter(|over| !over.is_empty());
     let over = over.ok_or("expected spread=FIELD such as spread=node.labels.zone")?;
-    let spread = SpreadOver {
-        spread_descriptor: over.to_owned(),
-    };
-    Ok(PlacementPreference {
-        preference: Some(Preference::Spread(spread)),
-    })
+    let spread = SpreadOver { spread_descriptor: over.to_owned() };
+    Ok(PlacementPreference { preference: Some(Preference::Spread(spread)) })
 }
 
 #[cfg(test)]

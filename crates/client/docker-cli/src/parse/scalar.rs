@@ -5,15 +5,8 @@ use std::time::Duration;
 type Result<T> = std::result::Result<T, String>;
 
 /// Nanoseconds in one unit of Go's durations; longer names first.
-const DURATION_UNITS: [(&str, f64); 7] = [
-    ("ns", 1.0),
-    ("us", 1e3),
-    ("µs", 1e3),
-    ("ms", 1e6),
-    ("s", 1e9),
-    ("m", 6e10),
-    ("h", 3.6e12),
-];
+const DURATION_UNITS: [(&str, f64); 7] =
+    [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
 
 /// A duration as Go writes it: `300ms`, `1h30m`, `0`.
 ///
@@ -30,16 +23,11 @@ pub fn duration(text: &str) -> Result<Duration> {
     let mut rest = text;
     let mut nanos = 0.0_f64;
     while !rest.is_empty() {
-        let end = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or(EXPECTED)?;
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(EXPECTED)?;
         let number: f64 = rest[..end].parse().map_err(|_| EXPECTED)?;
         let unit_end = rest[end..].find(|c: char| c.is_ascii_digit() || c == '.');
         let unit = &rest[end..unit_end.map_or(rest.len(), |at| end + at)];
-        let (_, scale) = DURATION_UNITS
-            .iter()
-            .find(|(name, _)| *name == unit)
-            .ok_or(EXPECTED)?;
+        let (_, scale) = DURATION_UNITS.iter().find(|(name, _)| *name == unit).ok_or(EXPECTED)?;
         nanos += number * scale;
         rest = &rest[end + unit.len()..];
     }
@@ -58,9 +46,7 @@ pub fn duration(text: &str) -> Result<Duration> {
 /// If it is malformed or exceeds 8 EiB.
 pub fn size(text: &str) -> Result<i64> {
     const EXPECTED: &str = "expected a size such as 512m, 1.5GiB or a number of bytes";
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let number: f64 = text[..digits].parse().map_err(|_| EXPECTED)?;
     let unit = text[digits..].trim().to_ascii_lowercase();
     let unit = unit.strip_suffix('b').unwrap_or(&unit);
@@ -96,9 +82,7 @@ pub fn cpus(text: &str) -> Result<i64> {
     }
     let whole: i64 = format!("0{whole}").parse().map_err(|_| EXPECTED)?;
     let part: i64 = format!("{part:0<9}").parse().map_err(|_| EXPECTED)?;
-    let nano = whole
-        .checked_mul(1_000_000_000)
-        .and_then(|n| n.checked_add(part));
+    let nano = whole.checked_mul(1_000_000_000).and_then(|n| n.checked_add(part));
     nano.ok_or_else(|| "too many cores".into())
 }
 
@@ -108,9 +92,7 @@ pub fn cpus(text: &str) -> Result<i64> {
 /// If it is malformed or out of range.
 pub fn ratio(text: &str) -> Result<f32> {
     let value: Option<f32> = text.parse().ok();
-    value
-        .filter(|v| (0.0..=1.0).contains(v))
-        .ok_or_else(|| "expected a number from 0 to 1".into())
+    value.filter(|v| (0.0..=1.0).contains(v)).ok_or_else(|| "expected a number from 0 to 1".into())
 }
 
 /// Converts a duration to its protobuf message.

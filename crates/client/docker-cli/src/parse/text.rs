@@ -13,10 +13,7 @@ pub fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match from.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
         ..=BYTES_MAX => Ok(bytes),
-        _ => Err(io::Error::other(format!(
-            "it has more than {} MiB",
-            BYTES_MAX >> 20
-        ))),
+        _ => Err(io::Error::other(format!("it has more than {} MiB", BYTES_MAX >> 20))),
     }
 }
 
@@ -61,16 +58,8 @@ mod tests {
 
     #[test]
     fn another_encoding_is_refused_with_its_line() {
-        assert!(
-            decode(b"a\nK\xf6ln")
-                .unwrap_err()
-                .starts_with("line 2 is not UTF-8")
-        );
-        assert!(
-            decode(b"a\0b\0")
-                .unwrap_err()
-                .starts_with("line 1 is not UTF-8")
-        );
+        assert!(decode(b"a\nK\xf6ln").unwrap_err().starts_with("line 2 is not UTF-8"));
+        assert!(decode(b"a\0b\0").unwrap_err().starts_with("line 1 is not UTF-8"));
         assert!(decode(b"\xff\xfea").unwrap_err().contains("damaged UTF-16"));
     }
 

@@ -21,10 +21,7 @@ pub fn network(network: &api::Network) -> Value {
     let shown = docker_json::show::network::spec(spec).done();
     let subnet =
         |c: &api::IpamConfig| json!({"Subnet": c.subnet, "Range": c.range, "Gateway": c.gateway});
-    let subnets = network
-        .ipam
-        .as_ref()
-        .map(|ipam| each(&ipam.configs, subnet));
+    let subnets = network.ipam.as_ref().map(|ipam| each(&ipam.configs, subnet));
     begin(&network.id, network.meta.as_ref())
         .with("Spec", shown)
         .maybe("DriverState", network.driver_state.as_ref().map(driver))

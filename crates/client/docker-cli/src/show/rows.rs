@@ -80,9 +80,7 @@ pub fn short(id: &str) -> String {
 }
 
 fn id_prefix(id: &str) -> &str {
-    id.char_indices()
-        .nth(ID_CHARS)
-        .map_or(id, |(end, _)| &id[..end])
+    id.char_indices().nth(ID_CHARS).map_or(id, |(end, _)| &id[..end])
 }
 
 /// The fields of a task that a list shows.
@@ -160,12 +158,8 @@ impl From<Task> for ListedTask {
 /// # Errors
 /// If the format is invalid.
 pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
-    let listing = Listing {
-        columns: &COLUMNS,
-        extra: &[("Past", "PAST")],
-        table: None,
-        rows: Vec::new(),
-    };
+    let listing =
+        Listing { columns: &COLUMNS, extra: &[("Past", "PAST")], table: None, rows: Vec::new() };
     listing.printer(args)
 }
 
@@ -176,10 +170,7 @@ impl TaskFormatter {
     /// # Errors
     /// If the template fails for a task.
     pub fn show(&self, tasks: &[ListedTask], printer: &mut Printer) -> Result<(), FormatError> {
-        let mut sorted: Vec<_> = tasks
-            .iter()
-            .map(|task| (self.sort_key(task), task))
-            .collect();
+        let mut sorted: Vec<_> = tasks.iter().map(|task| (self.sort_key(task), task)).collect();
         sorted.sort_by_key(|(sort_key, task)| (*sort_key, Reverse(task.created)));
         for slot in sorted.chunk_by_mut(|a, b| a.0 == b.0) {
             let current = slot.iter().position(|(_, task)| task.is_current());
@@ -252,9 +243,7 @@ impl TaskFormatter {
     fn row(&self, task: &ListedTask, is_past: bool) -> Row {
         let cells = COLUMNS.iter().zip(self.cells(task, ""));
         let fields = cells.map(|((field, _), cell)| ((*field).to_owned(), cell.into()));
-        fields
-            .chain([("Past".to_owned(), is_past.into())])
-            .collect()
+        fields.chain([("Past".to_owned(), is_past.into())]).collect()
     }
 
     fn current(&self, task: &ListedTask) -> String {
@@ -318,18 +307,11 @@ mod tests {
             service_id: "s1".into(),
             slot,
             node_id: "n1".into(),
-            meta: Some(Meta {
-                created_at: at(created),
-                ..Meta::default()
-            }),
+            meta: Some(Meta { created_at: at(created), ..Meta::default() }),
             status: Some(TaskStatus {
                 state: state.into(),
                 timestamp: at(created),
-                err: if state == TaskState::Failed {
-                    "exit (1)".into()
-                } else {
-                    String::new()
-                },
+                err: if state == TaskState::Failed { "exit (1)".into() } else { String::new() },
                 ..TaskStatus::default()
             }),
             desired_state: TaskState::Running.into(),
@@ -339,11 +321,7 @@ mod tests {
 
     fn served(id: &str, name: &str, by_node: bool) -> (String, ListedService) {
         let name = name.to_owned();
-        let served = ListedService {
-            name,
-            by_node,
-            ..ListedService::default()
-        };
+        let served = ListedService { name, by_node, ..ListedService::default() };
         (id.to_owned(), served)
     }
 
@@ -365,10 +343,7 @@ mod tests {
                 no_trunc: false,
                 now: Timestamp::from_secs(300),
             };
-            assert_eq!(
-                view.name(&task("t", 0, TaskState::Running, 60).into()),
-                name
-            );
+            assert_eq!(view.name(&task("t", 0, TaskState::Running, 60).into()), name);
         }
     }
 
@@ -387,10 +362,7 @@ mod tests {
             }),
             job_status: Some(wire::api::JobStatus {
                 job_iteration: Some(wire::api::Version { index: 2 }),
-                last_execution: Some(prost_types::Timestamp {
-                    seconds: 180,
-                    nanos: 0,
-                }),
+                last_execution: Some(prost_types::Timestamp { seconds: 180, nanos: 0 }),
             }),
             ..<_>::default()
         };
@@ -424,13 +396,9 @@ mod tests {
             task("attempt1", 1, TaskState::Failed, 180),
             task("attempt2", 1, TaskState::Rejected, 240),
         ];
-        let args = ListArgs {
-            format: Some("{{.ID}} {{.Past}}".into()),
-            ..ListArgs::default()
-        };
+        let args = ListArgs { format: Some("{{.ID}} {{.Past}}".into()), ..ListArgs::default() };
         let mut printer = printer(&args).unwrap();
-        view.show(&tasks.map(ListedTask::from), &mut printer)
-            .unwrap();
+        view.show(&tasks.map(ListedTask::from), &mut printer).unwrap();
         let expected = "kept false\nattempt2 true\nattempt1 true\nfirst true\n";
         assert_eq!(printer.finish().unwrap(), expected);
     }
@@ -448,10 +416,7 @@ mod tests {
             view.show(&tasks.clone().map(ListedTask::from), &mut printer)?;
             printer.finish()
         };
-        let names = ListArgs {
-            format: Some("{{.Name}}".into()),
-            ..ListArgs::default()
-        };
+        let names = ListArgs { format: Some("{{.Name}}".into()), ..ListArgs::default() };
         assert_eq!(render(&names).unwrap(), "web.1\nweb.1\nweb.2\n");
         let text = render(&ListArgs::default()).unwrap();
         let expected = "\

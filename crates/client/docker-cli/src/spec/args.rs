@@ -96,9 +96,5 @@ pub struct SpecArgs {
 }
 
 fn swap(text: &str) -> Result<i64, String> {
-    if text == "-1" {
-        Ok(-1)
-    } else {
-        scalar::size(text)
-    }
+    if text == "-1" { Ok(-1) } else { scalar::size(text) }
 }

@@ -56,14 +56,8 @@ pub fn create(new: &New<'_>, changes: &Changes<'_>) -> Result<ServiceSpec> {
     };
     let runtime = Some(Runtime::Container(container));
     let mut spec = ServiceSpec {
-        annotations: Some(Annotations {
-            name: new.name.to_owned(),
-            ..Annotations::default()
-        }),
-        task: Some(TaskSpec {
-            runtime,
-            ..TaskSpec::default()
-        }),
+        annotations: Some(Annotations { name: new.name.to_owned(), ..Annotations::default() }),
+        task: Some(TaskSpec { runtime, ..TaskSpec::default() }),
         mode: Some(mode::create(new.mode, changes.spec)?),
         ..ServiceSpec::default()
     };
@@ -82,22 +76,12 @@ pub fn update(spec: &mut ServiceSpec, changes: &Changes<'_>) -> Result<()> {
     changes.policies.update.apply(&mut spec.update);
     changes.policies.rollback.apply(&mut spec.rollback);
     if let Some(name) = &changes.spec.endpoint_mode {
-        let resolution = if name == "dnsrr" {
-            ResolutionMode::Dnsrr
-        } else {
-            ResolutionMode::Vip
-        };
-        spec.endpoint
-            .get_or_insert_with(EndpointSpec::default)
-            .set_mode(resolution);
+        let resolution = if name == "dnsrr" { ResolutionMode::Dnsrr } else { ResolutionMode::Vip };
+        spec.endpoint.get_or_insert_with(EndpointSpec::default).set_mode(resolution);
     }
     let task = spec.task.get_or_insert_default();
     resources(task, &changes.spec.resources);
-    restart(
-        &mut task.restart,
-        &changes.spec.restart,
-        mode::is_job(Some(&mode)),
-    );
+    restart(&mut task.restart, &changes.spec.restart, mode::is_job(Some(&mode)));
     log_driver(&mut task.log_driver, &changes.spec.container)?;
     let container_spec = container_mut(task)?;
     container::apply(container_spec, &changes.spec.container, changes.ids)?;
@@ -118,9 +102,7 @@ pub fn update(spec: &mut ServiceSpec, changes: &Changes<'_>) -> Result<()> {
 pub fn container_mut(task: &mut TaskSpec) -> Result<&mut ContainerSpec> {
     match &mut task.runtime {
         Some(Runtime::Container(container)) => Ok(container),
-        _ => Err(SpecError::Failed(
-            "the tasks of this service are not containers".into(),
-        )),
+        _ => Err(SpecError::Failed("the tasks of this service are not containers".into())),
     }
 }
 
@@ -132,9 +114,7 @@ fn resources(task: &mut TaskSpec, args: &ResourceArgs) {
     all.memory_swappiness = args.memory_swappiness.or(all.memory_swappiness);
     task.resources = (all != <_>::default()).then_some(all);
     if let Some(most) = args.replicas_max_per_node {
-        task.placement
-            .get_or_insert_with(Placement::default)
-            .max_replicas = most;
+        task.placement.get_or_insert_with(Placement::default).max_replicas = most;
     }
 }
 
@@ -155,11 +135,7 @@ fn restart(policy: &mut Option<RestartPolicy>, args: &RestartArgs, job: bool) {
     if !given {
         return;
     }
-    let usual = if job {
-        RestartCondition::OnFailure
-    } else {
-        RestartCondition::Any
-    };
+    let usual = if job { RestartCondition::OnFailure } else { RestartCondition::Any };
     let policy = policy.get_or_insert_with(|| RestartPolicy {
         condition: usual.into(),
         delay: Some(wire_duration(types::defaults::RESTART_DELAY)),

@@ -176,9 +176,7 @@ fn credential_spec(container: &mut ContainerSpec, text: &str, ids: &Ids) -> Resu
             return Err(SpecError::flag("credential-spec", text, why));
         }
     };
-    let spec = CredentialSpec {
-        source: Some(source),
-    };
+    let spec = CredentialSpec { source: Some(source) };
     container.privileges.get_or_insert_default().credential_spec = Some(spec);
     Ok(())
 }
@@ -190,10 +188,7 @@ fn credential_spec(container: &mut ContainerSpec, text: &str, ids: &Ids) -> Resu
 pub fn health(check: &mut Option<HealthConfig>, args: &HealthArgs) -> Result<()> {
     if args.no_healthcheck {
         let test = vec!["NONE".to_owned()];
-        *check = Some(HealthConfig {
-            test,
-            ..HealthConfig::default()
-        });
+        *check = Some(HealthConfig { test, ..HealthConfig::default() });
         return Ok(());
     }
     let mut changed = check.clone().unwrap_or_default();

@@ -39,9 +39,7 @@ pub fn referenced_names(edits: &Edits, list: List) -> Result<Vec<String>> {
         _ => reference::file(text).map(|f| f.source),
     };
     let added = edits.added(list).iter();
-    added
-        .map(|text| name(text).map_err(|why| refuse(text, why)))
-        .collect()
+    added.map(|text| name(text).map_err(|why| refuse(text, why))).collect()
 }
 
 /// The changes to one list.
@@ -109,11 +107,7 @@ impl Edit<'_> {
 }
 
 pub(super) fn not_empty(text: &str) -> Read<()> {
-    if text.trim().is_empty() {
-        Err("the value is empty".into())
-    } else {
-        Ok(())
-    }
+    if text.trim().is_empty() { Err("the value is empty".into()) } else { Ok(()) }
 }
 
 fn ports(spec: &mut ServiceSpec, edit: &Edit<'_>) -> Result<()> {
@@ -157,11 +151,7 @@ fn generic(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
     if edit.edits.added(edit.list).is_empty() && edit.edits.removed(edit.list).is_empty() {
         return Ok(());
     }
-    let reservations = task
-        .resources
-        .get_or_insert_default()
-        .reservations
-        .get_or_insert_default();
+    let reservations = task.resources.get_or_insert_default().reservations.get_or_insert_default();
     let kind = resource::generic_kind;
     let removed = edit.edits.removed(edit.list);
     let reserved = &mut reservations.generic;
@@ -186,12 +176,7 @@ fn generic(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
 }
 
 fn networks(networks: &mut Vec<NetworkAttachmentConfig>, edit: &Edit<'_>, ids: &Ids) -> Result<()> {
-    let id = |name: &str| {
-        ids.networks
-            .get(name)
-            .cloned()
-            .unwrap_or_else(|| name.to_owned())
-    };
+    let id = |name: &str| ids.networks.get(name).cloned().unwrap_or_else(|| name.to_owned());
     edit.items(
         networks,
         |n, name| n.target == name || n.target == id(name),

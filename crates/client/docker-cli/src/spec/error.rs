@@ -24,10 +24,6 @@ pub type Result<T, E = SpecError> = std::result::Result<T, E>;
 impl SpecError {
     /// A flag's value that cannot be read.
     pub fn flag(flag: &str, value: &str, why: impl ToString) -> Self {
-        Self::Flag {
-            flag: flag.to_owned(),
-            value: value.to_owned(),
-            why: why.to_string(),
-        }
+        Self::Flag { flag: flag.to_owned(), value: value.to_owned(), why: why.to_string() }
     }
 }

@@ -41,11 +41,7 @@ pub fn update(mode: &mut Mode, args: &SpecArgs) -> Result<()> {
     if let Some(concurrent) = args.max_concurrent {
         let Mode::ReplicatedJob(job) = mode else {
             let why = "only replicated jobs run a number of tasks at a time";
-            return Err(SpecError::flag(
-                "max-concurrent",
-                &concurrent.to_string(),
-                why,
-            ));
+            return Err(SpecError::flag("max-concurrent", &concurrent.to_string(), why));
         };
         job.max_concurrent = concurrent;
     }

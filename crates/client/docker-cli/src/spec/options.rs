@@ -27,11 +27,7 @@ pub const NO_SCHEDULE: &str = "none";
 pub struct OptionArgs {
     /// Placement strategy: the node with the fewest tasks, the fullest node, any node, or the
     /// cluster's default
-    #[arg(
-        long,
-        value_name = "STRATEGY",
-        help_heading = "Resources and placement"
-    )]
+    #[arg(long, value_name = "STRATEGY", help_heading = "Resources and placement")]
     #[arg(value_parser = ["spread", "binpack", "random", STRATEGY_OF_CLUSTER])]
     pub strategy: Option<String>,
     /// Priority from 0 to 100; if preemption is on, tasks may evict those with a lower priority
@@ -146,11 +142,7 @@ fn job_deadline(deadline: Duration, is_job: bool) -> Result<Option<Duration>> {
         _ if deadline < Duration::from_millis(1) => "must be at least 1ms",
         _ => return Ok(Some(deadline)),
     };
-    Err(SpecError::flag(
-        "job-deadline",
-        &format!("{deadline:?}"),
-        why,
-    ))
+    Err(SpecError::flag("job-deadline", &format!("{deadline:?}"), why))
 }
 
 fn schedule(schedule: &mut Option<Schedule>, args: &OptionArgs, is_job: bool) -> Result<()> {
@@ -171,10 +163,7 @@ fn schedule(schedule: &mut Option<Schedule>, args: &OptionArgs, is_job: bool) ->
         ("schedule-timezone", args.schedule_timezone.clone()),
         ("schedule-concurrency", args.schedule_concurrency.clone()),
         ("schedule-missed", args.schedule_missed.clone()),
-        (
-            "schedule-history",
-            args.schedule_history.map(|n| n.to_string()),
-        ),
+        ("schedule-history", args.schedule_history.map(|n| n.to_string())),
     ];
     let Some(schedule) = schedule else {
         let orphan = rest.iter().find_map(|(flag, v)| Some((flag, v.as_ref()?)));
@@ -214,11 +203,7 @@ fn affinities(affinities: &mut Vec<String>, edits: &Edits) -> Result<()> {
 
 fn dependencies(known: &mut Vec<Dependency>, edits: &Edits) -> Result<()> {
     let removed = edits.removed(List::DependsOn);
-    known.retain(|d| {
-        !removed
-            .iter()
-            .any(|r| *r == d.service || *r == d.to_string())
-    });
+    known.retain(|d| !removed.iter().any(|r| *r == d.service || *r == d.to_string()));
     for text in edits.added(List::DependsOn) {
         let flag = edits.flag(List::DependsOn);
         let read: std::result::Result<Dependency, String> = if text.contains(',') {

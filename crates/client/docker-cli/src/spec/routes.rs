@@ -19,12 +19,8 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
             routes.retain(|_, route| route.address() != *text);
             continue;
         }
-        let given = text
-            .parse::<Route>()
-            .or_else(|_| format!("{text}:1").parse());
-        let address = given
-            .map_err(|why| SpecError::flag("route-rm", text, why))?
-            .address();
+        let given = text.parse::<Route>().or_else(|_| format!("{text}:1").parse());
+        let address = given.map_err(|why| SpecError::flag("route-rm", text, why))?.address();
         routes.retain(|_, route| route.address() != address);
     }
     let mut added = Vec::new();
@@ -55,10 +51,7 @@ pub fn default_order(spec: &mut ServiceSpec, policies: &Policies) {
     if policies.update.order.is_some() || !docker_json::order::starts_first_by_default(spec) {
         return;
     }
-    let start_first = Policy {
-        order: Some("start-first".to_owned()),
-        ..Policy::default()
-    };
+    let start_first = Policy { order: Some("start-first".to_owned()), ..Policy::default() };
     start_first.apply(&mut spec.update);
     if policies.rollback.order.is_none() {
         start_first.apply(&mut spec.rollback);

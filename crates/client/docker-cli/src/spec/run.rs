@@ -174,11 +174,7 @@ fn device_target(text: &str) -> String {
 
 /// Returns the key that is unique within a container: the option name or the SELinux label part.
 fn security_subject(option: &str) -> &str {
-    let end = if option.starts_with("label=") {
-        ':'
-    } else {
-        '='
-    };
+    let end = if option.starts_with("label=") { ':' } else { '=' };
     option.split(end).next().unwrap_or(option)
 }
 

@@ -37,29 +37,16 @@ struct UpdateLine {
 
 fn ids() -> Ids {
     let pair = |name: &str| [(name.to_owned(), format!("id-of-{name}"))].into();
-    Ids {
-        secrets: pair("key"),
-        configs: pair("conf"),
-        networks: pair("front"),
-    }
+    Ids { secrets: pair("key"), configs: pair("conf"), networks: pair("front") }
 }
 
 fn create_mode(mode: &str, flags: &str) -> Result<ServiceSpec> {
     let words = crate::parse::words::split(flags).unwrap();
     let line = CreateLine::parse_from(["x".to_owned()].into_iter().chain(words));
-    let new = New {
-        name: "web",
-        mode,
-        image: "nginx",
-        args: &["sh".to_owned()],
-    };
+    let new = New { name: "web", mode, image: "nginx", args: &["sh".to_owned()] };
     let ids = ids();
-    let changes = Changes {
-        spec: &line.spec,
-        policies: &line.policies,
-        edits: &line.lists.0,
-        ids: &ids,
-    };
+    let changes =
+        Changes { spec: &line.spec, policies: &line.policies, edits: &line.lists.0, ids: &ids };
     build::create(&new, &changes)
 }
 
@@ -71,12 +58,8 @@ fn update(spec: &ServiceSpec, flags: &str) -> Result<ServiceSpec> {
     let words = crate::parse::words::split(flags).unwrap();
     let line = UpdateLine::parse_from(["x".to_owned()].into_iter().chain(words));
     let (mut spec, ids) = (spec.clone(), ids());
-    let changes = Changes {
-        spec: &line.spec,
-        policies: &line.policies,
-        edits: &line.lists.0,
-        ids: &ids,
-    };
+    let changes =
+        Changes { spec: &line.spec, policies: &line.policies, edits: &line.lists.0, ids: &ids };
     build::update(&mut spec, &changes).map(|()| spec)
 }
 
@@ -95,9 +78,7 @@ fn container(spec: &ServiceSpec) -> &ContainerSpec {
 fn run_options_are_added_replaced_and_removed() {
     let given = |spec: &ServiceSpec| {
         let options = run_options::given(&container(spec).labels);
-        options
-            .map(|(flag, text)| format!("{flag} {text}"))
-            .collect::<Vec<_>>()
+        options.map(|(flag, text)| format!("{flag} {text}")).collect::<Vec<_>>()
     };
     let spec = create(
         "--privileged --shm-size 1k --device /dev/a:/dev/x --device /dev/b \
@@ -117,16 +98,8 @@ fn run_options_are_added_replaced_and_removed() {
     assert_eq!(given(&changed), expected);
     let flags = "--privileged=false --shm-size 0 --pid= --device-rm /dev/x --security-opt-rm label";
     assert_eq!(update(&changed, flags).unwrap(), create(""));
-    for flag in [
-        "--gpus=many",
-        "--device-add=fuse",
-        "--pid=service:db",
-        "--pull=daily",
-    ] {
-        assert!(
-            matches!(update(&spec, flag), Err(SpecError::Flag { .. })),
-            "{flag}"
-        );
+    for flag in ["--gpus=many", "--device-add=fuse", "--pid=service:db", "--pull=daily"] {
+        assert!(matches!(update(&spec, flag), Err(SpecError::Flag { .. })), "{flag}");
     }
 }
 
@@ -143,37 +116,25 @@ fn check(cases: &[Case]) {
 #[test]
 fn each_container_flag_sets_its_field() {
     check(&[
-        ("", |s| {
-            container(s).image == "nginx" && container(s).args == ["sh"]
-        }),
+        ("", |s| container(s).image == "nginx" && container(s).args == ["sh"]),
         ("--hostname h", |s| container(s).hostname == "h"),
         ("-u 1:2", |s| container(s).user == "1:2"),
         ("-w /srv", |s| container(s).dir == "/srv"),
-        ("--entrypoint 'a \"b c\"'", |s| {
-            container(s).command == ["a", "b c"]
-        }),
+        ("--entrypoint 'a \"b c\"'", |s| container(s).command == ["a", "b c"]),
         ("-t", |s| container(s).tty),
         ("--tty=false", |s| !container(s).tty),
         ("--init", |s| container(s).init == Some(true)),
         ("--read-only", |s| container(s).read_only),
         ("--stop-signal INT", |s| container(s).stop_signal == "INT"),
-        ("--stop-grace-period 1m", |s| {
-            container(s).stop_grace_period.unwrap().seconds == 60
-        }),
-        ("--isolation process", |s| {
-            container(s).isolation() == Isolation::Process
-        }),
-        ("--oom-score-adj=-500", |s| {
-            container(s).oom_score_adj == -500
-        }),
+        ("--stop-grace-period 1m", |s| container(s).stop_grace_period.unwrap().seconds == 60),
+        ("--isolation process", |s| container(s).isolation() == Isolation::Process),
+        ("--oom-score-adj=-500", |s| container(s).oom_score_adj == -500),
         ("--limit-pids 9", |s| container(s).pids_limit == 9),
         ("--log-driver x --log-opt a=b", |s| {
             let driver = task(s).log_driver.as_ref().unwrap();
             driver.name == "x" && driver.options["a"] == "b"
         }),
-        ("--credential-spec config://conf", |s| {
-            container(s).configs[0].config_id == "id-of-conf"
-        }),
+        ("--credential-spec config://conf", |s| container(s).configs[0].config_id == "id-of-conf"),
         ("--health-cmd 'curl x' --health-retries 3", |s| {
             let check = container(s).healthcheck.as_ref().unwrap();
             check.test == ["CMD-SHELL", "curl x"] && check.retries == 3
@@ -181,9 +142,7 @@ fn each_container_flag_sets_its_field() {
         ("--health-exec 'curl \"a b\"'", |s| {
             container(s).healthcheck.as_ref().unwrap().test == ["CMD", "curl", "a b"]
         }),
-        ("--no-healthcheck", |s| {
-            container(s).healthcheck.as_ref().unwrap().test == ["NONE"]
-        }),
+        ("--no-healthcheck", |s| container(s).healthcheck.as_ref().unwrap().test == ["NONE"]),
     ]);
 }
 
@@ -191,16 +150,10 @@ fn each_container_flag_sets_its_field() {
 fn each_list_flag_sets_its_field() {
     check(&[
         ("-e A=1 --env B=2", |s| container(s).env == ["A=1", "B=2"]),
-        ("-l a=b", |s| {
-            s.annotations.as_ref().unwrap().labels["a"] == "b"
-        }),
+        ("-l a=b", |s| s.annotations.as_ref().unwrap().labels["a"] == "b"),
         ("--container-label a=b", |s| container(s).labels["a"] == "b"),
-        ("--mount type=tmpfs,target=/t", |s| {
-            container(s).mounts[0].target == "/t"
-        }),
-        ("-p 8080:80", |s| {
-            s.endpoint.as_ref().unwrap().ports[0].published_port == 8080
-        }),
+        ("--mount type=tmpfs,target=/t", |s| container(s).mounts[0].target == "/t"),
+        ("-p 8080:80", |s| s.endpoint.as_ref().unwrap().ports[0].published_port == 8080),
         ("--constraint node.role==worker", |s| {
             task(s).placement.as_ref().unwrap().constraints == ["node.role==worker"]
         }),
@@ -211,29 +164,17 @@ fn each_list_flag_sets_its_field() {
             let reservations = task(s).resources.as_ref().unwrap().reservations.as_ref();
             reservations.unwrap().generic.len() == 1
         }),
-        ("--secret key", |s| {
-            container(s).secrets[0].secret_id == "id-of-key"
-        }),
-        ("--config source=conf,target=/c", |s| {
-            container(s).configs[0].config_name == "conf"
-        }),
-        ("--network front", |s| {
-            task(s).networks[0].target == "id-of-front"
-        }),
-        ("--host db:10.0.0.7", |s| {
-            container(s).hosts == ["10.0.0.7 db"]
-        }),
+        ("--secret key", |s| container(s).secrets[0].secret_id == "id-of-key"),
+        ("--config source=conf,target=/c", |s| container(s).configs[0].config_name == "conf"),
+        ("--network front", |s| task(s).networks[0].target == "id-of-front"),
+        ("--host db:10.0.0.7", |s| container(s).hosts == ["10.0.0.7 db"]),
         ("--dns 1.1.1.1 --dns-search a --dns-option b", |s| {
             let dns = container(s).dns_config.as_ref().unwrap();
             dns.nameservers == ["1.1.1.1"] && dns.search == ["a"] && dns.options == ["b"]
         }),
         ("--group 33", |s| container(s).groups == ["33"]),
-        ("--cap-add net_admin", |s| {
-            container(s).capability_add == ["CAP_NET_ADMIN"]
-        }),
-        ("--cap-drop ALL", |s| {
-            container(s).capability_drop == ["ALL"]
-        }),
+        ("--cap-add net_admin", |s| container(s).capability_add == ["CAP_NET_ADMIN"]),
+        ("--cap-drop ALL", |s| container(s).capability_drop == ["ALL"]),
         ("--sysctl a.b=1", |s| container(s).sysctls["a.b"] == "1"),
         ("--ulimit nofile=1:2", |s| container(s).ulimits[0].hard == 2),
     ]);
@@ -242,20 +183,14 @@ fn each_list_flag_sets_its_field() {
 #[test]
 fn each_policy_flag_sets_its_field() {
     check(&[
-        ("", |s| {
-            s.update.is_none() && s.rollback.is_none() && task(s).restart.is_none()
-        }),
+        ("", |s| s.update.is_none() && s.rollback.is_none() && task(s).restart.is_none()),
         ("--limit-cpu 0.5 --reserve-memory 64m", |s| {
             let all = task(s).resources.as_ref().unwrap();
             all.limits.as_ref().unwrap().nano_cpus == 500_000_000
                 && all.reservations.as_ref().unwrap().memory_bytes == 64 << 20
         }),
-        ("--memory-swap=-1", |s| {
-            task(s).resources.as_ref().unwrap().swap_bytes == Some(-1)
-        }),
-        ("--replicas-max-per-node 2", |s| {
-            task(s).placement.as_ref().unwrap().max_replicas == 2
-        }),
+        ("--memory-swap=-1", |s| task(s).resources.as_ref().unwrap().swap_bytes == Some(-1)),
+        ("--replicas-max-per-node 2", |s| task(s).placement.as_ref().unwrap().max_replicas == 2),
         ("--restart-max-attempts 4", |s| {
             let policy = task(s).restart.as_ref().unwrap();
             policy.max_attempts == 4
@@ -269,19 +204,12 @@ fn each_policy_flag_sets_its_field() {
             let policy = s.update.as_ref().unwrap();
             policy.order() == UpdateOrder::StartFirst && policy.parallelism == 1
         }),
-        (
-            "--update-parallelism 0 --update-failure-action rollback",
-            |s| {
-                let policy = s.update.as_ref().unwrap();
-                policy.parallelism == 0 && policy.failure_action() == FailureAction::Rollback
-            },
-        ),
-        ("--rollback-monitor 20s", |s| {
-            s.rollback.as_ref().unwrap().monitor.unwrap().seconds == 20
+        ("--update-parallelism 0 --update-failure-action rollback", |s| {
+            let policy = s.update.as_ref().unwrap();
+            policy.parallelism == 0 && policy.failure_action() == FailureAction::Rollback
         }),
-        ("--endpoint-mode dnsrr", |s| {
-            s.endpoint.as_ref().unwrap().mode == 1
-        }),
+        ("--rollback-monitor 20s", |s| s.rollback.as_ref().unwrap().monitor.unwrap().seconds == 20),
+        ("--endpoint-mode dnsrr", |s| s.endpoint.as_ref().unwrap().mode == 1),
     ]);
 }
 
@@ -301,10 +229,7 @@ fn modes_accept_only_their_own_counts() {
         mode("replicated-job", "--replicas 5"),
         Ok(Mode::ReplicatedJob(j)) if j.max_concurrent == 5
     ));
-    for (name, flags) in [
-        ("global", "--replicas 2"),
-        ("replicated", "--max-concurrent 2"),
-    ] {
+    for (name, flags) in [("global", "--replicas 2"), ("replicated", "--max-concurrent 2")] {
         assert!(matches!(mode(name, flags), Err(SpecError::Flag { .. })));
     }
 }
@@ -327,10 +252,7 @@ fn update_adds_replaces_and_removes() {
     let labels = &new.annotations.as_ref().unwrap().labels;
     assert_eq!(labels.keys().collect::<Vec<_>>(), ["y"]);
     let ports = &new.endpoint.as_ref().unwrap().ports;
-    assert_eq!(
-        ports.iter().map(|p| p.target_port).collect::<Vec<_>>(),
-        [53, 81]
-    );
+    assert_eq!(ports.iter().map(|p| p.target_port).collect::<Vec<_>>(), [53, 81]);
     assert!(container(&new).mounts.is_empty() && container(&new).secrets.is_empty());
     assert!(task(&new).placement.is_none());
     assert_eq!(container(&new).ulimits[0].soft, 5);
@@ -387,15 +309,9 @@ fn an_update_without_flags_changes_nothing() {
 #[test]
 fn a_bad_item_names_its_flag() {
     let error = create_mode("replicated", "--mount type=disk,target=/a").unwrap_err();
-    assert!(
-        error.to_string().contains("for --mount: type must be"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("for --mount: type must be"), "{error}");
     let error = update(&create(""), "--publish-add 80:x").unwrap_err();
-    assert!(
-        error.to_string().contains("for --publish-add: a port is"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("for --publish-add: a port is"), "{error}");
 }
 
 #[test]
@@ -457,18 +373,11 @@ fn sets_changes_and_removes_a_schedule() {
     let spec = create_mode("replicated-job", flags).unwrap();
     let value = |spec: &ServiceSpec, key: &str| {
         let key = format!("swarm.schedule{key}");
-        labels(spec)
-            .iter()
-            .find(|(k, _)| *k == key)
-            .map(|(_, v)| (*v).to_owned())
+        labels(spec).iter().find(|(k, _)| *k == key).map(|(_, v)| (*v).to_owned())
     };
     assert_eq!(value(&spec, "").as_deref(), Some("*/5 * * * *"));
     assert_eq!(value(&spec, ".time-zone").as_deref(), Some("Europe/Berlin"));
-    let spec = update(
-        &spec,
-        "--schedule-concurrency replace --schedule-missed skip",
-    )
-    .unwrap();
+    let spec = update(&spec, "--schedule-concurrency replace --schedule-missed skip").unwrap();
     assert_eq!(value(&spec, "").as_deref(), Some("*/5 * * * *"));
     assert_eq!(value(&spec, ".concurrency").as_deref(), Some("replace"));
     assert_eq!(value(&spec, ".history").as_deref(), Some("1"));
@@ -479,41 +388,13 @@ fn sets_changes_and_removes_a_schedule() {
 #[test]
 fn bad_options_are_refused_with_their_flag() {
     for (mode, flags, words) in [
-        (
-            "replicated",
-            "--depends-on db:up",
-            ["--depends-on", "healthy, started, completed"],
-        ),
-        (
-            "replicated",
-            "--depends-on a,b",
-            ["--depends-on", "repeat the flag"],
-        ),
-        (
-            "replicated",
-            "--affinity ''",
-            ["--affinity", "service==web"],
-        ),
-        (
-            "replicated",
-            "--schedule '* * * * *'",
-            ["--schedule", "--mode replicated-job"],
-        ),
-        (
-            "global-job",
-            "--schedule-history 2",
-            ["--schedule-history", "give --schedule too"],
-        ),
-        (
-            "replicated",
-            "--label swarm.strategy=fair",
-            ["--label", "spread, binpack, random"],
-        ),
-        (
-            "replicated",
-            "--label swarm.stratgy=spread",
-            ["--label", "no such option"],
-        ),
+        ("replicated", "--depends-on db:up", ["--depends-on", "healthy, started, completed"]),
+        ("replicated", "--depends-on a,b", ["--depends-on", "repeat the flag"]),
+        ("replicated", "--affinity ''", ["--affinity", "service==web"]),
+        ("replicated", "--schedule '* * * * *'", ["--schedule", "--mode replicated-job"]),
+        ("global-job", "--schedule-history 2", ["--schedule-history", "give --schedule too"]),
+        ("replicated", "--label swarm.strategy=fair", ["--label", "spread, binpack, random"]),
+        ("replicated", "--label swarm.stratgy=spread", ["--label", "no such option"]),
     ] {
         let error = create_mode(mode, flags).unwrap_err();
         assert!(matches!(error, SpecError::Flag { .. }), "{error}");

@@ -57,11 +57,7 @@ pub fn combine_errors(mut errors: Vec<CliError>) -> Result<()> {
 
 fn render(objects: &[Value], args: &InspectArgs) -> Result<String> {
     if args.pretty {
-        return Ok(objects
-            .iter()
-            .map(pretty::layout)
-            .collect::<Vec<_>>()
-            .join("\n"));
+        return Ok(objects.iter().map(pretty::layout).collect::<Vec<_>>().join("\n"));
     }
     match args.format.as_deref() {
         None | Some("") => {
@@ -74,9 +70,7 @@ fn render(objects: &[Value], args: &InspectArgs) -> Result<String> {
             .collect()),
         Some(format) => {
             let template = super::object_template(format)?;
-            let lines = objects
-                .iter()
-                .map(|object| Ok(template.render(object)? + "\n"));
+            let lines = objects.iter().map(|object| Ok(template.render(object)? + "\n"));
             lines.collect()
         }
     }
@@ -90,30 +84,21 @@ mod tests {
     fn renders_all_objects_when_one_lacks_a_field() {
         let node = |id: &str, labels: &[(&str, &str)], message: &str| {
             let labels = labels.iter().map(|(k, v)| ((*k).into(), (*v).into()));
-            let annotations = wire::api::Annotations {
-                labels: labels.collect(),
-                ..<_>::default()
-            };
+            let annotations = wire::api::Annotations { labels: labels.collect(), ..<_>::default() };
             docker_cli::show::node::node(&wire::api::Node {
                 id: id.into(),
                 spec: Some(wire::api::NodeSpec {
                     annotations: Some(annotations),
                     ..<_>::default()
                 }),
-                status: Some(wire::api::NodeStatus {
-                    message: message.into(),
-                    ..<_>::default()
-                }),
+                status: Some(wire::api::NodeStatus { message: message.into(), ..<_>::default() }),
                 ..<_>::default()
             })
         };
         let nodes = [node("n1", &[("zone", "a")], "late"), node("n2", &[], "")];
         let render = |format: &str| {
             let format = Some(format.to_owned());
-            let args = InspectArgs {
-                format,
-                ..<_>::default()
-            };
+            let args = InspectArgs { format, ..<_>::default() };
             render(&nodes, &args)
         };
         assert_eq!(

@@ -82,17 +82,10 @@ fn object_template(format: &str) -> Result<Template> {
 
 /// Prints an error, and each of its hints on a line of its own.
 pub fn note_with_hints(text: &str) {
-    let starts_line = |at: &usize| {
-        ["\nhint: ", "\nnote: "]
-            .iter()
-            .any(|p| text[*at..].starts_with(p))
-    };
+    let starts_line =
+        |at: &usize| ["\nhint: ", "\nnote: "].iter().any(|p| text[*at..].starts_with(p));
     let mut from = 0;
-    for at in text
-        .match_indices('\n')
-        .map(|(at, _)| at)
-        .filter(starts_line)
-    {
+    for at in text.match_indices('\n').map(|(at, _)| at).filter(starts_line) {
         note(&text[from..at]);
         from = at + 1;
     }

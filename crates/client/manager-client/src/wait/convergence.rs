@@ -100,21 +100,10 @@ impl Convergence {
 
     fn note_attempts(&mut self) {
         // A job's tasks succeed each other normally, so count only restarts.
-        let tasks = self
-            .progress
-            .tasks
-            .iter()
-            .filter(|task| !self.target.job || task.restarts > 0);
+        let tasks = self.progress.tasks.iter().filter(|task| !self.target.job || task.restarts > 0);
         for task in tasks {
-            let node = if self.target.global {
-                &task.node_id
-            } else {
-                ""
-            };
-            let seen = self
-                .attempts
-                .entry((task.slot, node.to_owned()))
-                .or_default();
+            let node = if self.target.global { &task.node_id } else { "" };
+            let seen = self.attempts.entry((task.slot, node.to_owned())).or_default();
             seen.insert(task.task_id.clone());
         }
     }
@@ -166,15 +155,11 @@ pub(super) fn crash_loop(all: &mut [Convergence]) -> Option<String> {
             }
         }
     }
-    let looping = all
-        .iter()
-        .find(|w| w.verdict.is_none() && w.is_in_crash_loop())?;
+    let looping = all.iter().find(|w| w.verdict.is_none() && w.is_in_crash_loop())?;
     let name = &looping.target.name;
     let state = super::view::unfinished(&looping.progress, &super::view::counts(looping));
     let advice = crash_loop_advice(name);
-    Some(format!(
-        "service {name}: its tasks keep ending ({state}); {advice}"
-    ))
+    Some(format!("service {name}: its tasks keep ending ({state}); {advice}"))
 }
 
 /// Says what to do about a service whose tasks keep exiting.
@@ -229,10 +214,7 @@ mod tests {
         web.take(report(Phase::Converging, 8), SECOND * 3);
         web.take(report(Phase::Converged, 9), SECOND * 4);
         assert_eq!(web.stable_at(), Some(SECOND * 9));
-        let failed = ServiceProgress {
-            tasks_failed: 1,
-            ..report(Phase::Converged, 10)
-        };
+        let failed = ServiceProgress { tasks_failed: 1, ..report(Phase::Converged, 10) };
         web.take(failed, SECOND * 5);
         assert_eq!(web.stable_at(), Some(SECOND * 10));
     }
@@ -256,10 +238,8 @@ mod tests {
     #[test]
     fn paused_update_fails_the_wait_with_its_reason() {
         let mut web = watched();
-        let paused = ServiceProgress {
-            failure: "task x failed".into(),
-            ..report(Phase::Paused, 6)
-        };
+        let paused =
+            ServiceProgress { failure: "task x failed".into(), ..report(Phase::Paused, 6) };
         web.take(paused, SECOND);
         let why = "the update is paused: task x failed; after you fix that, \
                    `swarmctl service update web` resumes it; \

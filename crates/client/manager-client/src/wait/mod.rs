@@ -22,11 +22,7 @@ use docker_cli::parse::scalar;
 pub struct WaitArgs {
     /// Return immediately instead of waiting
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(
-        default_value = "false",
-        hide_default_value = true,
-        hide_possible_values = true
-    )]
+    #[arg(default_value = "false", hide_default_value = true, hide_possible_values = true)]
     pub detach: bool,
     /// Stop waiting after this long, with exit code 3 (default: no timeout, unless tasks keep
     /// failing)
@@ -64,10 +60,7 @@ impl Target {
     pub fn of(service: &wire::api::Service) -> Self {
         use crate::resolve::Named;
         let version = service.meta.as_ref().and_then(|m| m.version);
-        let restart = service
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.task.as_ref()?.restart);
+        let restart = service.spec.as_ref().and_then(|spec| spec.task.as_ref()?.restart);
         let mode = service.spec.as_ref().and_then(|spec| spec.mode.as_ref());
         Self {
             restarts_forever: restart.is_none_or(|policy| policy.max_attempts == 0),

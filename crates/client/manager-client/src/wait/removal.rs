@@ -69,19 +69,12 @@ impl Remaining {
             n => Some(format!("{n} tasks still run")),
         };
         let with_cause = |count| match &progress.replacement {
-            Some(WaitingReplacement {
-                service_name,
-                slot,
-                reason,
-            }) => {
+            Some(WaitingReplacement { service_name, slot, reason }) => {
                 format!("{count}, its replacement {service_name}.{slot} waits: {reason}")
             }
             None => count,
         };
-        Self {
-            waits: count.map(with_cause),
-            unknown: unknown(progress),
-        }
+        Self { waits: count.map(with_cause), unknown: unknown(progress) }
     }
 
     /// Shows the status, and returns whether the wait is over.
@@ -132,9 +125,7 @@ pub async fn wait_until_stopped(
         _ = tokio::signal::ctrl_c() => format!("interrupted: {what}: "),
     };
     let left = shown.borrow();
-    Err(CliError::NotConverged(format!(
-        "{stopped}{left}; it continues in the background"
-    )))
+    Err(CliError::NotConverged(format!("{stopped}{left}; it continues in the background")))
 }
 
 async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
@@ -180,10 +171,7 @@ async fn follow(
 ) -> Result<Option<bool>> {
     const ATTEMPT: &str = "wait for the tasks";
     let (service_ids, node_ids) = tasks.ids();
-    let request = WatchRemovalRequest {
-        service_ids,
-        node_ids,
-    };
+    let request = WatchRemovalRequest { service_ids, node_ids };
     let mut updates = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
         Err(error) if error.is_unimplemented() => return Ok(None),
         updates => updates?,
@@ -204,11 +192,7 @@ async fn follow(
 /// Counts the remaining tasks on the client, for older leaders.
 async fn count_remaining(client: &Client, tasks: &Tasks) -> Result<Remaining> {
     let (service_ids, node_ids) = tasks.ids();
-    let filters = &api::list_tasks_request::Filters {
-        service_ids,
-        node_ids,
-        ..<_>::default()
-    };
+    let filters = &api::list_tasks_request::Filters { service_ids, node_ids, ..<_>::default() };
     let mut on_nodes: BTreeMap<String, u64> = BTreeMap::new();
     // The slots of tasks that keep running until their replacements have started.
     let mut kept: Slots = BTreeMap::new();
@@ -281,10 +265,7 @@ async fn blocked_replacement(client: &Client, slots: &Slots) -> Result<Option<Wa
 
 fn replacement(task: &api::Task, slots: &Slots) -> Option<WaitingReplacement> {
     let slot = slots.get(&task.service_id)?.get(&task.slot)?;
-    let (service, why) = (
-        &task.service_annotations.as_ref()?.name,
-        &task.status.as_ref()?.err,
-    );
+    let (service, why) = (&task.service_annotations.as_ref()?.name, &task.status.as_ref()?.err);
     let waits = task.desired_state() <= TaskState::Complete && !may_run(task) && !why.is_empty();
     waits.then(|| WaitingReplacement {
         service_name: service.clone(),
@@ -295,9 +276,6 @@ fn replacement(task: &api::Task, slots: &Slots) -> Option<WaitingReplacement> {
 
 /// Returns whether the task is assigned to a node and has not ended.
 fn may_run(task: &api::Task) -> bool {
-    let state = task
-        .status
-        .as_ref()
-        .map_or(TaskState::New, api::TaskStatus::state);
+    let state = task.status.as_ref().map_or(TaskState::New, api::TaskStatus::state);
     (TaskState::Assigned..=TaskState::Running).contains(&state)
 }

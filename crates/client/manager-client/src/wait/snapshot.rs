@@ -11,18 +11,12 @@ use crate::resolve;
 
 async fn read(client: &Client, name: &str) -> Option<Convergence> {
     let target = Target::of(&resolve::service(client, name).await.ok()?);
-    let request = WatchServiceRequest {
-        service_id: target.id.clone(),
-        tasks_max: 1,
-        until_settled: true,
-    };
+    let request =
+        WatchServiceRequest { service_id: target.id.clone(), tasks_max: 1, until_settled: true };
     let mut cluster = client.cluster();
     let opened = call("look at the service", cluster.watch_service(request)).await;
     let progress = opened.ok()?.message().await.ok()??;
-    let mut watched = Convergence::new(Target {
-        version: 0,
-        ..target
-    });
+    let mut watched = Convergence::new(Target { version: 0, ..target });
     watched.take(progress, Duration::ZERO);
     Some(watched)
 }

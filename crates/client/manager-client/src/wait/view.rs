@@ -86,10 +86,7 @@ pub(super) fn counts(watched: &Convergence) -> String {
     let running = progress.tasks_running;
     match watched.target.job {
         true if running > 0 => {
-            format!(
-                "{}/{desired} completed, {running} running",
-                progress.tasks_completed
-            )
+            format!("{}/{desired} completed, {running} running", progress.tasks_completed)
         }
         true => format!("{}/{desired} completed", progress.tasks_completed),
         false if updating => format!("{}/{desired} up to date", progress.tasks_up_to_date),
@@ -101,11 +98,8 @@ pub(super) fn counts(watched: &Convergence) -> String {
 fn waiting_first(progress: &ServiceProgress, rows_max: usize) -> Vec<String> {
     let done = |t: &&TaskProgress| t.state() == TaskState::Running && t.up_to_date;
     let waiting: Vec<_> = progress.tasks.iter().filter(|t| !done(t)).collect();
-    let mut rows: Vec<_> = waiting
-        .iter()
-        .take(rows_max)
-        .map(|task| row(task, progress.tasks_desired))
-        .collect();
+    let mut rows: Vec<_> =
+        waiting.iter().take(rows_max).map(|task| row(task, progress.tasks_desired)).collect();
     let hidden = waiting.len().saturating_sub(rows.len());
     match (hidden, progress.truncated) {
         (0, false) => {}
@@ -125,9 +119,7 @@ fn row(task: &TaskProgress, desired: u64) -> String {
         name if name.is_empty() || task.slot == 0 => String::new(),
         name => format!(" on {name}"),
     };
-    let reason = [&task.blocked_by, &task.err]
-        .into_iter()
-        .find(|text| !text.is_empty());
+    let reason = [&task.blocked_by, &task.err].into_iter().find(|text| !text.is_empty());
     let reason = reason.map(|text| format!(": {text}")).unwrap_or_default();
     let restarts = match task.restarts {
         0 => String::new(),
@@ -148,10 +140,7 @@ pub(super) fn timeout_message(all: &[Convergence], timeout: Duration) -> String 
     let shown: Vec<_> = open
         .iter()
         .map(|w| match w.stable_at() {
-            Some(_) => format!(
-                "service {} (still verifying that tasks are stable)",
-                w.target.name
-            ),
+            Some(_) => format!("service {} (still verifying that tasks are stable)", w.target.name),
             None => {
                 let far = unfinished(&w.progress, &counts(w));
                 format!("service {} ({far})", w.target.name)
@@ -184,12 +173,7 @@ mod tests {
     }
 
     fn watched(progress: ServiceProgress) -> Convergence {
-        let target = Target {
-            id: "s".into(),
-            name: "web".into(),
-            version: 0,
-            ..Target::default()
-        };
+        let target = Target { id: "s".into(), name: "web".into(), version: 0, ..Target::default() };
         let mut watched = Convergence::new(target);
         watched.take(progress, Duration::ZERO);
         watched
@@ -229,13 +213,8 @@ mod tests {
 
     #[test]
     fn a_large_service_takes_a_bounded_number_of_rows() {
-        let tasks = (1..=100)
-            .map(|slot| task(slot, TaskState::Pending, ""))
-            .collect();
-        let progress = ServiceProgress {
-            tasks,
-            ..converging()
-        };
+        let tasks = (1..=100).map(|slot| task(slot, TaskState::Pending, "")).collect();
+        let progress = ServiceProgress { tasks, ..converging() };
         let lines = live(&[watched(progress)], Duration::ZERO);
         assert_eq!(lines.len(), 1 + ROWS_MAX + 1);
         assert_eq!(lines.last().unwrap(), "  … and 84 more");
@@ -243,10 +222,7 @@ mod tests {
 
     #[test]
     fn a_job_counts_completions() {
-        let mut watched = watched(ServiceProgress {
-            tasks_completed: 2,
-            ..converging()
-        });
+        let mut watched = watched(ServiceProgress { tasks_completed: 2, ..converging() });
         watched.target.job = true;
         assert_eq!(counts(&watched), "2/3 completed, 1 running");
     }
@@ -254,11 +230,8 @@ mod tests {
     #[test]
     fn a_job_that_converges_without_running_waits_for_its_schedule() {
         let line = |tasks_completed| {
-            let mut watched = watched(ServiceProgress {
-                tasks_completed,
-                tasks_running: 0,
-                ..converging()
-            });
+            let mut watched =
+                watched(ServiceProgress { tasks_completed, tasks_running: 0, ..converging() });
             watched.target.job = true;
             watched.verdict = Some(Verdict::Converged);
             summary(&watched, None)

@@ -54,11 +54,7 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
         return Err(error);
     }
     let failed: Vec<_> = all.iter().filter_map(failure).collect();
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(CliError::Failed(failed.join("; ")))
-    }
+    if failed.is_empty() { Ok(()) } else { Err(CliError::Failed(failed.join("; "))) }
 }
 
 async fn follow(
@@ -71,27 +67,17 @@ async fn follow(
     let (sender, mut updates) = mpsc::channel(QUEUE);
     let mut readers = JoinSet::new();
     for (at, watched) in all.iter().enumerate() {
-        readers.spawn(read(
-            client.clone(),
-            watched.target.id.clone(),
-            at,
-            sender.clone(),
-        ));
+        readers.spawn(read(client.clone(), watched.target.id.clone(), at, sender.clone()));
     }
     drop(sender);
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
     let blocks =
         |w: &Convergence| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
     while all.iter().any(|w| w.verdict.is_none()) && !all.iter().any(blocks) {
-        let stable = all
-            .iter()
-            .filter(|w| w.verdict.is_none())
-            .filter_map(Convergence::stable_at);
+        let stable = all.iter().filter(|w| w.verdict.is_none()).filter_map(Convergence::stable_at);
         let redraw = began.elapsed() + REDRAW;
         let wake = began + stable.min().map_or(redraw, |at| at.min(redraw));
-        let end = args
-            .timeout
-            .map_or(wake + REDRAW, |timeout| began + timeout);
+        let end = args.timeout.map_or(wake + REDRAW, |timeout| began + timeout);
         let mut changed = 0..all.len();
         tokio::select! {
             Some((at, progress)) = updates.recv() => {
@@ -186,13 +172,8 @@ async fn read_once(
 /// Where progress goes: a live view on a terminal, lines elsewhere, nowhere if quiet.
 enum Screen {
     Quiet,
-    Live {
-        area: MultiProgress,
-        rows: Vec<ProgressBar>,
-    },
-    Lines {
-        shown: Vec<String>,
-    },
+    Live { area: MultiProgress, rows: Vec<ProgressBar> },
+    Lines { shown: Vec<String> },
 }
 
 impl Screen {
@@ -200,10 +181,7 @@ impl Screen {
         if quiet || out::overlay::current().is_some_and(|overlay| overlay.shows_progress()) {
             Self::Quiet
         } else if std::io::stderr().is_terminal() {
-            Self::Live {
-                area: MultiProgress::new(),
-                rows: Vec::new(),
-            }
+            Self::Live { area: MultiProgress::new(), rows: Vec::new() }
         } else {
             Self::Lines { shown: Vec::new() }
         }
@@ -213,11 +191,7 @@ impl Screen {
         match self {
             Self::Quiet => {}
             Self::Lines { shown } => {
-                let new = if shown.is_empty() {
-                    0..all.len()
-                } else {
-                    changed
-                };
+                let new = if shown.is_empty() { 0..all.len() } else { changed };
                 shown.resize(all.len(), String::new());
                 for (watched, before) in all[new.clone()].iter().zip(&mut shown[new]) {
                     let line = view::summary(watched, None);

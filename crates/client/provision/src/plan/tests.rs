@@ -3,11 +3,7 @@
 use super::*;
 use crate::source::checksum;
 
-const JOIN: Goal<'static> = Goal::Join {
-    cluster: "ours",
-    nodes: &[],
-    clock_offset: 1000,
-};
+const JOIN: Goal<'static> = Goal::Join { cluster: "ours", nodes: &[], clock_offset: 1000 };
 const UPGRADE: Goal<'static> = Goal::Upgrade { node: "n1" };
 
 fn program(machine: u8, version: u8) -> Blob {
@@ -43,12 +39,8 @@ fn apply(facts: &mut Facts, step: &Step<'_>) {
         Step::InstallPackages(_) => facts.commands.extend(PACKAGES.map(|p| p.0.to_owned())),
         Step::StartDocker => facts.docker_responds = true,
         Step::CopyPrograms { swarmd, swarmctl } => {
-            facts
-                .checksums
-                .insert(SWARMD.into(), swarmd.checksum.clone());
-            facts
-                .checksums
-                .insert(SWARMCTL.into(), swarmctl.checksum.clone());
+            facts.checksums.insert(SWARMD.into(), swarmd.checksum.clone());
+            facts.checksums.insert(SWARMCTL.into(), swarmctl.checksum.clone());
             facts.is_outdated = facts.daemon.is_some();
         }
         Step::InstallPackage(_) => facts.is_packaged = true,
@@ -122,9 +114,7 @@ fn the_files_of_a_package_and_edited_settings_are_never_overwritten() {
     assert!(!steps.contains("/usr/") && !steps.contains("/etc/"));
 
     let mut facts = node();
-    facts
-        .checksums
-        .insert("/etc/default/swarmd".into(), "edited".into());
+    facts.checksums.insert("/etc/default/swarmd".into(), "edited".into());
     assert!(step_descriptions(&facts, &source(1), UPGRADE).is_empty());
 }
 
@@ -143,10 +133,7 @@ fn a_node_that_is_added_again_is_started_but_not_upgraded() {
     facts.node = None;
     assert!(step_descriptions(&facts, &source(2), JOIN).is_empty());
     facts.daemon = None;
-    assert_eq!(
-        step_descriptions(&facts, &source(2), JOIN),
-        ["start the daemon"]
-    );
+    assert_eq!(step_descriptions(&facts, &source(2), JOIN), ["start the daemon"]);
 }
 
 type Change = fn(&mut Facts);

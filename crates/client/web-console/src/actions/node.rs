@@ -28,11 +28,9 @@ impl NodeAction {
                 "node drain",
                 "Its tasks move to other nodes, and it gets no new ones until you activate it.",
             ],
-            Self::Activate => [
-                "Activate",
-                "node update --availability active",
-                "The node accepts tasks again.",
-            ],
+            Self::Activate => {
+                ["Activate", "node update --availability active", "The node accepts tasks again."]
+            }
         }
     }
 
@@ -46,10 +44,7 @@ impl NodeAction {
         let form = Form {
             text: text.into(),
             warnings: warnings.unwrap_or_default(),
-            hidden: vec![
-                ("id", node.id.clone()),
-                ("version", node.version.to_string()),
-            ],
+            hidden: vec![("id", node.id.clone()), ("version", node.version.to_string())],
             command: format!("swarmctl {verb} {}", word(&node.name, &node.id)),
             button,
             back: path("node", &node.id),

@@ -17,20 +17,13 @@ use crate::view::{Field, Form, Page, path};
 
 pub(super) async fn form(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
     let node = snapshot.node(id).ok_or_else(|| no_such("node", id))?;
-    let request = pb::RecoveryRequest {
-        node_id: node.id.clone(),
-        ..<_>::default()
-    };
+    let request = pb::RecoveryRequest { node_id: node.id.clone(), ..<_>::default() };
     let plan = recovery_plan(client, &request).await?;
     let others = snapshot.overview.nodes.iter();
     let others = others.filter(|other| other.state == "ready" && other.availability == "active");
     let mut options = vec![(String::new(), "The nodes in the plan".to_owned())];
     options.extend(others.map(|other| (other.id.clone(), other.name.clone())));
-    let mut fields = vec![Field::Select {
-        name: "to",
-        label: "Recover on",
-        options,
-    }];
+    let mut fields = vec![Field::Select { name: "to", label: "Recover on", options }];
     let mut volumes = plan.groups.iter().flat_map(recovery::volumes);
     if volumes.any(|(_, source)| source == Source::Empty) {
         fields.push(Field::Check {

@@ -43,11 +43,7 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
     let preview = roll_back(client, query, true).await?;
     let Some(planned) = preview.release else {
         let text = preview.warnings.join("\n");
-        return Ok(Page::notice(
-            "stacks",
-            "There is nothing to roll back",
-            text,
-        ));
+        return Ok(Page::notice("stacks", "There is nothing to roll back", text));
     };
     let (number, newest) = (planned.rollback_to, kept.first().map_or(0, |r| r.number));
     let mut before = Vec::new();
@@ -68,10 +64,7 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
             ("number", number.to_string()),
             ("newest", newest.to_string()),
         ],
-        command: format!(
-            "swarmctl compose -p {} rollback {number}",
-            word(stack, "STACK")
-        ),
+        command: format!("swarmctl compose -p {} rollback {number}", word(stack, "STACK")),
         button: "Roll back",
         back: path("stack", stack),
         ..Form::default()

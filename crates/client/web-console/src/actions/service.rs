@@ -58,10 +58,7 @@ impl ServiceAction {
         let sign = if self == Self::Scale { "=" } else { "" };
         let form = Form {
             text: text.into(),
-            hidden: vec![
-                ("id", service.id.clone()),
-                ("version", service.version.to_string()),
-            ],
+            hidden: vec![("id", service.id.clone()), ("version", service.version.to_string())],
             replicas: (self == Self::Scale).then_some(service.desired),
             command: format!("swarmctl {verb} {}{sign}", service.name),
             button,

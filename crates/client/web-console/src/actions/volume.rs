@@ -72,10 +72,7 @@ impl VolumeAction {
             button: button.trim_end_matches(" of"),
             ..repository_form(verb, id, query.number("slot")?, query.get("target"))?
         };
-        Ok(Page {
-            title: format!("{button} {id}"),
-            ..Page::form("volumes", id, Vec::new(), form)
-        })
+        Ok(Page { title: format!("{button} {id}"), ..Page::form("volumes", id, Vec::new(), form) })
     }
 
     pub(super) async fn perform(self, client: &Client, form: &Fields) -> Result<String> {
@@ -132,11 +129,7 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
         let text = "This snapshot was taken of another volume that had the same name.";
         form.warnings.push(text.into());
     }
-    form.fields.push(Field::Text {
-        name: "name",
-        label,
-        is_required: chosen.dump,
-    });
+    form.fields.push(Field::Text { name: "name", label, is_required: chosen.dump });
     (form.text, form.button, form.is_dangerous) = (text.into(), "Restore", true);
     let before = vec![operations::snapshot_facts(snapshot, chosen)];
     Ok(Page::form("volumes", &list.volume, before, form))

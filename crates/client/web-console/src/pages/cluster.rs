@@ -30,10 +30,7 @@ pub(crate) fn overview(
     parts.extend([snapshot.charts(None), snapshot.event_table("Recent events")]);
     let status = &snapshot.status;
     Page {
-        subtitle: format!(
-            "Cluster {:.12} · swarmd {}",
-            status.cluster_id, status.version
-        ),
+        subtitle: format!("Cluster {:.12} · swarmd {}", status.cluster_id, status.version),
         ..Page::new("overview", "Overview", parts)
     }
 }
@@ -138,10 +135,9 @@ fn share(part: u64, all: u64) -> Cell {
 
 fn meters(snapshot: &Snapshot, node: &pb::NodeSummary) -> [Cell; 2] {
     match snapshot.usage.get(&node.id) {
-        Some(used) => [
-            share(used.nano_cpus, node.nano_cpus),
-            share(used.memory_bytes, node.memory_bytes),
-        ],
+        Some(used) => {
+            [share(used.nano_cpus, node.nano_cpus), share(used.memory_bytes, node.memory_bytes)]
+        }
         None => [Cell::text(""), Cell::text("")],
     }
 }
@@ -179,11 +175,7 @@ pub(crate) fn nodes(snapshot: &Snapshot) -> Page {
     let head = "Node,Status,Role,Tasks,CPU used,CPU reserved,Memory used,Memory reserved,Disk used";
     let rows = snapshot.overview.nodes.iter().map(row);
     let table = Table::new(("", head), rows, ("No nodes.", ""));
-    Page::new(
-        "nodes",
-        "Nodes",
-        vec![Part::Table(table), snapshot.charts(None)],
-    )
+    Page::new("nodes", "Nodes", vec![Part::Table(table), snapshot.charts(None)])
 }
 
 /// Returns the page of a node. For one that is lost, `plan` says how its volumes can be recovered.
@@ -193,11 +185,7 @@ pub(crate) fn node(
     plan: Option<&pb::RecoveryPlan>,
     recent: &[pb::OperationStatus],
 ) -> Page {
-    let labels: Vec<_> = node
-        .labels
-        .iter()
-        .map(|(k, v)| format!("{k}={v}"))
-        .collect();
+    let labels: Vec<_> = node.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let reserved = |show: fn(u64) -> String, part: u64, all: u64| {
         let text = if part == 0 { "none".into() } else { show(part) };
         Cell::meter(format!("{text} of {}", show(all)), part, all)

@@ -12,10 +12,7 @@ pub(super) fn parts(snapshot: &Snapshot, ingress: &pb::IngressStatus) -> Vec<Par
     let head = ("DNS records", "Name,Status,Addresses,Zone,Last change");
     let records = Table::unless_empty(head, records);
     let addresses = ingress.addresses.iter().map(|a| address_row(snapshot, a));
-    let head = (
-        "Floating addresses",
-        "Address,Status,Holder,Standby,Provider,Last change",
-    );
+    let head = ("Floating addresses", "Address,Status,Holder,Standby,Provider,Last change");
     let addresses = Table::unless_empty(head, addresses);
     let all = [unprotected(ingress), addresses, records];
     all.into_iter().flatten().collect()

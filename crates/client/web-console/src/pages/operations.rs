@@ -67,17 +67,9 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
     parts.push(Part::Facts("Details", facts));
     match (is_list, phase) {
         (true, OperationPhase::Done) => parts.push(snapshots(snapshot, operation, &outcome)),
-        _ => parts.extend(
-            outcome
-                .snapshots
-                .last()
-                .map(|s| snapshot_facts(snapshot, s)),
-        ),
+        _ => parts.extend(outcome.snapshots.last().map(|s| snapshot_facts(snapshot, s))),
     }
-    Page {
-        badge: Some(badge(operation)),
-        ..Page::new("volumes", title, parts)
-    }
+    Page { badge: Some(badge(operation)), ..Page::new("volumes", title, parts) }
 }
 
 const SNAPSHOT_COLUMNS: [&str; 6] = ["Snapshot", "Time", "Size", "Content", "Taken", "Node"];
@@ -99,10 +91,7 @@ fn snapshot_cells(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> [Cell; 6] {
 
 pub(crate) fn snapshot_facts(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> Part {
     let cells = snapshot_cells(snapshot, one);
-    Part::Facts(
-        "Snapshot",
-        SNAPSHOT_COLUMNS.into_iter().zip(cells).collect(),
-    )
+    Part::Facts("Snapshot", SNAPSHOT_COLUMNS.into_iter().zip(cells).collect())
 }
 
 fn snapshots(
@@ -115,10 +104,7 @@ fn snapshots(
         let restore = restore.filter(|_| !list.volume.is_empty());
         let restore = restore.map(|button| {
             let id: String = form_urlencoded::byte_serialize(one.id.as_bytes()).collect();
-            button.to(format!(
-                "{}&snapshot={id}",
-                path("volume/restore", &list.id)
-            ))
+            button.to(format!("{}&snapshot={id}", path("volume/restore", &list.id)))
         });
         let mut cells = Vec::from(snapshot_cells(snapshot, one));
         cells.push(Cell::text(origin(one, &list.origin)));
@@ -150,10 +136,7 @@ pub(crate) fn recovery_plan(snapshot: &Snapshot, plan: &pb::RecoveryPlan) -> Par
             ]
         }));
     }
-    let head = (
-        "Volumes on this node",
-        "Volume,Recovery,Newest backup,Services",
-    );
+    let head = ("Volumes on this node", "Volume,Recovery,Newest backup,Services");
     let empty = ("This node holds no volume that needs a recovery.", "");
     Part::Table(Table::new(head, rows.into_iter(), empty))
 }

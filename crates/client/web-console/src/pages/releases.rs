@@ -7,11 +7,7 @@ use crate::view::{Cell, Page, Part, Table, path, tone};
 
 /// Returns the URL of a release's page or action.
 pub(crate) fn address(section: &str, release: &pb::Release) -> String {
-    format!(
-        "{}&number={}",
-        path(section, &release.stack),
-        release.number
-    )
+    format!("{}&number={}", path(section, &release.stack), release.number)
 }
 
 fn tone_of(release: &pb::Release) -> &'static str {
@@ -121,11 +117,7 @@ pub(crate) fn differences(
         ]
     };
     let empty = ("No setting that you may read differs.", "");
-    Part::Table(Table::new(
-        head,
-        compared.differences.iter().map(row),
-        empty,
-    ))
+    Part::Table(Table::new(head, compared.differences.iter().map(row), empty))
 }
 
 fn service_row(service: &pb::ReleaseService) -> Vec<Cell> {
@@ -179,10 +171,7 @@ pub(crate) fn one(
         parts.push(differences(head, compared));
     }
     let head = ("Services", "Service,Status,Action,Image");
-    parts.extend(Table::unless_empty(
-        head,
-        release.services.iter().map(service_row),
-    ));
+    parts.extend(Table::unless_empty(head, release.services.iter().map(service_row)));
     let title = format!("Release {} of {}", release.number, release.stack);
     Page {
         badge: Some(badge(release)),

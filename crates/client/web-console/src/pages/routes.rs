@@ -95,11 +95,7 @@ impl Ingress {
         let (service, requests, errors) = match route.service.as_str() {
             // Nobody counts the console's requests.
             "" => (Cell::text("web console"), Cell::text(""), Cell::text("")),
-            name => (
-                Cell::link(name, "service", name),
-                Cell::text(route.responses),
-                errors,
-            ),
+            name => (Cell::link(name, "service", name), Cell::text(route.responses), errors),
         };
         vec![
             self.link(route),
@@ -150,9 +146,6 @@ pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
     let mut proxies: Vec<_> = ingress.status.nodes.iter().collect();
     proxies.sort_by(|a, b| a.node.cmp(&b.node));
     let proxies = proxies.into_iter().map(proxy);
-    parts.extend(Table::unless_empty(
-        ("Proxies", "Node,Status,Entry node"),
-        proxies,
-    ));
+    parts.extend(Table::unless_empty(("Proxies", "Node,Status,Entry node"), proxies));
     Page::new("routes", "Routes and certificates", parts)
 }

@@ -28,11 +28,8 @@ fn tasks(service: &pb::ServiceSummary) -> Cell {
     if !is_job(service) {
         return Cell::meter(format!("{running}/{desired}"), running, desired);
     }
-    let counts = [
-        (running, "running"),
-        (service.completed, "completed"),
-        (service.failed, "failed"),
-    ];
+    let counts =
+        [(running, "running"), (service.completed, "completed"), (service.failed, "failed")];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<_> = counts.map(|(n, state)| format!("{n} {state}")).collect();
     Cell::text(counts.join(", "))
@@ -108,11 +105,7 @@ pub(crate) fn one(
 }
 
 fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
-    let restart = if is_job(service) {
-        "Run now"
-    } else {
-        "Restart"
-    };
+    let restart = if is_job(service) { "Run now" } else { "Restart" };
     let offered = [
         ("Promote", "service/promote", service.can_promote),
         ("Scale", "service/scale", service.mode == "replicated"),
@@ -138,14 +131,8 @@ fn progress_part(progress: pb::ServiceProgress, canary_waits: bool) -> Part {
         false => progress.phase().as_str_name().to_lowercase(),
     };
     let done = Cell::meter(format!("{done} of {all} tasks"), done, all);
-    let mut facts = vec![
-        ("Phase", Cell::text(phase.replace('_', " "))),
-        ("Up to date", done),
-    ];
-    let texts = [
-        ("Waiting for", progress.blocked_by),
-        ("Failure", progress.failure),
-    ];
+    let mut facts = vec![("Phase", Cell::text(phase.replace('_', " "))), ("Up to date", done)];
+    let texts = [("Waiting for", progress.blocked_by), ("Failure", progress.failure)];
     let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
     facts.extend(texts.map(|(label, text)| (label, Cell::styled("wide", text))));
     Part::Facts("Progress", facts)

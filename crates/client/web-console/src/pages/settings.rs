@@ -13,11 +13,7 @@ const VARIABLES: &str = "Variables";
 /// Returns the settings that have a value.
 pub(crate) fn of(spec: &api::ServiceSpec) -> Vec<Setting> {
     let given = all(spec).into_iter().filter(|(_, lines)| !lines.is_empty());
-    let setting = |(name, lines)| Setting {
-        name,
-        lines,
-        is_sensitive: name == VARIABLES,
-    };
+    let setting = |(name, lines)| Setting { name, lines, is_sensitive: name == VARIABLES };
     given.map(setting).collect()
 }
 
@@ -37,11 +33,7 @@ pub(crate) fn differences(now: &api::ServiceSpec, previous: &api::ServiceSpec) -
     });
     let head = ("What changes", "Setting,Now,After the rollback");
     let empty = "The settings on the service's page stay the same. This shows all of them:";
-    Part::Table(Table::new(
-        head,
-        rows,
-        (empty, "swarmctl service inspect SERVICE"),
-    ))
+    Part::Table(Table::new(head, rows, (empty, "swarmctl service inspect SERVICE")))
 }
 
 fn text(text: &str) -> Lines {
@@ -132,18 +124,12 @@ fn all(spec: &api::ServiceSpec) -> Vec<(&'static str, Lines)> {
         ("Secrets", secrets.collect()),
         ("Configs", configs.collect()),
         ("Ports", ports.map(docker_cli::parse::port::shown).collect()),
-        (
-            "Routes",
-            options.routes.values().map(ToString::to_string).collect(),
-        ),
+        ("Routes", options.routes.values().map(ToString::to_string).collect()),
         ("Limits", resources(needs.limits.as_ref())),
         ("Reservations", resources(needs.reservations.as_ref())),
         ("Health check", command(&check.unwrap_or_default().test)),
         ("Depends on", needed.collect()),
-        (
-            "Constraints",
-            task.placement.unwrap_or_default().constraints,
-        ),
+        ("Constraints", task.placement.unwrap_or_default().constraints),
         ("Updates", spec.update.iter().map(update).collect()),
         ("Restarts", task.restart.iter().map(restart).collect()),
         ("Labels", labels.collect()),

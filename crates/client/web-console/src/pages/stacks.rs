@@ -24,14 +24,7 @@ fn badge(snapshot: &Snapshot, ingress: &Ingress, services: &[&pb::ServiceSummary
             _ => None,
         }
     };
-    let order = [
-        tone::BAD,
-        tone::WARN,
-        tone::BUSY,
-        tone::OLD,
-        tone::GOOD,
-        tone::IDLE,
-    ];
+    let order = [tone::BAD, tone::WARN, tone::BUSY, tone::OLD, tone::GOOD, tone::IDLE];
     let worst = order.into_iter().find_map(with_tone);
     worst.unwrap_or_else(|| Cell::badge(tone::IDLE, "no services"))
 }
@@ -76,10 +69,7 @@ pub(crate) fn one(
         // The browser opens the stream again when this changes, and then gets a new service's logs.
         let services = own.iter().map(|s| format!("{:.4}", s.id));
         let services: String = services.collect();
-        parts.push(Part::Logs(format!(
-            "{}&of={services}",
-            path("logs/stack", name)
-        )));
+        parts.push(Part::Logs(format!("{}&of={services}", path("logs/stack", name))));
     }
     parts.extend(volumes::of_services(snapshot, storage, &own));
     parts.extend([cluster::map(snapshot), snapshot.event_table("Events")]);

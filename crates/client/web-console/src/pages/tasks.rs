@@ -21,10 +21,7 @@ pub(crate) fn one(
     explained: Option<pb::ExplainResponse>,
 ) -> Page {
     let facts = vec![
-        (
-            "Service",
-            Cell::link(&task.service, "service", &task.service),
-        ),
+        ("Service", Cell::link(&task.service, "service", &task.service)),
         ("Node", Cell::link(&task.node, "node", &task.node_id)),
         ("Image", Cell::styled("mono", &task.image)),
         ("Desired state", Cell::text(&task.desired_state)),
@@ -49,12 +46,7 @@ pub(crate) fn one(
 fn explanation(explained: pb::ExplainResponse) -> Vec<Part> {
     let wide = |label, text: &String| (label, Cell::styled("wide", text));
     let mut facts = vec![wide("Status", &explained.summary)];
-    facts.extend(
-        explained
-            .requirements
-            .iter()
-            .map(|text| wide("Needs", text)),
-    );
+    facts.extend(explained.requirements.iter().map(|text| wide("Needs", text)));
     facts.extend(explained.hints.iter().map(|text| wide("Hint", text)));
     let mut parts = vec![Part::Facts("Why it is in this state", facts)];
     let refusals = explained.filters.iter().flat_map(|verdict| {

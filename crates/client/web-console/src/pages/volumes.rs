@@ -143,11 +143,8 @@ fn backup_status(backup: &pb::BackupHealth) -> Cell {
 /// Listing snapshots starts an operation, so the button posts a form. It needs no confirmation.
 fn snapshots_button(snapshot: &Snapshot, volume: &str, slot: u64, target: &str) -> Option<Cell> {
     let button = snapshot.button("Snapshots", "volume/snapshots", (volume, volume))?;
-    let fields = vec![
-        ("id", volume.to_owned()),
-        ("slot", slot.to_string()),
-        ("target", target.to_owned()),
-    ];
+    let fields =
+        vec![("id", volume.to_owned()), ("slot", slot.to_string()), ("target", target.to_owned())];
     (!volume.is_empty()).then_some(Cell { fields, ..button })
 }
 
@@ -164,10 +161,7 @@ fn backups(snapshot: &Snapshot, storage: &Storage) -> Part {
             snapshots_button(snapshot, &one.volume, one.slot, &one.target).unwrap_or_default(),
         ]
     };
-    let head = (
-        "Backups",
-        "Of,Status,Target,Schedule,Last success,Checked,Verified,",
-    );
+    let head = ("Backups", "Of,Status,Target,Schedule,Last success,Checked,Verified,");
     let add = "swarmctl backup target add --help";
     let empty = ("No backups yet. They need a target.", add);
     Part::Table(Table::new(head, storage.backups.iter().map(row), empty))
@@ -194,22 +188,13 @@ mod tests {
             ..<_>::default()
         };
         let shown = |status: Status| {
-            let at = pb::VolumeLocation {
-                status: status.into(),
-                node_is_up: true,
-                ..<_>::default()
-            };
+            let at =
+                pb::VolumeLocation { status: status.into(), node_is_up: true, ..<_>::default() };
             let cell = copy_status(&volume, &at);
             (format!("{}: {}", cell.text, cell.note), cell.percent)
         };
-        assert_eq!(
-            shown(Status::Primary),
-            ("primary: syncing 40%".into(), None)
-        );
-        assert_eq!(
-            shown(Status::Standby),
-            ("standby: incomplete".into(), Some(40))
-        );
+        assert_eq!(shown(Status::Primary), ("primary: syncing 40%".into(), None));
+        assert_eq!(shown(Status::Standby), ("standby: incomplete".into(), Some(40)));
         assert_eq!(shown(Status::Superseded), ("superseded: ".into(), None));
     }
 

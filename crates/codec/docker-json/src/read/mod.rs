@@ -52,10 +52,7 @@ pub struct Json<'a> {
 impl<'a> Json<'a> {
     /// Wraps the root value of a body.
     pub fn new(value: &'a Value) -> Self {
-        Self {
-            path: String::new(),
-            value,
-        }
+        Self { path: String::new(), value }
     }
 
     /// Returns a field, or `null` if it is absent.
@@ -66,18 +63,13 @@ impl<'a> Json<'a> {
         let found = match self.value {
             Value::Null => None,
             Value::Object(fields) => fields.get(name).or_else(|| {
-                let same = fields
-                    .iter()
-                    .find(|(key, _)| key.eq_ignore_ascii_case(name));
+                let same = fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
                 same.map(|(_, value)| value)
             }),
             _ => return Err(self.invalid("expected an object")),
         };
         let dot = if self.path.is_empty() { "" } else { "." };
-        Ok(Self {
-            path: format!("{}{dot}{name}", self.path),
-            value: found.unwrap_or(&Value::Null),
-        })
+        Ok(Self { path: format!("{}{dot}{name}", self.path), value: found.unwrap_or(&Value::Null) })
     }
 
     /// The value of a field; empty, zero or `None` if it is absent.
@@ -90,10 +82,7 @@ impl<'a> Json<'a> {
 
     /// The keys of an object.
     pub fn keys(&self) -> impl Iterator<Item = &'a String> + use<'a> {
-        self.value
-            .as_object()
-            .into_iter()
-            .flat_map(|fields| fields.keys())
+        self.value.as_object().into_iter().flat_map(|fields| fields.keys())
     }
 
     fn or_default<T: FromJson + Default>(&self) -> Result<T> {
@@ -138,12 +127,8 @@ impl<'a> Json<'a> {
             return Ok(default.into());
         }
         let values = (0..).map_while(|number| E::try_from(number).ok());
-        let words: Vec<_> = values
-            .map(|e| crate::show::dashed(proto_name(&e)))
-            .collect();
-        let found = (0..)
-            .zip(&words)
-            .find(|(_, word)| word.eq_ignore_ascii_case(&given));
+        let words: Vec<_> = values.map(|e| crate::show::dashed(proto_name(&e))).collect();
+        let found = (0..).zip(&words).find(|(_, word)| word.eq_ignore_ascii_case(&given));
         let unknown = || field.invalid(format!("{given:?} is not one of {}", words.join(", ")));
         found.map(|(number, _)| number).ok_or_else(unknown)
     }
@@ -152,24 +137,15 @@ impl<'a> Json<'a> {
         let field = self.field(name)?;
         // Go ignores line breaks, which the `base64` command writes by default.
         let text = field.or_default::<String>()?.replace(['\r', '\n'], "");
-        STANDARD
-            .decode(text)
-            .map_err(|_| field.invalid("expected base64"))
+        STANDARD.decode(text).map_err(|_| field.invalid("expected base64"))
     }
 
     fn item(&self, index: impl Display, value: &'a Value) -> Self {
-        Self {
-            path: format!("{}[{index}]", self.path),
-            value,
-        }
+        Self { path: format!("{}[{index}]", self.path), value }
     }
 
     fn invalid(&self, why: impl Display) -> ReadError {
-        let path = if self.path.is_empty() {
-            "the body"
-        } else {
-            &self.path
-        };
+        let path = if self.path.is_empty() { "the body" } else { &self.path };
         ReadError::Invalid(format!("{path}: {why}"))
     }
 
@@ -182,9 +158,7 @@ impl<'a> Json<'a> {
             return Ok(());
         }
         let path = self.field(name)?.path;
-        Err(ReadError::Unsupported(format!(
-            "{path}: {what} are not offered by this version"
-        )))
+        Err(ReadError::Unsupported(format!("{path}: {what} are not offered by this version")))
     }
 }
 
@@ -238,10 +212,7 @@ impl<T: FromJson> FromJson for Option<T> {
 
 impl<T: FromJson> FromJson for Vec<T> {
     fn from_json(json: &Json<'_>) -> Result<Self> {
-        let items = json
-            .value
-            .as_array()
-            .ok_or_else(|| json.invalid("expected a list"))?;
+        let items = json.value.as_array().ok_or_else(|| json.invalid("expected a list"))?;
         let read = |(at, item)| T::from_json(&json.item(at, item));
         items.iter().enumerate().map(read).collect()
     }
@@ -249,10 +220,7 @@ impl<T: FromJson> FromJson for Vec<T> {
 
 impl FromJson for BTreeMap<String, String> {
     fn from_json(json: &Json<'_>) -> Result<Self> {
-        let fields = json
-            .value
-            .as_object()
-            .ok_or_else(|| json.invalid("expected an object"))?;
+        let fields = json.value.as_object().ok_or_else(|| json.invalid("expected an object"))?;
         let read =
             |(key, value): (&String, _)| Ok((key.clone(), json.item(key, value).or_default()?));
         fields.iter().map(read).collect()

@@ -54,10 +54,7 @@ from_json! {
 }
 
 fn flat_driver(json: &Json<'_>) -> Result<api::Driver> {
-    Ok(api::Driver {
-        name: json.get("Driver")?,
-        options: json.get("Options")?,
-    })
+    Ok(api::Driver { name: json.get("Driver")?, options: json.get("Options")? })
 }
 
 /// Parses the update of a node whose spec is `current`.
@@ -67,9 +64,7 @@ fn flat_driver(json: &Json<'_>) -> Result<api::Driver> {
 pub fn node_spec(json: &Json<'_>, current: &api::NodeSpec) -> Result<api::NodeSpec> {
     for name in ["Role", "Availability"] {
         if json.get::<String>(name)?.is_empty() {
-            return Err(json
-                .field(name)?
-                .invalid("is required; send the whole spec"));
+            return Err(json.field(name)?.invalid("is required; send the whole spec"));
         }
     }
     Ok(api::NodeSpec {
@@ -92,19 +87,14 @@ pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::
     let named = spec.annotations.get_or_insert_default();
     set(&mut named.name, json.nonempty("Name")?);
     set(&mut named.labels, json.get("Labels")?);
-    let history = json
-        .field("Orchestration")?
-        .get("TaskHistoryRetentionLimit")?;
+    let history = json.field("Orchestration")?.get("TaskHistoryRetentionLimit")?;
     let orchestration = spec.orchestration.get_or_insert_default();
     set(&mut orchestration.task_history_retention_limit, history);
     raft(&json.field("Raft")?, spec.raft.get_or_insert_default())?;
     if let Some(period) = json.field("Dispatcher")?.nonempty("HeartbeatPeriod")? {
         spec.dispatcher.get_or_insert_default().heartbeat_period = Some(period);
     }
-    authority(
-        &json.field("CAConfig")?,
-        spec.ca_config.get_or_insert_default(),
-    )?;
+    authority(&json.field("CAConfig")?, spec.ca_config.get_or_insert_default())?;
     if let Some(defaults) = json.object("TaskDefaults")? {
         spec.task_defaults.get_or_insert_default().log_driver = defaults.nonempty("LogDriver")?;
     }
@@ -115,10 +105,7 @@ pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::
 }
 
 fn raft(json: &Json<'_>, raft: &mut api::RaftConfig) -> Result<()> {
-    set(
-        &mut raft.snapshot_interval,
-        json.nonempty("SnapshotInterval")?,
-    );
+    set(&mut raft.snapshot_interval, json.nonempty("SnapshotInterval")?);
     set(&mut raft.keep_old_snapshots, json.get("KeepOldSnapshots")?);
     let kept = json.nonempty("LogEntriesForSlowFollowers")?;
     set(&mut raft.log_entries_for_slow_followers, kept);

@@ -108,12 +108,9 @@ from_json! {
 fn mode(json: &Json<'_>) -> Result<Mode> {
     let modes = [
         json.get::<Option<_>>("Replicated")?.map(Mode::Replicated),
-        json.get::<Option<_>>("ReplicatedJob")?
-            .map(Mode::ReplicatedJob),
-        json.object("Global")?
-            .map(|_| Mode::Global(api::GlobalService {})),
-        json.object("GlobalJob")?
-            .map(|_| Mode::GlobalJob(api::GlobalJob {})),
+        json.get::<Option<_>>("ReplicatedJob")?.map(Mode::ReplicatedJob),
+        json.object("Global")?.map(|_| Mode::Global(api::GlobalService {})),
+        json.object("GlobalJob")?.map(|_| Mode::GlobalJob(api::GlobalJob {})),
     ];
     let mut given = modes.into_iter().flatten();
     match (given.next(), given.next()) {
@@ -126,11 +123,7 @@ fn mode(json: &Json<'_>) -> Result<Mode> {
 fn runtime(task: &Json<'_>) -> Result<Runtime> {
     let others = "tasks that are not containers";
     let kind: String = task.get("Runtime")?;
-    task.refuse(
-        !matches!(kind.as_str(), "" | "container"),
-        "Runtime",
-        others,
-    )?;
+    task.refuse(!matches!(kind.as_str(), "" | "container"), "Runtime", others)?;
     task.refuse(task.object("PluginSpec")?.is_some(), "PluginSpec", others)?;
     Ok(Runtime::Container(api::ContainerSpec {
         pids_limit: task.field("Resources")?.field("Limits")?.get("Pids")?,

@@ -17,16 +17,10 @@ fn service(body: &Value) -> Result<api::ServiceSpec> {
 fn pointers(value: &Value, at: &str) -> Vec<String> {
     let inner: Vec<_> = match value {
         Value::Object(all) => all.iter().map(|(k, v)| (format!("{at}/{k}"), v)).collect(),
-        Value::Array(all) => (0..)
-            .zip(all)
-            .map(|(i, v)| (format!("{at}/{i}"), v))
-            .collect(),
+        Value::Array(all) => (0..).zip(all).map(|(i, v)| (format!("{at}/{i}"), v)).collect(),
         _ => Vec::new(),
     };
-    inner
-        .into_iter()
-        .flat_map(|(at, v)| pointers(v, &at).into_iter().chain([at]))
-        .collect()
+    inner.into_iter().flat_map(|(at, v)| pointers(v, &at).into_iter().chain([at])).collect()
 }
 
 #[test]
@@ -40,18 +34,11 @@ fn type_errors_include_the_path() {
     for pointer in pointers(&every_key(), "") {
         let mut body = every_key();
         let value = body.pointer_mut(&pointer).unwrap();
-        *value = if value.is_string() {
-            json!(1)
-        } else {
-            json!("1")
-        };
+        *value = if value.is_string() { json!(1) } else { json!("1") };
         let error = service(&body).expect_err(&pointer).to_string();
         let error = error.replace('[', ".").replace(']', "");
         let path = pointer[1..].replace('/', ".");
-        assert!(
-            error.starts_with(&format!("{path}: expected")),
-            "{path}: {error}"
-        );
+        assert!(error.starts_with(&format!("{path}: expected")), "{path}: {error}");
     }
 }
 

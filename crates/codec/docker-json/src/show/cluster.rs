@@ -12,10 +12,7 @@ pub fn cluster(cluster: &Cluster) -> Value {
     let rotating = root.is_some_and(|root| root.root_rotation.is_some());
     begin(&cluster.id, cluster.meta.as_ref())
         .maybe("Spec", cluster.spec.as_ref().map(|s| spec(s).done()))
-        .with(
-            "TLSInfo",
-            json!({"TrustRoot": certificate.unwrap_or_default()}),
-        )
+        .with("TLSInfo", json!({"TrustRoot": certificate.unwrap_or_default()}))
         .with("RootRotationInProgress", rotating)
         .with("DefaultAddrPool", cluster.default_address_pool.clone())
         .with("SubnetSize", cluster.subnet_size)
@@ -47,30 +44,18 @@ pub fn spec(spec: &ClusterSpec) -> Fields {
         let external: Vec<_> = ca.external_cas.iter().map(external_ca).collect();
         Fields::default()
             .maybe("NodeCertExpiry", expiry)
-            .maybe(
-                "ExternalCAs",
-                (!external.is_empty()).then(|| external.into()),
-            )
-            .maybe(
-                "ForceRotate",
-                (ca.force_rotate > 0).then(|| ca.force_rotate.into()),
-            )
+            .maybe("ExternalCAs", (!external.is_empty()).then(|| external.into()))
+            .maybe("ForceRotate", (ca.force_rotate > 0).then(|| ca.force_rotate.into()))
             .done()
     });
-    let log_driver = spec
-        .task_defaults
-        .as_ref()
-        .and_then(|d| d.log_driver.as_ref());
+    let log_driver = spec.task_defaults.as_ref().and_then(|d| d.log_driver.as_ref());
     let locked = spec.encryption_config.is_some_and(|e| e.auto_lock_managers);
     annotations(spec.annotations.as_ref())
         .maybe("Orchestration", orchestration)
         .maybe("Raft", raft)
         .maybe("Dispatcher", heartbeat)
         .maybe("CAConfig", ca)
-        .maybe(
-            "TaskDefaults",
-            log_driver.map(|d| json!({"LogDriver": driver(d)})),
-        )
+        .maybe("TaskDefaults", log_driver.map(|d| json!({"LogDriver": driver(d)})))
         .with("EncryptionConfig", json!({"AutoLockManagers": locked}))
 }
 

@@ -52,10 +52,7 @@ pub(crate) fn ulimit(limit: &Ulimit) -> Value {
 }
 
 pub(crate) fn privileges(privileges: &Privileges) -> Value {
-    let credential = privileges
-        .credential_spec
-        .as_ref()
-        .and_then(|c| c.source.as_ref());
+    let credential = privileges.credential_spec.as_ref().and_then(|c| c.source.as_ref());
     let credential = credential.map(|source| match source {
         Source::File(path) => json!({"File": path}),
         Source::Registry(name) => json!({"Registry": name}),
@@ -73,9 +70,7 @@ pub(crate) fn privileges(privileges: &Privileges) -> Value {
             .unless_empty("Profile", base64(&seccomp.profile))
             .done()
     });
-    let apparmor = privileges
-        .apparmor
-        .map(|a| json!({"Mode": dashed(a.mode().as_str_name())}));
+    let apparmor = privileges.apparmor.map(|a| json!({"Mode": dashed(a.mode().as_str_name())}));
     Fields::default()
         .maybe("CredentialSpec", credential)
         .maybe("SELinuxContext", selinux)
@@ -141,10 +136,7 @@ fn file(file: &FileTarget) -> Value {
 }
 
 pub(crate) fn secret(reference: &SecretReference) -> Value {
-    let target = reference
-        .target
-        .as_ref()
-        .map(|SecretTarget::File(target)| file(target));
+    let target = reference.target.as_ref().map(|SecretTarget::File(target)| file(target));
     Fields::default()
         .maybe("File", target)
         .with("SecretID", reference.secret_id.as_str())
@@ -165,15 +157,10 @@ pub(crate) fn config(reference: &ConfigReference) -> Value {
 }
 
 fn resources(all: &ResourceRequirements, pids: i64) -> Value {
-    let limits = Fields(amounts(all.limits.as_ref()))
-        .unless_empty("Pids", pids)
-        .done();
+    let limits = Fields(amounts(all.limits.as_ref())).unless_empty("Pids", pids).done();
     Fields::default()
         .with("Limits", limits)
-        .with(
-            "Reservations",
-            Value::Object(amounts(all.reservations.as_ref())),
-        )
+        .with("Reservations", Value::Object(amounts(all.reservations.as_ref())))
         .maybe("SwapBytes", all.swap_bytes.map(Value::from))
         .maybe("MemorySwappiness", all.memory_swappiness.map(Value::from))
         .done()

@@ -41,11 +41,7 @@ impl Fields {
             Value::Object(fields) => object::shown(fields).next().is_none(),
             Value::Bool(true) => false,
         };
-        if empty {
-            self.with(&object::unprinted(name), value)
-        } else {
-            self.with(name, value)
-        }
+        if empty { self.with(&object::unprinted(name), value) } else { self.with(name, value) }
     }
 
     /// Adds an optional field. If it is `None`, it is omitted from printed JSON, but `--format`
@@ -100,9 +96,7 @@ pub fn nanos(value: Option<&prost_types::Duration>) -> Option<Value> {
 
 /// Renders a map of strings.
 pub fn texts(map: &std::collections::BTreeMap<String, String>) -> Value {
-    let fields = map
-        .iter()
-        .map(|(key, value)| (key.clone(), Value::from(value.as_str())));
+    let fields = map.iter().map(|(key, value)| (key.clone(), Value::from(value.as_str())));
     object::map(fields.collect())
 }
 

@@ -23,10 +23,7 @@ pub fn network(network: &Network) -> Value {
 /// A spec without its addresses.
 pub fn spec(spec: &NetworkSpec) -> Fields {
     annotations(spec.annotations.as_ref())
-        .maybe(
-            "DriverConfiguration",
-            spec.driver_config.as_ref().map(driver),
-        )
+        .maybe("DriverConfiguration", spec.driver_config.as_ref().map(driver))
         .unless_empty("IPv6Enabled", spec.ipv6_enabled)
         .unless_empty("Internal", spec.internal)
         .unless_empty("Attachable", spec.attachable)

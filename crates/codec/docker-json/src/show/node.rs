@@ -32,20 +32,12 @@ fn spec(spec: &NodeSpec) -> Value {
 
 /// The plugin types with which a node advertises capabilities to the scheduler. They are not real
 /// engine plugins, so they are hidden from Docker clients.
-const CAPABILITY_KINDS: [&str; 6] = [
-    "Allow",
-    "Device",
-    "Feature",
-    "Image",
-    "Ingress",
-    "OCIRuntime",
-];
+const CAPABILITY_KINDS: [&str; 6] =
+    ["Allow", "Device", "Feature", "Image", "Ingress", "OCIRuntime"];
 
 fn description(description: &NodeDescription) -> Value {
-    let platform = description
-        .platform
-        .as_ref()
-        .map(|p| json!({"Architecture": p.architecture, "OS": p.os}));
+    let platform =
+        description.platform.as_ref().map(|p| json!({"Architecture": p.architecture, "OS": p.os}));
     let plugin = |p: &PluginDescription| json!({"Type": p.r#type, "Name": p.name});
     let engine = description.engine.as_ref().map(|engine| {
         let mut plugins = engine.plugins.clone();
@@ -59,10 +51,7 @@ fn description(description: &NodeDescription) -> Value {
     Fields::default()
         .with("Hostname", description.hostname.as_str())
         .maybe("Platform", platform)
-        .with(
-            "Resources",
-            Value::Object(container::amounts(description.resources.as_ref())),
-        )
+        .with("Resources", Value::Object(container::amounts(description.resources.as_ref())))
         .maybe("Engine", engine)
         .maybe("TLSInfo", description.tls_info.as_ref().map(tls_info))
         .done()

@@ -16,10 +16,7 @@ pub fn service(service: &Service) -> Fields {
         .maybe("Spec", service.spec.as_ref().map(spec))
         .maybe("PreviousSpec", service.previous_spec.as_ref().map(spec))
         .maybe("Endpoint", service.endpoint.as_ref().map(endpoint))
-        .maybe(
-            "UpdateStatus",
-            service.update_status.as_ref().map(update_status),
-        )
+        .maybe("UpdateStatus", service.update_status.as_ref().map(update_status))
         .maybe("JobStatus", job)
 }
 
@@ -58,10 +55,7 @@ fn policy(policy: &UpdateConfig) -> Value {
     Fields::default()
         .with("Parallelism", policy.parallelism)
         .maybe("Delay", nanos(policy.delay.as_ref()))
-        .with(
-            "FailureAction",
-            dashed(policy.failure_action().as_str_name()),
-        )
+        .with("FailureAction", dashed(policy.failure_action().as_str_name()))
         .maybe("Monitor", nanos(policy.monitor.as_ref()))
         .with("MaxFailureRatio", ratio(policy.max_failure_ratio))
         .with("Order", dashed(policy.order().as_str_name()))
@@ -106,14 +100,8 @@ fn update_status(status: &UpdateStatus) -> Value {
     Fields::default()
         // Unlike other states, update states keep their underscores in Docker's API.
         .with("State", status.state().as_str_name().to_lowercase())
-        .maybe(
-            "StartedAt",
-            time(status.started_at.as_ref()).map(Value::from),
-        )
-        .maybe(
-            "CompletedAt",
-            time(status.completed_at.as_ref()).map(Value::from),
-        )
+        .maybe("StartedAt", time(status.started_at.as_ref()).map(Value::from))
+        .maybe("CompletedAt", time(status.completed_at.as_ref()).map(Value::from))
         .with("Message", status.message.as_str())
         .done()
 }
@@ -131,20 +119,14 @@ mod tests {
             (UpdateState::RollbackStarted, "rollback_started"),
             (UpdateState::RollbackCompleted, "rollback_completed"),
         ] {
-            let status = UpdateStatus {
-                state: state.into(),
-                ..UpdateStatus::default()
-            };
+            let status = UpdateStatus { state: state.into(), ..UpdateStatus::default() };
             assert_eq!(update_status(&status)["State"], word);
         }
     }
 
     #[test]
     fn a_ratio_is_shown_as_it_was_given() {
-        let config = UpdateConfig {
-            max_failure_ratio: 0.3,
-            ..UpdateConfig::default()
-        };
+        let config = UpdateConfig { max_failure_ratio: 0.3, ..UpdateConfig::default() };
         assert_eq!(policy(&config)["MaxFailureRatio"].to_string(), "0.3");
     }
 }

@@ -14,10 +14,7 @@ pub fn task(task: &Task) -> Fields {
     let iteration = task.job_iteration.map(|v| json!({"Index": v.index}));
     let begun = begin(&task.id, task.meta.as_ref())
         .unless_empty("Name", annotations.map_or("", |a| a.name.as_str()))
-        .with(
-            "Labels",
-            texts(annotations.map_or(&BTreeMap::new(), |a| &a.labels)),
-        )
+        .with("Labels", texts(annotations.map_or(&BTreeMap::new(), |a| &a.labels)))
         .maybe("Spec", task.spec.as_ref().map(container::task_spec))
         .with("ServiceID", task.service_id.as_str())
         .unless_empty("Slot", task.slot)
@@ -42,15 +39,10 @@ fn status(status: &TaskStatus) -> Value {
     let container = status.runtime_status.as_ref().map(|RuntimeStatus::Container(c)| {
         json!({"ContainerID": c.container_id, "PID": c.pid, "ExitCode": c.exit_code})
     });
-    let ports = status
-        .port_status
-        .as_ref()
-        .map(|p| json!({"Ports": each(&p.ports, service::port)}));
+    let ports =
+        status.port_status.as_ref().map(|p| json!({"Ports": each(&p.ports, service::port)}));
     Fields::default()
-        .maybe(
-            "Timestamp",
-            time(status.timestamp.as_ref()).map(Value::from),
-        )
+        .maybe("Timestamp", time(status.timestamp.as_ref()).map(Value::from))
         .with("State", state(status.state()))
         .with("Message", status.message.as_str())
         .unless_empty("Err", status.err.as_str())
@@ -61,10 +53,7 @@ fn status(status: &TaskStatus) -> Value {
 
 fn network(attachment: &NetworkAttachment) -> Value {
     Fields::default()
-        .maybe(
-            "Network",
-            attachment.network.as_ref().map(super::network::network),
-        )
+        .maybe("Network", attachment.network.as_ref().map(super::network::network))
         .unless_empty("Addresses", attachment.addresses.clone())
         .done()
 }

@@ -119,11 +119,7 @@ impl TryFrom<api::ExternalCa> for ExternalCa {
 
     fn try_from(ca: api::ExternalCa) -> Result<Self> {
         let CaProtocol::Cfssl = enumeration::<CaProtocol, _>("protocol", ca.protocol)?;
-        Ok(Self {
-            url: ca.url,
-            options: ca.options,
-            ca_cert: ca.ca_cert,
-        })
+        Ok(Self { url: ca.url, options: ca.options, ca_cert: ca.ca_cert })
     }
 }
 
@@ -145,10 +141,7 @@ impl From<api::RootCa> for RootCa {
             ca_key: SecretBytes::new(root.ca_key),
             ca_cert: root.ca_cert,
             ca_cert_hash: root.ca_cert_hash,
-            join_tokens: JoinTokens {
-                worker: tokens.worker,
-                manager: tokens.manager,
-            },
+            join_tokens: JoinTokens { worker: tokens.worker, manager: tokens.manager },
             root_rotation: root.root_rotation.map(Into::into),
             last_forced_rotation: root.last_forced_rotation,
         }
@@ -216,20 +209,12 @@ impl From<&EncryptionKey> for api::EncryptionKey {
 type ApiBlacklist = BTreeMap<String, api::BlacklistedCertificate>;
 
 fn blacklist(entries: ApiBlacklist) -> BTreeMap<String, Timestamp> {
-    entries
-        .into_iter()
-        .map(|(cn, entry)| (cn, read_timestamp(entry.expiry)))
-        .collect()
+    entries.into_iter().map(|(cn, entry)| (cn, read_timestamp(entry.expiry))).collect()
 }
 
 fn api_blacklist(entries: &BTreeMap<String, Timestamp>) -> ApiBlacklist {
-    let entry = |expiry: Timestamp| api::BlacklistedCertificate {
-        expiry: timestamp(expiry),
-    };
-    entries
-        .iter()
-        .map(|(cn, expiry)| (cn.clone(), entry(*expiry)))
-        .collect()
+    let entry = |expiry: Timestamp| api::BlacklistedCertificate { expiry: timestamp(expiry) };
+    entries.iter().map(|(cn, expiry)| (cn.clone(), entry(*expiry))).collect()
 }
 
 /// SwarmKit's message has no field for the feature level, so it is set to 0 here. Log entries and

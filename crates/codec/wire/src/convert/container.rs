@@ -99,62 +99,38 @@ impl From<&ContainerSpec> for api::ContainerSpec {
 
 impl From<container_spec::PullOptions> for PullOptions {
     fn from(options: container_spec::PullOptions) -> Self {
-        Self {
-            registry_auth: options.registry_auth,
-        }
+        Self { registry_auth: options.registry_auth }
     }
 }
 
 impl From<&PullOptions> for container_spec::PullOptions {
     fn from(options: &PullOptions) -> Self {
-        Self {
-            registry_auth: options.registry_auth.clone(),
-        }
+        Self { registry_auth: options.registry_auth.clone() }
     }
 }
 
 impl From<container_spec::Ulimit> for Ulimit {
     fn from(limit: container_spec::Ulimit) -> Self {
-        Self {
-            name: limit.name,
-            soft: limit.soft,
-            hard: limit.hard,
-        }
+        Self { name: limit.name, soft: limit.soft, hard: limit.hard }
     }
 }
 
 impl From<&Ulimit> for container_spec::Ulimit {
     fn from(limit: &Ulimit) -> Self {
-        Self {
-            name: limit.name.clone(),
-            soft: limit.soft,
-            hard: limit.hard,
-        }
+        Self { name: limit.name.clone(), soft: limit.soft, hard: limit.hard }
     }
 }
 
 impl From<container_spec::DnsConfig> for DnsConfig {
     fn from(dns: container_spec::DnsConfig) -> Self {
-        Self {
-            nameservers: dns.nameservers,
-            search: dns.search,
-            options: dns.options,
-        }
+        Self { nameservers: dns.nameservers, search: dns.search, options: dns.options }
     }
 }
 
 impl From<&DnsConfig> for container_spec::DnsConfig {
     fn from(dns: &DnsConfig) -> Self {
-        let DnsConfig {
-            nameservers,
-            search,
-            options,
-        } = dns.clone();
-        Self {
-            nameservers,
-            search,
-            options,
-        }
+        let DnsConfig { nameservers, search, options } = dns.clone();
+        Self { nameservers, search, options }
     }
 }
 
@@ -190,29 +166,14 @@ impl From<&Healthcheck> for api::HealthConfig {
 
 impl From<api::FileTarget> for FileTarget {
     fn from(file: api::FileTarget) -> Self {
-        Self {
-            name: file.name,
-            uid: file.uid,
-            gid: file.gid,
-            mode: file.mode,
-        }
+        Self { name: file.name, uid: file.uid, gid: file.gid, mode: file.mode }
     }
 }
 
 impl From<&FileTarget> for api::FileTarget {
     fn from(file: &FileTarget) -> Self {
-        let FileTarget {
-            name,
-            uid,
-            gid,
-            mode,
-        } = file.clone();
-        Self {
-            name,
-            uid,
-            gid,
-            mode,
-        }
+        let FileTarget { name, uid, gid, mode } = file.clone();
+        Self { name, uid, gid, mode }
     }
 }
 
@@ -223,9 +184,7 @@ impl TryFrom<api::SecretReference> for SecretReference {
         Ok(Self {
             secret_id: id("secret_id", &reference.secret_id)?,
             secret_name: reference.secret_name,
-            file: reference
-                .target
-                .map(|secret_reference::Target::File(file)| file.into()),
+            file: reference.target.map(|secret_reference::Target::File(file)| file.into()),
         })
     }
 }
@@ -291,9 +250,8 @@ impl From<&Privileges> for api::Privileges {
     fn from(privileges: &Privileges) -> Self {
         let credential_spec = privileges.credential_spec.clone();
         Self {
-            credential_spec: credential_spec.map(|spec| privileges::CredentialSpec {
-                source: Some(spec.into()),
-            }),
+            credential_spec: credential_spec
+                .map(|spec| privileges::CredentialSpec { source: Some(spec.into()) }),
             selinux_context: privileges.selinux_context.as_ref().map(Into::into),
             seccomp: privileges.seccomp.as_ref().map(Into::into),
             apparmor: privileges.apparmor_disabled.map(apparmor),
@@ -308,11 +266,7 @@ fn apparmor_disabled(options: privileges::AppArmorOpts) -> Result<bool> {
 }
 
 fn apparmor(disabled: bool) -> privileges::AppArmorOpts {
-    let mode = if disabled {
-        AppArmorMode::Disabled
-    } else {
-        AppArmorMode::Default
-    };
+    let mode = if disabled { AppArmorMode::Disabled } else { AppArmorMode::Default };
     privileges::AppArmorOpts { mode: mode.into() }
 }
 
@@ -350,20 +304,8 @@ impl From<privileges::SeLinuxContext> for SelinuxContext {
 
 impl From<&SelinuxContext> for privileges::SeLinuxContext {
     fn from(context: &SelinuxContext) -> Self {
-        let SelinuxContext {
-            disable,
-            user,
-            role,
-            kind,
-            level,
-        } = context.clone();
-        Self {
-            disable,
-            user,
-            role,
-            r#type: kind,
-            level,
-        }
+        let SelinuxContext { disable, user, role, kind, level } = context.clone();
+        Self { disable, user, role, r#type: kind, level }
     }
 }
 
@@ -371,13 +313,11 @@ impl TryFrom<privileges::SeccompOpts> for Seccomp {
     type Error = ConvertError;
 
     fn try_from(options: privileges::SeccompOpts) -> Result<Self> {
-        Ok(
-            match enumeration::<SeccompMode, SeccompMode>("mode", options.mode)? {
-                SeccompMode::Default => Self::Default,
-                SeccompMode::Unconfined => Self::Unconfined,
-                SeccompMode::Custom => Self::Custom(options.profile),
-            },
-        )
+        Ok(match enumeration::<SeccompMode, SeccompMode>("mode", options.mode)? {
+            SeccompMode::Default => Self::Default,
+            SeccompMode::Unconfined => Self::Unconfined,
+            SeccompMode::Custom => Self::Custom(options.profile),
+        })
     }
 }
 
@@ -388,9 +328,6 @@ impl From<&Seccomp> for privileges::SeccompOpts {
             Seccomp::Unconfined => (SeccompMode::Unconfined, Vec::new()),
             Seccomp::Custom(profile) => (SeccompMode::Custom, profile.clone()),
         };
-        Self {
-            mode: mode.into(),
-            profile,
-        }
+        Self { mode: mode.into(), profile }
     }
 }

@@ -98,9 +98,7 @@ fn segments(topologies: Vec<api::Topology>) -> Vec<Labels> {
 }
 
 fn topologies(segments: &[Labels]) -> Vec<api::Topology> {
-    let topology = |segments: &Labels| api::Topology {
-        segments: segments.clone(),
-    };
+    let topology = |segments: &Labels| api::Topology { segments: segments.clone() };
     segments.iter().map(topology).collect()
 }
 
@@ -112,10 +110,9 @@ impl TryFrom<api::VolumeAccessMode> for AccessMode {
             enumeration::<volume_access_mode::Scope, _>("scope", mode.scope)?;
         let access = match mode.access_type {
             Some(ApiAccessType::Block(_)) => AccessType::Block,
-            Some(ApiAccessType::Mount(mount)) => AccessType::Mount {
-                fs_type: mount.fs_type,
-                flags: mount.mount_flags,
-            },
+            Some(ApiAccessType::Mount(mount)) => {
+                AccessType::Mount { fs_type: mount.fs_type, flags: mount.mount_flags }
+            }
             None => return Err(ConvertError::new("access_type", Problem::Missing)),
         };
         Ok(Self {

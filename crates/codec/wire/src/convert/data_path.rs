@@ -81,10 +81,7 @@ impl From<&Links> for v1::LinksRecord {
 fn links(record: v1::LinksRecord) -> Result<Links> {
     let addresses = record.addresses.iter();
     let addresses = addresses.filter_map(|text| ip("links.addresses", text).transpose());
-    Ok(Links {
-        addresses: addresses.collect::<Result<_>>()?,
-        interfaces: record.interfaces,
-    })
+    Ok(Links { addresses: addresses.collect::<Result<_>>()?, interfaces: record.interfaces })
 }
 
 impl From<&DataPath> for v1::DataPathRecord {

@@ -43,12 +43,7 @@ impl From<api::Annotations> for Annotations {
         Self {
             name: annotations.name,
             labels: annotations.labels,
-            indices: indices
-                .map(|i| IndexEntry {
-                    key: i.key,
-                    val: i.val,
-                })
-                .collect(),
+            indices: indices.map(|i| IndexEntry { key: i.key, val: i.val }).collect(),
         }
     }
 }
@@ -82,30 +77,19 @@ impl From<&Annotations> for api::Annotations {
         Self {
             name: annotations.name.clone(),
             labels: annotations.labels.clone(),
-            indices: indices
-                .map(|i| api::IndexEntry {
-                    key: i.key,
-                    val: i.val,
-                })
-                .collect(),
+            indices: indices.map(|i| api::IndexEntry { key: i.key, val: i.val }).collect(),
         }
     }
 }
 
 impl From<api::Driver> for Driver {
     fn from(driver: api::Driver) -> Self {
-        Self {
-            name: driver.name,
-            options: driver.options,
-        }
+        Self { name: driver.name, options: driver.options }
     }
 }
 
 impl From<&Driver> for api::Driver {
     fn from(driver: &Driver) -> Self {
-        Self {
-            name: driver.name.clone(),
-            options: driver.options.clone(),
-        }
+        Self { name: driver.name.clone(), options: driver.options.clone() }
     }
 }

@@ -71,10 +71,7 @@ pub enum Problem {
 
 impl ConvertError {
     fn new(field: &str, problem: impl Into<Problem>) -> Self {
-        Self {
-            path: field.to_owned(),
-            problem: problem.into(),
-        }
+        Self { path: field.to_owned(), problem: problem.into() }
     }
 
     /// Path of the field from the message that was converted, such as `spec.task.container.image`.
@@ -165,9 +162,7 @@ where
     D: From<A>,
 {
     let known = A::try_from(number);
-    known
-        .map(D::from)
-        .map_err(|_| ConvertError::new(field, Problem::UnknownValue(number)))
+    known.map(D::from).map_err(|_| ConvertError::new(field, Problem::UnknownValue(number)))
 }
 
 /// Writes a domain enum as its number.
@@ -186,8 +181,7 @@ where
     if text.is_empty() {
         return Err(ConvertError::new(field, Problem::Missing));
     }
-    text.parse()
-        .map_err(|e: ParseIdError| ConvertError::new(field, e))
+    text.parse().map_err(|e: ParseIdError| ConvertError::new(field, e))
 }
 
 /// Reads an id that may be empty.
@@ -195,11 +189,7 @@ fn optional_id<T>(field: &str, text: &str) -> Result<Option<T>>
 where
     T: std::str::FromStr<Err = ParseIdError>,
 {
-    if text.is_empty() {
-        Ok(None)
-    } else {
-        id(field, text).map(Some)
-    }
+    if text.is_empty() { Ok(None) } else { id(field, text).map(Some) }
 }
 
 /// Writes an id that may be absent.

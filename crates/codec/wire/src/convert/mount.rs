@@ -128,25 +128,13 @@ impl From<&VolumeOptions> for mount::VolumeOptions {
 
 impl From<mount::TmpfsOptions> for TmpfsOptions {
     fn from(options: mount::TmpfsOptions) -> Self {
-        Self {
-            size_bytes: options.size_bytes,
-            mode: options.mode,
-            options: options.options,
-        }
+        Self { size_bytes: options.size_bytes, mode: options.mode, options: options.options }
     }
 }
 
 impl From<&TmpfsOptions> for mount::TmpfsOptions {
     fn from(options: &TmpfsOptions) -> Self {
-        let TmpfsOptions {
-            size_bytes,
-            mode,
-            options,
-        } = options.clone();
-        Self {
-            size_bytes,
-            mode,
-            options,
-        }
+        let TmpfsOptions { size_bytes, mode, options } = options.clone();
+        Self { size_bytes, mode, options }
     }
 }

@@ -58,10 +58,7 @@ impl TryFrom<api::IpamOptions> for IpamOptions {
 
 impl From<&IpamOptions> for api::IpamOptions {
     fn from(options: &IpamOptions) -> Self {
-        Self {
-            driver: options.driver.as_ref().map(Into::into),
-            configs: encoded(&options.configs),
-        }
+        Self { driver: options.driver.as_ref().map(Into::into), configs: encoded(&options.configs) }
     }
 }
 

@@ -135,28 +135,19 @@ impl From<&NodeDescription> for api::NodeDescription {
 
 impl From<api::Platform> for Platform {
     fn from(platform: api::Platform) -> Self {
-        Self {
-            architecture: platform.architecture,
-            os: platform.os,
-        }
+        Self { architecture: platform.architecture, os: platform.os }
     }
 }
 
 impl From<&Platform> for api::Platform {
     fn from(platform: &Platform) -> Self {
-        Self {
-            architecture: platform.architecture.clone(),
-            os: platform.os.clone(),
-        }
+        Self { architecture: platform.architecture.clone(), os: platform.os.clone() }
     }
 }
 
 impl From<api::EngineDescription> for EngineDescription {
     fn from(engine: api::EngineDescription) -> Self {
-        let plugin = |p: api::PluginDescription| PluginDescription {
-            kind: p.r#type,
-            name: p.name,
-        };
+        let plugin = |p: api::PluginDescription| PluginDescription { kind: p.r#type, name: p.name };
         Self {
             version: engine.engine_version,
             labels: engine.labels,
@@ -167,10 +158,7 @@ impl From<api::EngineDescription> for EngineDescription {
 
 impl From<&EngineDescription> for api::EngineDescription {
     fn from(engine: &EngineDescription) -> Self {
-        let plugin = |p: PluginDescription| api::PluginDescription {
-            r#type: p.kind,
-            name: p.name,
-        };
+        let plugin = |p: PluginDescription| api::PluginDescription { r#type: p.kind, name: p.name };
         Self {
             engine_version: engine.version.clone(),
             labels: engine.labels.clone(),

@@ -124,10 +124,7 @@ impl TryFrom<mesh_changed::Gate> for (NodeId, Option<MeshNode>) {
         if gate.addr.is_empty() {
             return Ok((node, None));
         }
-        let ipv6 = gate
-            .ipv6_addresses
-            .iter()
-            .map(|a| addr("ipv6_addresses", a));
+        let ipv6 = gate.ipv6_addresses.iter().map(|a| addr("ipv6_addresses", a));
         let known = MeshNode {
             address: addr("addr", &gate.addr)?,
             host: host(&gate.host, &gate.ipv6_host)?,
@@ -149,9 +146,7 @@ impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
         let mut endpoint: Endpoint = message("endpoint", backend.endpoint)?;
         let on_localhost: Vec<PortConfig> = list("localhost_ports", backend.localhost_ports)?;
         let scoped: Vec<PortConfig> = list("scoped_ports", backend.scoped_ports)?;
-        endpoint
-            .ports
-            .extend(on_localhost.into_iter().chain(scoped));
+        endpoint.ports.extend(on_localhost.into_iter().chain(scoped));
         let matching = |sent: mesh_changed::Matching| {
             let nodes = sent.node_ids.iter().map(|node| id("node_ids", node));
             Ok((sent.port_name, nodes.collect::<Result<_>>()?))
@@ -161,11 +156,7 @@ impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
             endpoint: Arc::new(endpoint),
             serves: backend.serves,
             has_ipv6: backend.has_ipv6,
-            matching: backend
-                .matching
-                .into_iter()
-                .map(matching)
-                .collect::<Result<_>>()?,
+            matching: backend.matching.into_iter().map(matching).collect::<Result<_>>()?,
         };
         Ok((task, Some(known)))
     }
@@ -202,9 +193,7 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
     });
     mesh_changed::Backend {
         task_id: task.to_string(),
-        node_id: known
-            .map(|known| known.node.to_string())
-            .unwrap_or_default(),
+        node_id: known.map(|known| known.node.to_string()).unwrap_or_default(),
         endpoint,
         localhost_ports,
         scoped_ports,
@@ -273,22 +262,17 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<NetworkUpdate>> {
 impl From<&NetworkUpdate> for v1::NetworkNews {
     fn from(news: &NetworkUpdate) -> Self {
         let news = match news {
-            NetworkUpdate::Joined {
-                network,
-                vxlan_port,
-            } => Payload::Joined(v1::NetworkJoined {
+            NetworkUpdate::Joined { network, vxlan_port } => Payload::Joined(v1::NetworkJoined {
                 network: Some((&**network).into()),
                 vxlan_port: (*vxlan_port).into(),
             }),
-            NetworkUpdate::Changed {
-                network,
-                entries,
-                gone,
-            } => Payload::Changed(v1::NetworkChanged {
-                network_id: network.to_string(),
-                entries: entries.iter().map(entry).collect(),
-                gone: gone.iter().map(ToString::to_string).collect(),
-            }),
+            NetworkUpdate::Changed { network, entries, gone } => {
+                Payload::Changed(v1::NetworkChanged {
+                    network_id: network.to_string(),
+                    entries: entries.iter().map(entry).collect(),
+                    gone: gone.iter().map(ToString::to_string).collect(),
+                })
+            }
             NetworkUpdate::Reserved { network, services } => Payload::Reserved(v1::NamesReserved {
                 network_id: network.to_string(),
                 services: services.iter().map(reservation).collect(),
@@ -300,11 +284,7 @@ impl From<&NetworkUpdate> for v1::NetworkNews {
             NetworkUpdate::Encryption(news) => Payload::Encryption(news.into()),
             NetworkUpdate::Left(network) => Payload::Left(network.to_string()),
         };
-        Self {
-            news: Some(news),
-            more: false,
-            version: 0,
-        }
+        Self { news: Some(news), more: false, version: 0 }
     }
 }
 
@@ -379,12 +359,7 @@ mod tests {
             answers_probes: true,
             endpoint: "e1".to_owned(),
         };
-        let bare = DirectoryEntry {
-            host: None,
-            virtual_ip: None,
-            serves: false,
-            ..known.clone()
-        };
+        let bare = DirectoryEntry { host: None, virtual_ip: None, serves: false, ..known.clone() };
         let at = |n| Ipv4Addr::new(10, 0, 0, n);
         let gate = MeshNode {
             address: at(1),
@@ -410,10 +385,7 @@ mod tests {
                 entries: vec![(at(3), known), (at(4), bare)],
                 gone: vec![at(5)],
             },
-            NetworkUpdate::Joined {
-                network: Arc::new(network),
-                vxlan_port: 4789,
-            },
+            NetworkUpdate::Joined { network: Arc::new(network), vxlan_port: 4789 },
         ] {
             let read = network_news((&news).into()).unwrap();
             assert_eq!(read, Some(news));
@@ -423,11 +395,8 @@ mod tests {
     #[test]
     fn an_unknown_network_update_is_skipped_and_a_damaged_one_is_refused() {
         assert_eq!(network_news(v1::NetworkNews::default()), Ok(None));
-        let cut = v1::NetworkNews {
-            version: 0,
-            news: Some(Payload::Left("x".into())),
-            more: false,
-        };
+        let cut =
+            v1::NetworkNews { version: 0, news: Some(Payload::Left("x".into())), more: false };
         assert!(network_news(cut).is_err());
     }
 }

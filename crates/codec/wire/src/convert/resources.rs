@@ -32,14 +32,12 @@ impl TryFrom<api::GenericResource> for GenericResource {
 
     fn try_from(resource: api::GenericResource) -> Result<Self, ConvertError> {
         match resource.resource {
-            Some(Resource::NamedResourceSpec(named)) => Ok(Self::Named {
-                kind: named.kind,
-                value: named.value,
-            }),
-            Some(Resource::DiscreteResourceSpec(discrete)) => Ok(Self::Discrete {
-                kind: discrete.kind,
-                value: discrete.value,
-            }),
+            Some(Resource::NamedResourceSpec(named)) => {
+                Ok(Self::Named { kind: named.kind, value: named.value })
+            }
+            Some(Resource::DiscreteResourceSpec(discrete)) => {
+                Ok(Self::Discrete { kind: discrete.kind, value: discrete.value })
+            }
             None => Err(ConvertError::new("resource", Problem::Missing)),
         }
     }
@@ -55,9 +53,7 @@ impl From<&GenericResource> for api::GenericResource {
                 Resource::DiscreteResourceSpec(api::DiscreteGenericResource { kind, value })
             }
         };
-        Self {
-            resource: Some(resource),
-        }
+        Self { resource: Some(resource) }
     }
 }
 

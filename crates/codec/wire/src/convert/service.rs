@@ -49,9 +49,7 @@ impl TryFrom<api::ServiceSpec> for ServiceSpec {
     type Error = ConvertError;
 
     fn try_from(spec: api::ServiceSpec) -> Result<Self> {
-        let mode = spec
-            .mode
-            .ok_or_else(|| ConvertError::new("mode", Problem::Missing))?;
+        let mode = spec.mode.ok_or_else(|| ConvertError::new("mode", Problem::Missing))?;
         let (annotations, options) = decode_with_options(spec.annotations, ServiceOptions::take)?;
         Ok(Self {
             annotations,
@@ -83,9 +81,7 @@ impl From<&ServiceSpec> for api::ServiceSpec {
 impl From<Mode> for ServiceMode {
     fn from(mode: Mode) -> Self {
         match mode {
-            Mode::Replicated(service) => Self::Replicated {
-                replicas: service.replicas,
-            },
+            Mode::Replicated(service) => Self::Replicated { replicas: service.replicas },
             Mode::Global(_) => Self::Global,
             Mode::ReplicatedJob(job) => Self::ReplicatedJob {
                 max_concurrent: job.max_concurrent,
@@ -103,13 +99,9 @@ impl From<ServiceMode> for Mode {
                 Self::Replicated(api::ReplicatedService { replicas })
             }
             ServiceMode::Global => Self::Global(api::GlobalService {}),
-            ServiceMode::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            } => Self::ReplicatedJob(api::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            }),
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+                Self::ReplicatedJob(api::ReplicatedJob { max_concurrent, total_completions })
+            }
             ServiceMode::GlobalJob => Self::GlobalJob(api::GlobalJob {}),
         }
     }
@@ -220,19 +212,13 @@ impl TryFrom<endpoint::VirtualIp> for VirtualIp {
     type Error = ConvertError;
 
     fn try_from(ip: endpoint::VirtualIp) -> Result<Self> {
-        Ok(Self {
-            network_id: id("network_id", &ip.network_id)?,
-            addr: ip.addr,
-        })
+        Ok(Self { network_id: id("network_id", &ip.network_id)?, addr: ip.addr })
     }
 }
 
 impl From<&VirtualIp> for endpoint::VirtualIp {
     fn from(ip: &VirtualIp) -> Self {
-        Self {
-            network_id: ip.network_id.to_string(),
-            addr: ip.addr.clone(),
-        }
+        Self { network_id: ip.network_id.to_string(), addr: ip.addr.clone() }
     }
 }
 

@@ -59,17 +59,9 @@ impl TryFrom<api::Task> for Task {
             (0, None) => ServiceMode::Global,
             (0, Some(_)) => ServiceMode::GlobalJob,
             (_, None) => ServiceMode::Replicated { replicas: 1 },
-            (_, Some(_)) => ServiceMode::ReplicatedJob {
-                max_concurrent: 1,
-                total_completions: 1,
-            },
+            (_, Some(_)) => ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         };
-        let service_spec = ServiceSpec {
-            annotations,
-            task: spec,
-            mode,
-            ..ServiceSpec::default()
-        };
+        let service_spec = ServiceSpec { annotations, task: spec, mode, ..ServiceSpec::default() };
         with_service_spec(task, Arc::new(service_spec))
     }
 }
@@ -147,9 +139,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
     type Error = ConvertError;
 
     fn try_from(status: api::TaskStatus) -> Result<Self> {
-        let container = status
-            .runtime_status
-            .map(|RuntimeStatus::Container(c)| c.into());
+        let container = status.runtime_status.map(|RuntimeStatus::Container(c)| c.into());
         Ok(Self {
             timestamp: read_timestamp(status.timestamp),
             state: task_state("state", status.state)?,
@@ -157,10 +147,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
             err: status.err.into(),
             stated_reason: None,
             container: container.map(Box::new),
-            ports: list(
-                "port_status.ports",
-                status.port_status.unwrap_or_default().ports,
-            )?,
+            ports: list("port_status.ports", status.port_status.unwrap_or_default().ports)?,
             applied_by: optional_id("applied_by", &status.applied_by)?,
             applied_at: read_timestamp(status.applied_at),
         })
@@ -170,9 +157,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
 impl From<&TaskStatus> for api::TaskStatus {
     fn from(status: &TaskStatus) -> Self {
         let container = status.container.as_deref().map(Into::into);
-        let ports = api::PortStatus {
-            ports: encoded(&status.ports),
-        };
+        let ports = api::PortStatus { ports: encoded(&status.ports) };
         Self {
             timestamp: timestamp(status.timestamp),
             state: api::TaskState::from(status.state).into(),
@@ -188,11 +173,7 @@ impl From<&TaskStatus> for api::TaskStatus {
 
 impl From<api::ContainerStatus> for ContainerStatus {
     fn from(status: api::ContainerStatus) -> Self {
-        Self {
-            container_id: status.container_id,
-            pid: status.pid,
-            exit_code: status.exit_code,
-        }
+        Self { container_id: status.container_id, pid: status.pid, exit_code: status.exit_code }
     }
 }
 

@@ -31,9 +31,7 @@ impl TryFrom<api::TaskSpec> for TaskSpec {
     type Error = ConvertError;
 
     fn try_from(spec: api::TaskSpec) -> Result<Self> {
-        let runtime = spec
-            .runtime
-            .ok_or_else(|| ConvertError::new("runtime", Problem::Missing))?;
+        let runtime = spec.runtime.ok_or_else(|| ConvertError::new("runtime", Problem::Missing))?;
         Ok(Self {
             runtime: runtime.try_into()?,
             resources: message("resources", spec.resources)?,
@@ -68,9 +66,7 @@ impl TryFrom<ApiRuntime> for Runtime {
     fn try_from(runtime: ApiRuntime) -> Result<Self> {
         Ok(match runtime {
             ApiRuntime::Container(spec) => Self::Container(Box::new(inner("container", spec)?)),
-            ApiRuntime::Attachment(spec) => Self::Attachment {
-                container_id: spec.container_id,
-            },
+            ApiRuntime::Attachment(spec) => Self::Attachment { container_id: spec.container_id },
             ApiRuntime::Generic(spec) => {
                 let payload = spec.payload.unwrap_or_default();
                 Self::Generic {
@@ -87,20 +83,18 @@ impl From<&Runtime> for ApiRuntime {
     fn from(runtime: &Runtime) -> Self {
         match runtime {
             Runtime::Container(spec) => Self::Container((&**spec).into()),
-            Runtime::Attachment { container_id } => Self::Attachment(api::NetworkAttachmentSpec {
-                container_id: container_id.clone(),
-            }),
-            Runtime::Generic {
-                kind,
-                payload_type_url,
-                payload,
-            } => Self::Generic(api::GenericRuntimeSpec {
-                kind: kind.clone(),
-                payload: Some(prost_types::Any {
-                    type_url: payload_type_url.clone(),
-                    value: payload.clone(),
-                }),
-            }),
+            Runtime::Attachment { container_id } => {
+                Self::Attachment(api::NetworkAttachmentSpec { container_id: container_id.clone() })
+            }
+            Runtime::Generic { kind, payload_type_url, payload } => {
+                Self::Generic(api::GenericRuntimeSpec {
+                    kind: kind.clone(),
+                    payload: Some(prost_types::Any {
+                        type_url: payload_type_url.clone(),
+                        value: payload.clone(),
+                    }),
+                })
+            }
         }
     }
 }
@@ -180,9 +174,9 @@ impl TryFrom<api::PlacementPreference> for PlacementPreference {
 
     fn try_from(preference: api::PlacementPreference) -> Result<Self> {
         match preference.preference {
-            Some(Preference::Spread(over)) => Ok(Self::Spread {
-                descriptor: over.spread_descriptor,
-            }),
+            Some(Preference::Spread(over)) => {
+                Ok(Self::Spread { descriptor: over.spread_descriptor })
+            }
             None => Err(ConvertError::new("spread", Problem::Missing)),
         }
     }
@@ -191,11 +185,7 @@ impl TryFrom<api::PlacementPreference> for PlacementPreference {
 impl From<&PlacementPreference> for api::PlacementPreference {
     fn from(preference: &PlacementPreference) -> Self {
         let PlacementPreference::Spread { descriptor } = preference;
-        let over = api::SpreadOver {
-            spread_descriptor: descriptor.clone(),
-        };
-        Self {
-            preference: Some(Preference::Spread(over)),
-        }
+        let over = api::SpreadOver { spread_descriptor: descriptor.clone() };
+        Self { preference: Some(Preference::Spread(over)) }
     }
 }

@@ -21,9 +21,7 @@ pub fn timestamp(time: Timestamp) -> Option<prost_types::Timestamp> {
 
 /// Reads a timestamp. One that is absent or earlier than 1970 is treated as unset.
 pub(crate) fn read_timestamp(value: Option<prost_types::Timestamp>) -> Timestamp {
-    value.map_or(Timestamp::ZERO, |t| {
-        Timestamp::from_parts(t.seconds, t.nanos)
-    })
+    value.map_or(Timestamp::ZERO, |t| Timestamp::from_parts(t.seconds, t.nanos))
 }
 
 /// Writes a duration, at most 292 years.

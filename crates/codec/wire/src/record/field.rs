@@ -59,11 +59,7 @@ pub(crate) fn optional_id<T>(
     bytes: &[u8],
     read: fn(&[u8]) -> Option<T>,
 ) -> Result<Option<T>> {
-    if bytes.is_empty() {
-        Ok(None)
-    } else {
-        id(field, bytes, read).map(Some)
-    }
+    if bytes.is_empty() { Ok(None) } else { id(field, bytes, read).map(Some) }
 }
 
 /// Writes one id.

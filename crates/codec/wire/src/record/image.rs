@@ -9,10 +9,7 @@ use crate::swarm::v1;
 
 impl From<Blob> for v1::ImageBlob {
     fn from(blob: Blob) -> Self {
-        Self {
-            digest: blob.digest.to_string(),
-            size_bytes: blob.size_bytes,
-        }
+        Self { digest: blob.digest.to_string(), size_bytes: blob.size_bytes }
     }
 }
 
@@ -20,10 +17,7 @@ impl TryFrom<v1::ImageBlob> for Blob {
     type Error = DigestError;
 
     fn try_from(blob: v1::ImageBlob) -> Result<Self, DigestError> {
-        Ok(Self {
-            digest: blob.digest.parse()?,
-            size_bytes: blob.size_bytes,
-        })
+        Ok(Self { digest: blob.digest.parse()?, size_bytes: blob.size_bytes })
     }
 }
 
@@ -63,10 +57,7 @@ impl TryFrom<v1::ImageManifest> for Manifest {
         let layers = manifest.layers.into_iter().map(Blob::try_from);
         Ok(Self {
             name: manifest.name,
-            platform: Platform {
-                architecture: manifest.architecture,
-                os: manifest.os,
-            },
+            platform: Platform { architecture: manifest.architecture, os: manifest.os },
             config: manifest.config.unwrap_or_default().try_into()?,
             layers: layers.collect::<Result<_, _>>()?,
         })

@@ -120,10 +120,7 @@ pub(crate) fn read_proxy(record: v1::ProxyRecord) -> Result<Proxy> {
     Ok(Proxy {
         id: id("node_id", &record.node_id, NodeId::from_bytes)?,
         meta: read_meta(record.meta)?,
-        address: report
-            .address
-            .parse()
-            .map_err(|_| RecordError::Unknown("address"))?,
+        address: report.address.parse().map_err(|_| RecordError::Unknown("address"))?,
         fingerprint: report.fingerprint,
         problems: report.problems,
         addresses: read_all(report.addresses)?,

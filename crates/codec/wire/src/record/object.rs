@@ -68,11 +68,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
 pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> Result<Object> {
     use object_record::Object as Record;
 
-    let origin = known(
-        "update_origin",
-        record.update_origin,
-        reason::origin_of_number,
-    )?;
+    let origin = known("update_origin", record.update_origin, reason::origin_of_number)?;
     let canary = known("canary_phase", record.canary_phase, canary_of_number)?;
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
         Record::Service(row) => read_service(*row, origin, canary)?.into(),
@@ -210,10 +206,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::Target(id) => (ObjectKind::Target, id.to_bytes()),
         Key::Operation(id) => (ObjectKind::Operation, id.to_bytes()),
     };
-    v1::ObjectKey {
-        kind: kind.into(),
-        id: id_bytes(id),
-    }
+    v1::ObjectKey { kind: kind.into(), id: id_bytes(id) }
 }
 
 /// Reads an id with its kind.

@@ -96,11 +96,7 @@ pub(super) fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> 
         },
         service_spec,
         spec_version: record.spec_version,
-        service_id: optional_id(
-            "service_id",
-            &record.service_id,
-            types::ServiceId::from_bytes,
-        )?,
+        service_id: optional_id("service_id", &record.service_id, types::ServiceId::from_bytes)?,
         slot: record.slot,
         node_id: optional_id("node_id", &record.node_id, NodeId::from_bytes)?,
         annotations: record.annotations.map(|a| Box::new(Annotations::from(a))),
@@ -108,17 +104,11 @@ pub(super) fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> 
         desired_state: task_state("desired_state", record.desired_state)?,
         networks: list(record.networks)?.into(),
         endpoint: endpoint.map(Arc::new),
-        log_driver: record
-            .log_driver
-            .map(|driver| Arc::new(Driver::from(driver))),
+        log_driver: record.log_driver.map(|driver| Arc::new(Driver::from(driver))),
         assigned_generic_resources: list(record.assigned_generic_resources)?,
         job_iteration: record.job_iteration,
         volumes: list(record.volumes)?,
-        eviction: record
-            .eviction
-            .map(read_eviction)
-            .transpose()?
-            .map(Box::new),
+        eviction: record.eviction.map(read_eviction).transpose()?.map(Box::new),
     };
     shared.share(&mut task);
     Ok(task)

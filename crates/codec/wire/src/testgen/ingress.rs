@@ -95,10 +95,7 @@ impl Gen {
     }
 
     fn floating_ip(&mut self) -> IpAddr {
-        self.pick(&[
-            [192, 0, 2, 1].into(),
-            [0xfd00_u16, 0, 0, 0, 0, 0, 0, 1].into(),
-        ])
+        self.pick(&[[192, 0, 2, 1].into(), [0xfd00_u16, 0, 0, 0, 0, 0, 0, 1].into()])
     }
 
     fn floating_address(&mut self) -> FloatingAddress {
@@ -149,10 +146,7 @@ impl Gen {
                 directory: g.text(),
                 at: g.timestamp(),
                 not_after: g.timestamp(),
-                advice: RenewalAdvice {
-                    renew_at: g.timestamp(),
-                    next_check: g.timestamp(),
-                },
+                advice: RenewalAdvice { renew_at: g.timestamp(), next_check: g.timestamp() },
             }),
             attempts: Attempts {
                 order_url: self.text(),

@@ -31,12 +31,9 @@ impl Gen {
         use MirrorPhase::{
             Alone, Confirming, Creating, Deleting, Fencing, Isolating, Paired, Switching, Syncing,
         };
-        let phases = [
-            Creating, Paired, Switching, Fencing, Isolating, Alone, Syncing, Confirming, Deleting,
-        ];
-        let stages = [
-            Joining, Importing, Active, Leaving, Exporting, Exported, Removing,
-        ];
+        let phases =
+            [Creating, Paired, Switching, Fencing, Isolating, Alone, Syncing, Confirming, Deleting];
+        let stages = [Joining, Importing, Active, Leaving, Exporting, Exported, Removing];
         let volumes = self.list(|g| {
             let (size, stage) = (g.number(), g.pick(&stages));
             (g.text(), Member { size, stage })
@@ -83,14 +80,7 @@ impl Gen {
     fn mirror_device(&mut self) -> Device {
         use DiskState::{Consistent, Diskless, Inconsistent, Outdated, Unknown, UpToDate};
         use LinkState::{Connected, Connecting, Resyncing, StandAlone, Verifying};
-        let disks = [
-            Unknown,
-            Diskless,
-            Inconsistent,
-            Outdated,
-            Consistent,
-            UpToDate,
-        ];
+        let disks = [Unknown, Diskless, Inconsistent, Outdated, Consistent, UpToDate];
         Device {
             is_primary: self.flip(),
             link: self.pick(&[StandAlone, Connecting, Connected, Resyncing, Verifying]),

@@ -128,42 +128,26 @@ impl Gen {
     }
 
     pub(super) fn meta(&mut self) -> Meta {
-        Meta {
-            version: self.number(),
-            created_at: self.timestamp(),
-            updated_at: self.timestamp(),
-        }
+        Meta { version: self.number(), created_at: self.timestamp(), updated_at: self.timestamp() }
     }
 
     pub(super) fn annotations(&mut self) -> Annotations {
         Annotations {
             name: self.text(),
             labels: self.labels(),
-            indices: self.list(|g| IndexEntry {
-                key: g.text(),
-                val: g.text(),
-            }),
+            indices: self.list(|g| IndexEntry { key: g.text(), val: g.text() }),
         }
     }
 
     pub(super) fn driver(&mut self) -> Driver {
-        Driver {
-            name: self.text(),
-            options: self.labels(),
-        }
+        Driver { name: self.text(), options: self.labels() }
     }
 
     fn generic(&mut self) -> GenericResource {
         if self.flip() {
-            GenericResource::Discrete {
-                kind: self.text(),
-                value: self.signed(),
-            }
+            GenericResource::Discrete { kind: self.text(), value: self.signed() }
         } else {
-            GenericResource::Named {
-                kind: self.text(),
-                value: self.text(),
-            }
+            GenericResource::Named { kind: self.text(), value: self.text() }
         }
     }
 
@@ -253,10 +237,7 @@ impl Gen {
             ca_key: self.secret_bytes(),
             ca_cert: self.bytes(),
             ca_cert_hash: self.text(),
-            join_tokens: JoinTokens {
-                worker: self.text(),
-                manager: self.text(),
-            },
+            join_tokens: JoinTokens { worker: self.text(), manager: self.text() },
             root_rotation: self.maybe(|g| RootRotation {
                 ca_cert: g.bytes(),
                 ca_key: g.secret_bytes(),
@@ -375,10 +356,7 @@ impl Gen {
             kind: self.pick(&[ImageKind::Tagged, ImageKind::Untagged, ImageKind::Copy]),
             manifest: Manifest {
                 name: self.text(),
-                platform: types::node::Platform {
-                    architecture: self.text(),
-                    os: self.text(),
-                },
+                platform: types::node::Platform { architecture: self.text(), os: self.text() },
                 config: blob(self),
                 layers: self.list(blob),
             },
@@ -435,11 +413,7 @@ impl Gen {
     }
 
     fn availability(&mut self) -> Availability {
-        self.pick(&[
-            Availability::Active,
-            Availability::Pause,
-            Availability::Drain,
-        ])
+        self.pick(&[Availability::Active, Availability::Pause, Availability::Drain])
     }
 
     /// A node description.
@@ -451,10 +425,7 @@ impl Gen {
             engine: EngineDescription {
                 version: self.text(),
                 labels: self.labels(),
-                plugins: self.list(|g| PluginDescription {
-                    kind: g.text(),
-                    name: g.text(),
-                }),
+                plugins: self.list(|g| PluginDescription { kind: g.text(), name: g.text() }),
             },
             tls_info: self.maybe(|g| TlsInfo {
                 trust_root: g.bytes(),
@@ -472,10 +443,7 @@ impl Gen {
     }
 
     pub(super) fn platform(&mut self) -> Platform {
-        Platform {
-            architecture: self.text(),
-            os: self.text(),
-        }
+        Platform { architecture: self.text(), os: self.text() }
     }
 
     fn certificate(&mut self) -> Certificate {
@@ -580,19 +548,11 @@ impl Gen {
     }
 
     fn volume_spec(&mut self) -> VolumeSpec {
-        let sharing = [
-            Sharing::None,
-            Sharing::ReadOnly,
-            Sharing::OneWriter,
-            Sharing::All,
-        ];
+        let sharing = [Sharing::None, Sharing::ReadOnly, Sharing::OneWriter, Sharing::All];
         let access = if self.flip() {
             AccessType::Block
         } else {
-            AccessType::Mount {
-                fs_type: self.text(),
-                flags: self.texts(),
-            }
+            AccessType::Mount { fs_type: self.text(), flags: self.texts() }
         };
         VolumeSpec {
             annotations: self.annotations(),

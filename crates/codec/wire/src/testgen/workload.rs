@@ -56,10 +56,8 @@ impl Gen {
                 completed_at: g.timestamp(),
                 message: g.text(),
             }),
-            job_status: self.maybe(|g| JobStatus {
-                iteration: g.number(),
-                last_execution: g.timestamp(),
-            }),
+            job_status: self
+                .maybe(|g| JobStatus { iteration: g.number(), last_execution: g.timestamp() }),
         }
     }
 
@@ -68,9 +66,7 @@ impl Gen {
         let mode = match self.0.below(4) {
             0 => ServiceMode::Global,
             1 => ServiceMode::GlobalJob,
-            2 => ServiceMode::Replicated {
-                replicas: self.number(),
-            },
+            2 => ServiceMode::Replicated { replicas: self.number() },
             _ => ServiceMode::ReplicatedJob {
                 max_concurrent: self.number(),
                 total_completions: self.number(),
@@ -144,11 +140,7 @@ impl Gen {
     }
 
     fn update_config(&mut self) -> UpdateConfig {
-        let actions = [
-            FailureAction::Pause,
-            FailureAction::Continue,
-            FailureAction::Rollback,
-        ];
+        let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
         UpdateConfig {
             parallelism: self.number(),
             delay: self.duration(),
@@ -170,10 +162,8 @@ impl Gen {
         Endpoint {
             spec: self.endpoint_spec(),
             ports: self.list(Self::port),
-            virtual_ips: self.list(|g| VirtualIp {
-                network_id: NetworkId::random(&mut g.0),
-                addr: g.text(),
-            }),
+            virtual_ips: self
+                .list(|g| VirtualIp { network_id: NetworkId::random(&mut g.0), addr: g.text() }),
         }
     }
 
@@ -255,9 +245,7 @@ impl Gen {
             restart: self.maybe(Self::restart),
             placement: self.maybe(|g| Placement {
                 constraints: g.texts(),
-                preferences: g.list(|g| PlacementPreference::Spread {
-                    descriptor: g.text(),
-                }),
+                preferences: g.list(|g| PlacementPreference::Spread { descriptor: g.text() }),
                 platforms: g.list(Self::platform),
                 max_replicas: g.number(),
             }),
@@ -277,11 +265,8 @@ impl Gen {
     }
 
     fn restart(&mut self) -> RestartPolicy {
-        let conditions = [
-            RestartCondition::None,
-            RestartCondition::OnFailure,
-            RestartCondition::Any,
-        ];
+        let conditions =
+            [RestartCondition::None, RestartCondition::OnFailure, RestartCondition::Any];
         RestartPolicy {
             condition: self.pick(&conditions),
             delay: self.maybe(Self::duration),
@@ -292,9 +277,7 @@ impl Gen {
 
     fn runtime(&mut self) -> Runtime {
         match self.0.below(4) {
-            0 => Runtime::Attachment {
-                container_id: self.text(),
-            },
+            0 => Runtime::Attachment { container_id: self.text() },
             1 => Runtime::Generic {
                 kind: self.text(),
                 payload_type_url: self.text(),
@@ -319,19 +302,13 @@ impl Gen {
             dir: self.text(),
             user: self.text(),
             groups: self.texts(),
-            pull_options: self.maybe(|g| PullOptions {
-                registry_auth: g.text(),
-            }),
+            pull_options: self.maybe(|g| PullOptions { registry_auth: g.text() }),
             isolation: self.pick(&[Isolation::Default, Isolation::Process, Isolation::Hyperv]),
             pids_limit: self.signed(),
             sysctls: self.labels(),
             capability_add: self.texts(),
             capability_drop: self.texts(),
-            ulimits: self.list(|g| Ulimit {
-                name: g.text(),
-                soft: g.signed(),
-                hard: g.signed(),
-            }),
+            ulimits: self.list(|g| Ulimit { name: g.text(), soft: g.signed(), hard: g.signed() }),
             oom_score_adj: self.signed(),
             privileges: self.maybe(Self::privileges),
             init: self.maybe(Self::flip),
@@ -361,11 +338,8 @@ impl Gen {
     }
 
     fn privileges(&mut self) -> Privileges {
-        let credential_specs: [fn(String) -> CredentialSpec; 3] = [
-            CredentialSpec::File,
-            CredentialSpec::Registry,
-            CredentialSpec::Config,
-        ];
+        let credential_specs: [fn(String) -> CredentialSpec; 3] =
+            [CredentialSpec::File, CredentialSpec::Registry, CredentialSpec::Config];
         Privileges {
             credential_spec: self.maybe(|g| g.pick(&credential_specs)(g.text())),
             selinux_context: self.maybe(|g| SelinuxContext {
@@ -449,11 +423,8 @@ impl Gen {
     }
 
     fn config_reference(&mut self) -> ConfigReference {
-        let target = if self.flip() {
-            ConfigTarget::Runtime
-        } else {
-            ConfigTarget::File(self.file())
-        };
+        let target =
+            if self.flip() { ConfigTarget::Runtime } else { ConfigTarget::File(self.file()) };
         ConfigReference {
             config_id: ConfigId::random(&mut self.0),
             config_name: self.text(),

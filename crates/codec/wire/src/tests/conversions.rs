@@ -113,10 +113,7 @@ fn read_as_everything(bytes: &[u8]) {
 fn container_spec() -> api::ServiceSpec {
     let spec = ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 3 },
-        task: TaskSpec {
-            runtime: Runtime::Container(Box::default()),
-            ..TaskSpec::default()
-        },
+        task: TaskSpec { runtime: Runtime::Container(Box::default()), ..TaskSpec::default() },
         ..ServiceSpec::default()
     };
     (&spec).into()
@@ -142,19 +139,14 @@ fn an_unknown_enum_number_is_refused_with_the_path_of_its_field() {
         let known = api::Mount::default();
         c.mounts = vec![known.clone(), api::Mount { r#type: 9, ..known }];
     });
-    assert_eq!(
-        refusal(spec),
-        "task.container.mounts[1].type: has the unknown value 9"
-    );
+    assert_eq!(refusal(spec), "task.container.mounts[1].type: has the unknown value 9");
 }
 
 #[test]
 fn rejects_an_invalid_id_with_its_field_path() {
     let spec = with_container(|c| {
-        c.secrets = vec![api::SecretReference {
-            secret_id: "s3cret".to_owned(),
-            ..Default::default()
-        }];
+        c.secrets =
+            vec![api::SecretReference { secret_id: "s3cret".to_owned(), ..Default::default() }];
     });
     assert_eq!(
         refusal(spec),
@@ -164,20 +156,11 @@ fn rejects_an_invalid_id_with_its_field_path() {
 
 #[test]
 fn reports_missing_required_fields_by_name() {
-    let modeless = api::ServiceSpec {
-        mode: None,
-        ..container_spec()
-    };
+    let modeless = api::ServiceSpec { mode: None, ..container_spec() };
     assert_eq!(refusal(modeless), "mode: is required and was not given");
-    let taskless = api::ServiceSpec {
-        task: None,
-        ..container_spec()
-    };
+    let taskless = api::ServiceSpec { task: None, ..container_spec() };
     assert_eq!(refusal(taskless), "task: is required and was not given");
-    let idle = api::ServiceSpec {
-        task: Some(api::TaskSpec::default()),
-        ..container_spec()
-    };
+    let idle = api::ServiceSpec { task: Some(api::TaskSpec::default()), ..container_spec() };
     assert_eq!(refusal(idle), "task.runtime: is required and was not given");
 }
 
@@ -188,12 +171,7 @@ fn durations_that_go_cannot_hold_are_refused() {
         ServiceSpec::try_from(with_container(|c| c.stop_grace_period = Some(grace)))
     };
     assert!(grace(9_223_372_036, 854_775_807).is_ok());
-    for (seconds, nanos) in [
-        (9_223_372_036, 854_775_808),
-        (-1, 0),
-        (0, -1),
-        (i64::MAX, i32::MAX),
-    ] {
+    for (seconds, nanos) in [(9_223_372_036, 854_775_808), (-1, 0), (0, -1), (i64::MAX, i32::MAX)] {
         let error = grace(seconds, nanos).unwrap_err();
         assert_eq!(error.path(), "task.container.stop_grace_period");
         assert_eq!(error.problem(), &Problem::Duration);
@@ -203,40 +181,27 @@ fn durations_that_go_cannot_hold_are_refused() {
 #[test]
 fn redacts_keys_and_secret_data() {
     let canary = || types::SecretBytes::new(*b"canary");
-    let key = types::cluster::EncryptionKey {
-        key: canary(),
-        ..Default::default()
-    };
+    let key = types::cluster::EncryptionKey { key: canary(), ..Default::default() };
     let mut cluster = Gen::new(1).cluster();
     cluster.root_ca.ca_key = canary();
-    cluster.root_ca.root_rotation = Some(types::cluster::RootRotation {
-        ca_key: canary(),
-        ..Default::default()
-    });
+    cluster.root_ca.root_rotation =
+        Some(types::cluster::RootRotation { ca_key: canary(), ..Default::default() });
     cluster.spec.ca.signing_ca_key = canary();
     cluster.network_bootstrap_keys = vec![key.clone()];
     cluster.unlock_keys = vec![key];
     let holds_canary = |bytes: Vec<u8>| bytes.windows(6).any(|w| w == b"canary");
     assert!(holds_canary(api::Cluster::from(&cluster).encode_to_vec()));
-    assert!(!holds_canary(
-        convert::cluster_without_secrets(&cluster).encode_to_vec()
-    ));
+    assert!(!holds_canary(convert::cluster_without_secrets(&cluster).encode_to_vec()));
 
     let mut secret = Gen::new(1).secret();
     secret.spec.data = canary();
-    assert!(!holds_canary(
-        convert::secret_without_data(&secret).encode_to_vec()
-    ));
+    assert!(!holds_canary(convert::secret_without_data(&secret).encode_to_vec()));
 }
 
 #[test]
 fn a_task_read_from_the_wire_has_the_name_that_swarmkit_gives_it() {
     let mut g = Gen::new(3);
-    let mut task = Task {
-        annotations: None,
-        slot: 4,
-        ..g.task()
-    };
+    let mut task = Task { annotations: None, slot: 4, ..g.task() };
     task.node_id = Some(types::NodeId::random(g.entropy()));
     let mut spec = g.service_spec();
     spec.annotations.name = "web".to_owned();
@@ -244,8 +209,5 @@ fn a_task_read_from_the_wire_has_the_name_that_swarmkit_gives_it() {
     let name = |task: &Task| naming::task_name(&round_trip::<_, api::Task>(task));
     assert_eq!(name(&task), format!("web.4.{}", task.id));
     task.slot = 0;
-    assert_eq!(
-        name(&task),
-        format!("web.{}.{}", task.node_id.unwrap(), task.id)
-    );
+    assert_eq!(name(&task), format!("web.{}.{}", task.node_id.unwrap(), task.id));
 }

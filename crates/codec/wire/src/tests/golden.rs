@@ -20,13 +20,7 @@ fn varint(number: u8, value: u8) -> Vec<u8> {
 
 #[test]
 fn issue_node_certificate_request() {
-    let bytes = [
-        varint(1, 1),
-        field(2, b"csr"),
-        field(3, b"SWMTKN-1-x"),
-        varint(4, 2),
-    ]
-    .concat();
+    let bytes = [varint(1, 1), field(2, b"csr"), field(3, b"SWMTKN-1-x"), varint(4, 2)].concat();
     let message = api::IssueNodeCertificateRequest {
         role: api::NodeRole::Manager.into(),
         csr: b"csr".to_vec(),
@@ -34,10 +28,7 @@ fn issue_node_certificate_request() {
         availability: api::node_spec::Availability::Drain.into(),
     };
     assert_eq!(message.encode_to_vec(), bytes);
-    assert_eq!(
-        api::IssueNodeCertificateRequest::decode(&bytes[..]).unwrap(),
-        message
-    );
+    assert_eq!(api::IssueNodeCertificateRequest::decode(&bytes[..]).unwrap(), message);
 }
 
 #[test]
@@ -52,25 +43,16 @@ fn node_certificate_status_response() {
     ]
     .concat();
     let message = api::NodeCertificateStatusResponse {
-        status: Some(api::IssuanceStatus {
-            state: 3,
-            err: String::new(),
-        }),
+        status: Some(api::IssuanceStatus { state: 3, err: String::new() }),
         certificate: Some(api::Certificate {
             role: 1,
             csr: b"csr".to_vec(),
-            status: Some(api::IssuanceStatus {
-                state: 3,
-                err: String::new(),
-            }),
+            status: Some(api::IssuanceStatus { state: 3, err: String::new() }),
             certificate: b"pem".to_vec(),
             cn: "cn".to_owned(),
         }),
     };
-    assert_eq!(
-        message.encode_to_vec(),
-        [issued, field(2, &certificate)].concat()
-    );
+    assert_eq!(message.encode_to_vec(), [issued, field(2, &certificate)].concat());
 }
 
 #[test]
@@ -88,15 +70,9 @@ fn session_message() {
     .concat();
     let message = api::SessionMessage {
         session_id: "session".to_owned(),
-        node: Some(api::Node {
-            id: "node".to_owned(),
-            ..Default::default()
-        }),
+        node: Some(api::Node { id: "node".to_owned(), ..Default::default() }),
         managers: vec![api::WeightedPeer {
-            peer: Some(api::Peer {
-                node_id: "node".to_owned(),
-                addr: "10.0.0.1:2377".to_owned(),
-            }),
+            peer: Some(api::Peer { node_id: "node".to_owned(), addr: "10.0.0.1:2377".to_owned() }),
             weight: 1,
         }],
         network_bootstrap_keys: vec![api::EncryptionKey {
@@ -121,22 +97,10 @@ fn assignments_message() {
         applies_to: "1".to_owned(),
         results_in: "2".to_owned(),
         changes: vec![
-            task(Item::Task(api::Task {
-                id: "t".to_owned(),
-                ..Default::default()
-            })),
-            task(Item::Secret(api::Secret {
-                id: "s".to_owned(),
-                ..Default::default()
-            })),
-            task(Item::Config(api::Config {
-                id: "c".to_owned(),
-                ..Default::default()
-            })),
-            task(Item::Volume(api::VolumeAssignment {
-                id: "v".to_owned(),
-                ..Default::default()
-            })),
+            task(Item::Task(api::Task { id: "t".to_owned(), ..Default::default() })),
+            task(Item::Secret(api::Secret { id: "s".to_owned(), ..Default::default() })),
+            task(Item::Config(api::Config { id: "c".to_owned(), ..Default::default() })),
+            task(Item::Volume(api::VolumeAssignment { id: "v".to_owned(), ..Default::default() })),
         ],
     };
     let change = |alternative, id: &[u8]| {
@@ -158,23 +122,13 @@ fn assignments_message() {
 
 #[test]
 fn heartbeat_response_and_task_status_update() {
-    let period = prost_types::Duration {
-        seconds: 5,
-        nanos: 0,
-    };
-    let message = api::HeartbeatResponse {
-        period: Some(period),
-    };
+    let period = prost_types::Duration { seconds: 5, nanos: 0 };
+    let message = api::HeartbeatResponse { period: Some(period) };
     assert_eq!(message.encode_to_vec(), field(1, &varint(1, 5)));
 
     // RUNNING is 512: two varint bytes, 0x80 0x04.
     let container = [field(1, b"id"), varint(2, 9)].concat();
-    let status = [
-        vec![2 << 3, 0x80, 4],
-        field(3, b"started"),
-        field(5, &container),
-    ]
-    .concat();
+    let status = [vec![2 << 3, 0x80, 4], field(3, b"started"), field(5, &container)].concat();
     let update = [field(1, b"task"), field(2, &status)].concat();
     let bytes = [field(1, b"session"), field(3, &update)].concat();
     let request = api::UpdateTaskStatusRequest::decode(&bytes[..]).unwrap();
@@ -187,30 +141,19 @@ fn heartbeat_response_and_task_status_update() {
 
 #[test]
 fn high_field_numbers_match_swarmkit() {
-    let auth = api::container_spec::PullOptions {
-        registry_auth: "a".to_owned(),
-    };
+    let auth = api::container_spec::PullOptions { registry_auth: "a".to_owned() };
     // Field 64, length-delimited: 64 * 8 + 2 = 514.
     assert_eq!(auth.encode_to_vec(), [0x82, 0x04, 1, b'a']);
 
-    let port = api::Node {
-        vxlanudp_port: 1,
-        ..Default::default()
-    };
+    let port = api::Node { vxlanudp_port: 1, ..Default::default() };
     assert_eq!(port.encode_to_vec(), varint(11, 1));
 
     let configs = vec![api::IpamConfig::default()];
-    let ipam = api::IpamOptions {
-        driver: None,
-        configs,
-    };
+    let ipam = api::IpamOptions { driver: None, configs };
     assert_eq!(ipam.encode_to_vec(), field(3, b""));
 
     let volumes = vec![api::VolumeAttachment::default()];
-    let task = api::Task {
-        volumes,
-        ..Default::default()
-    };
+    let task = api::Task { volumes, ..Default::default() };
     assert_eq!(task.encode_to_vec(), [0x8a, 0x01, 0]);
 }
 
@@ -218,14 +161,7 @@ fn high_field_numbers_match_swarmkit() {
 fn messages_that_go_writes_even_when_empty_are_read() {
     // Meta, spec, status and certificate are present with no content, as gogo writes them.
     let id = "2e7q4m8vk1c0z9xw5y3t6r8p0".as_bytes();
-    let bytes = [
-        field(1, id),
-        field(2, b""),
-        field(3, b""),
-        field(5, b""),
-        field(8, b""),
-    ]
-    .concat();
+    let bytes = [field(1, id), field(2, b""), field(3, b""), field(5, b""), field(8, b"")].concat();
     let node = types::Node::try_from(api::Node::decode(&bytes[..]).unwrap()).unwrap();
     assert_eq!(node.spec.membership, types::node::Membership::Pending);
     assert!(node.description.is_none());
@@ -243,17 +179,8 @@ fn fields_of_a_newer_swarmkit_are_skipped() {
 
 #[test]
 fn old_readers_get_enum_lists_unpacked() {
-    let options = api::LogSubscriptionOptions {
-        streams: vec![1, 2],
-        ..Default::default()
-    };
-    assert_eq!(
-        options.encode_to_vec(),
-        [varint(1, 1), varint(1, 2)].concat()
-    );
+    let options = api::LogSubscriptionOptions { streams: vec![1, 2], ..Default::default() };
+    assert_eq!(options.encode_to_vec(), [varint(1, 1), varint(1, 2)].concat());
     let packed = field(1, &[1, 2]);
-    assert_eq!(
-        api::LogSubscriptionOptions::decode(&packed[..]).unwrap(),
-        options
-    );
+    assert_eq!(api::LogSubscriptionOptions::decode(&packed[..]).unwrap(), options);
 }

@@ -22,11 +22,8 @@ fn walk(message: &MessageDescriptor, lines: &mut BTreeSet<String>) {
         match (lines.insert(line), kind) {
             (true, Kind::Message(inner)) => walk(&inner, lines),
             (true, Kind::Enum(values)) => {
-                lines.extend(
-                    values
-                        .values()
-                        .map(|v| format!("{} = {}", v.full_name(), v.number())),
-                );
+                lines
+                    .extend(values.values().map(|v| format!("{} = {}", v.full_name(), v.number())));
             }
             _ => {}
         }
@@ -37,24 +34,16 @@ fn walk(message: &MessageDescriptor, lines: &mut BTreeSet<String>) {
 fn every_stored_field_has_a_level_and_none_goes_away() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto");
     let mut compiler = protox::Compiler::new([root]).unwrap();
-    compiler
-        .open_files(["swarm/v1/log.proto", "swarm/v1/snapshot.proto"])
-        .unwrap();
+    compiler.open_files(["swarm/v1/log.proto", "swarm/v1/snapshot.proto"]).unwrap();
     let pool = compiler.descriptor_pool();
     let mut stored = BTreeSet::new();
     for name in ["swarm.v1.Transaction", "swarm.v1.SnapshotFrame"] {
         walk(&pool.get_message_by_name(name).unwrap(), &mut stored);
     }
-    let listed = LEVELS
-        .iter()
-        .flat_map(|list| list.lines())
-        .map(str::to_owned);
+    let listed = LEVELS.iter().flat_map(|list| list.lines()).map(str::to_owned);
     let listed: BTreeSet<_> = listed.collect();
     let gone: Vec<_> = listed.difference(&stored).collect();
-    assert!(
-        gone.is_empty(),
-        "what was stored could not be read: {gone:#?}"
-    );
+    assert!(gone.is_empty(), "what was stored could not be read: {gone:#?}");
     let new: Vec<_> = stored.difference(&listed).cloned().collect();
     assert!(
         new.is_empty(),

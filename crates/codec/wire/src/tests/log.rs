@@ -78,11 +78,7 @@ fn data_path(g: &mut Gen) -> DataPath {
         links: g.maybe(|g| {
             Box::new(types::data_path::Links {
                 interfaces: vec!["eth0".to_owned()],
-                addresses: g
-                    .pick(&["", "192.0.2.1", "fd00::1"])
-                    .parse()
-                    .into_iter()
-                    .collect(),
+                addresses: g.pick(&["", "192.0.2.1", "fd00::1"]).parse().into_iter().collect(),
             })
         }),
     }
@@ -116,11 +112,7 @@ fn action(g: &mut Gen, service: ServiceId) -> Action {
                 types::UpdateOrigin::Failure,
             ];
             service.update_status.get_or_insert_default().stated_origin = Some(g.pick(&origins));
-            let phases = [
-                CanaryPhase::Starting,
-                CanaryPhase::Held,
-                CanaryPhase::Promoted,
-            ];
+            let phases = [CanaryPhase::Starting, CanaryPhase::Held, CanaryPhase::Promoted];
             service.update_status.get_or_insert_default().canary = g.pick(&phases);
             Action::Update(service.into())
         }
@@ -129,18 +121,11 @@ fn action(g: &mut Gen, service: ServiceId) -> Action {
             status.stated_reason = Some(g.pick(&types::TaskReason::ALL));
             Action::Report { task, status }
         }
-        11 => Action::Create(
-            types::Task {
-                eviction: Some(Box::new(eviction(g))),
-                ..g.task()
-            }
-            .into(),
-        ),
+        11 => {
+            Action::Create(types::Task { eviction: Some(Box::new(eviction(g))), ..g.task() }.into())
+        }
         10 => Action::Raise { level: 2 },
-        9 => Action::Evict {
-            task,
-            cause: eviction(g),
-        },
+        9 => Action::Evict { task, cause: eviction(g) },
         8 => Action::Attach {
             task,
             addresses: g.list(|g| (NetworkId::random(g.entropy()), "10.0.0.2/24".to_owned())),
@@ -156,14 +141,8 @@ fn action(g: &mut Gen, service: ServiceId) -> Action {
             generic: g.generics(),
             volumes: g.volume_attachments(),
         },
-        6 => Action::Report {
-            task,
-            status: Box::new(g.task_status()),
-        },
-        _ => Action::Desire {
-            task,
-            state: g.task_state(),
-        },
+        6 => Action::Report { task, status: Box::new(g.task_status()) },
+        _ => Action::Desire { task, state: g.task_state() },
     }
 }
 
@@ -182,12 +161,7 @@ fn transaction(seed: u64) -> Transaction {
 }
 
 fn of_actions(actions: Vec<Action>) -> Transaction {
-    Transaction {
-        digest: None,
-        version: 1,
-        at: Timestamp(1),
-        actions,
-    }
+    Transaction { digest: None, version: 1, at: Timestamp(1), actions }
 }
 
 proptest! {
@@ -298,24 +272,16 @@ fn raw(transaction: &v1::Transaction) -> Bytes {
 fn an_entry_of_a_newer_format_is_refused() {
     let mut entry = encode_transaction(&of_actions(Vec::new())).to_vec();
     entry[0] = 2;
-    assert_eq!(
-        decode_transaction(&entry.into()),
-        Err(LogError::Format { found: 2 })
-    );
+    assert_eq!(decode_transaction(&entry.into()), Err(LogError::Format { found: 2 }));
     assert_eq!(decode_transaction(&Bytes::new()), Err(LogError::Empty));
 }
 
 #[test]
 fn rejects_an_unknown_action_and_reports_its_index() {
-    let known = encode_transaction(&of_actions(vec![Action::Remove(Key::Cluster(
-        ClusterId::MAX,
-    ))]));
+    let known = encode_transaction(&of_actions(vec![Action::Remove(Key::Cluster(ClusterId::MAX))]));
     // A second action (field 3) whose only field is number 15.
     let entry = [&known[..], &[3 << 3 | 2, 3, 15 << 3 | 2, 1, b'x']].concat();
-    assert_eq!(
-        decode_transaction(&entry.into()),
-        Err(LogError::UnknownAction { index: 1 })
-    );
+    assert_eq!(decode_transaction(&entry.into()), Err(LogError::UnknownAction { index: 1 }));
 }
 
 #[test]
@@ -323,18 +289,12 @@ fn a_field_that_this_version_does_not_know_is_refused_at_any_depth() {
     let transaction = of_actions(vec![Action::Create(Gen::new(4).extension().into())]);
     let known = encode_transaction(&transaction);
     let outside = [&known[..], &[14 << 3, 1]].concat();
-    assert_eq!(
-        decode_transaction(&outside.into()),
-        Err(LogError::UnknownField)
-    );
+    assert_eq!(decode_transaction(&outside.into()), Err(LogError::UnknownField));
 
     // An allocation with a field 9 inside.
     let allocate = [3 << 3 | 2, 4, 5 << 3 | 2, 2, 9 << 3, 1];
     let entry = [&[1], &allocate[..]].concat();
-    assert_eq!(
-        decode_transaction(&entry.into()),
-        Err(LogError::UnknownField)
-    );
+    assert_eq!(decode_transaction(&entry.into()), Err(LogError::UnknownField));
 }
 
 #[test]
@@ -342,51 +302,24 @@ fn columns_that_do_not_fit_together_are_refused() {
     use v1::action::Action as Wire;
 
     let read = |action| {
-        let actions = vec![v1::Action {
-            action: Some(action),
-        }];
-        decode_transaction(&raw(&v1::Transaction {
-            actions,
-            ..Default::default()
-        }))
+        let actions = vec![v1::Action { action: Some(action) }];
+        decode_transaction(&raw(&v1::Transaction { actions, ..Default::default() }))
     };
-    let cut = read(Wire::Allocate(v1::Allocate {
-        task_ids: vec![1; 17].into(),
-    }));
-    assert!(
-        matches!(cut, Err(LogError::Action { index: 0, .. })),
-        "{cut:?}"
-    );
-    let zero = read(Wire::Allocate(v1::Allocate {
-        task_ids: vec![0; 16].into(),
-    }));
-    assert!(
-        matches!(zero, Err(LogError::Action { index: 0, .. })),
-        "{zero:?}"
-    );
+    let cut = read(Wire::Allocate(v1::Allocate { task_ids: vec![1; 17].into() }));
+    assert!(matches!(cut, Err(LogError::Action { index: 0, .. })), "{cut:?}");
+    let zero = read(Wire::Allocate(v1::Allocate { task_ids: vec![0; 16].into() }));
+    assert!(matches!(zero, Err(LogError::Action { index: 0, .. })), "{zero:?}");
     let uneven = read(Wire::Assign(v1::Assign {
         task_ids: vec![1; 32].into(),
         node_ids: vec![1; 16].into(),
     }));
-    assert!(
-        matches!(uneven, Err(LogError::Action { index: 0, .. })),
-        "{uneven:?}"
-    );
+    assert!(matches!(uneven, Err(LogError::Action { index: 0, .. })), "{uneven:?}");
     let slotless = read(Wire::NewTasks(v1::NewTasks {
         service_id: vec![1; 16].into(),
         task_ids: vec![1; 16].into(),
         ..Default::default()
     }));
-    assert!(
-        matches!(slotless, Err(LogError::Action { index: 0, .. })),
-        "{slotless:?}"
-    );
-    let state = read(Wire::Desire(v1::Desire {
-        state: 1,
-        task_ids: Bytes::new(),
-    }));
-    assert!(
-        matches!(state, Err(LogError::Action { index: 0, .. })),
-        "{state:?}"
-    );
+    assert!(matches!(slotless, Err(LogError::Action { index: 0, .. })), "{slotless:?}");
+    let state = read(Wire::Desire(v1::Desire { state: 1, task_ids: Bytes::new() }));
+    assert!(matches!(state, Err(LogError::Action { index: 0, .. })), "{state:?}");
 }

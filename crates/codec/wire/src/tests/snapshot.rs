@@ -33,13 +33,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
     };
     for _ in 0..tasks {
         let id = TaskId::random(g.entropy());
-        add(SnapshotItem::Object(
-            Task {
-                id,
-                ..shared.clone()
-            }
-            .into(),
-        ));
+        add(SnapshotItem::Object(Task { id, ..shared.clone() }.into()));
     }
     let others: [Object; 24] = [
         g.cluster().into(),
@@ -67,9 +61,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.proxy().into(),
         g.host_certificate().into(),
     ];
-    others
-        .into_iter()
-        .for_each(|object| add(SnapshotItem::Object(object)));
+    others.into_iter().for_each(|object| add(SnapshotItem::Object(object)));
     builder.finish(g.number())
 }
 
@@ -80,11 +72,7 @@ fn contents(state: &State) -> (Vec<Object>, Revisions) {
     for item in state.snapshot_items() {
         match item {
             SnapshotItem::Object(object) => objects.push(object),
-            SnapshotItem::Revision {
-                service,
-                version,
-                spec,
-            } => {
+            SnapshotItem::Revision { service, version, spec } => {
                 revisions.push((service, version, spec));
             }
         }
@@ -94,9 +82,7 @@ fn contents(state: &State) -> (Vec<Object>, Revisions) {
 
 fn read(chunks: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<State, SnapshotError> {
     let mut reader = Reader::new();
-    chunks
-        .into_iter()
-        .try_for_each(|chunk| reader.feed(chunk.as_ref()))?;
+    chunks.into_iter().try_for_each(|chunk| reader.feed(chunk.as_ref()))?;
     reader.finish()
 }
 
@@ -140,10 +126,7 @@ fn limits_frame_size_and_detects_missing_frames() {
     assert!(frames.iter().all(|frame| frame.len() < FRAME_BYTES + 1024));
     for lost in 1..frames.len() {
         let rest = frames.iter().enumerate().filter(|(i, _)| *i != lost);
-        assert!(
-            read(rest.map(|(_, frame)| frame)).is_err(),
-            "frame {lost} is lost"
-        );
+        assert!(read(rest.map(|(_, frame)| frame)).is_err(), "frame {lost} is lost");
     }
     assert!(read(&frames).is_ok());
 }
@@ -186,15 +169,9 @@ fn the_header_is_known_before_the_objects_are() {
 
 #[test]
 fn other_files_and_newer_formats_are_told_apart() {
-    assert_eq!(
-        read([b"PK\x03\x04 some other file"]).err(),
-        Some(SnapshotError::Magic)
-    );
+    assert_eq!(read([b"PK\x03\x04 some other file"]).err(), Some(SnapshotError::Magic));
     let newer = b"swarmsn\x63and more";
-    assert_eq!(
-        read([newer]).err(),
-        Some(SnapshotError::Format { found: 99 })
-    );
+    assert_eq!(read([newer]).err(), Some(SnapshotError::Format { found: 99 }));
     let huge = [&b"swarmsn\x01"[..], &u32::MAX.to_le_bytes()].concat();
     assert!(matches!(read([huge]), Err(SnapshotError::FrameSize(_))));
 }

@@ -8,10 +8,7 @@ use crate::state_backup::{BackupError, Header, read, write};
 
 fn file(header: &Header, state: &cluster_state::State) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write(header, state, |chunk| {
-        std::io::Write::write_all(&mut bytes, &chunk)
-    })
-    .unwrap();
+    write(header, state, |chunk| std::io::Write::write_all(&mut bytes, &chunk)).unwrap();
     bytes
 }
 
@@ -63,10 +60,7 @@ fn newer_formats_are_not_reported_as_damage() {
 
 #[test]
 fn an_endless_file_of_another_kind_is_refused_at_once() {
-    assert!(matches!(
-        read(std::io::repeat(0), None),
-        Err(BackupError::NoBackup)
-    ));
+    assert!(matches!(read(std::io::repeat(0), None), Err(BackupError::NoBackup)));
 }
 
 #[test]
@@ -77,9 +71,7 @@ fn an_encrypted_backup_needs_its_key_and_detects_tampering() {
     seal::set_unlock_key(&mut cluster, Some(&key));
     let mut draft = cluster_state::Draft::new(&cluster_state::State::default(), Timestamp::ZERO);
     let create = cluster_state::Action::Create(cluster.into());
-    draft
-        .add(cluster_state::Step::together(vec![create]))
-        .unwrap();
+    draft.add(cluster_state::Step::together(vec![create])).unwrap();
     let cluster_state = draft.finish().2;
     let whole = file(&header(), &cluster_state);
     assert!(!whole.windows(6).any(|bytes| bytes == b"canary"));

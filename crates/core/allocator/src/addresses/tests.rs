@@ -37,24 +37,15 @@ struct Harness {
 }
 
 fn network(subnet: &str, entropy: &mut SeededEntropy) -> Network {
-    let mut config = IpamConfig {
-        subnet: subnet.into(),
-        gateway: "10.0.1.1".into(),
-        ..IpamConfig::default()
-    };
+    let mut config =
+        IpamConfig { subnet: subnet.into(), gateway: "10.0.1.1".into(), ..IpamConfig::default() };
     config.reserved.insert("printer".into(), "10.0.1.3".into());
     Network {
         id: NetworkId::random(entropy),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            annotations: Annotations::named("blue"),
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { annotations: Annotations::named("blue"), ..NetworkSpec::default() },
         driver_state: None,
-        ipam: Some(IpamOptions {
-            driver: None,
-            configs: vec![config],
-        }),
+        ipam: Some(IpamOptions { driver: None, configs: vec![config] }),
         pending_delete: false,
     }
 }
@@ -78,10 +69,7 @@ impl Harness {
 
     fn declare(&mut self, id: ServiceId, vip: &str) {
         let endpoint = Endpoint {
-            virtual_ips: vec![VirtualIp {
-                network_id: self.network.id,
-                addr: vip.into(),
-            }],
+            virtual_ips: vec![VirtualIp { network_id: self.network.id, addr: vip.into() }],
             ..Endpoint::default()
         };
         let spec = ServiceSpec {
@@ -137,10 +125,7 @@ impl Harness {
     fn end(&mut self, id: TaskId) {
         let mut status = self.state.tasks().get(id).unwrap().status.clone();
         status.state = TaskState::Failed;
-        self.apply(Action::Report {
-            task: id,
-            status: Box::new(status),
-        });
+        self.apply(Action::Report { task: id, status: Box::new(status) });
     }
 
     fn remove(&mut self, id: TaskId) {
@@ -148,10 +133,7 @@ impl Harness {
     }
 
     fn give_up(&mut self, id: TaskId) {
-        self.apply(Action::Desire {
-            task: id,
-            state: TaskState::Remove,
-        });
+        self.apply(Action::Desire { task: id, state: TaskState::Remove });
     }
 }
 
@@ -166,11 +148,7 @@ fn a_slot_keeps_its_address_when_its_task_is_replaced() {
     assert_eq!(again, first);
     harness.remove(one);
     harness.end(two);
-    assert_eq!(
-        harness.start(1).unwrap().1,
-        first,
-        "the newest record is enough"
-    );
+    assert_eq!(harness.start(1).unwrap().1, first, "the newest record is enough");
 }
 
 #[test]
@@ -202,10 +180,7 @@ fn hands_over_address_if_successor_waits_or_node_is_lost() {
     ] {
         let mut harness = Harness::new("10.0.1.0/24");
         let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        harness.apply(Action::Create(Object::from(Cluster {
-            feature_level,
-            ..cluster
-        })));
+        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
         let (task, first) = harness.create(1, old).unwrap();
         if stops {
             let state = TaskState::Shutdown;
@@ -213,11 +188,7 @@ fn hands_over_address_if_successor_waits_or_node_is_lost() {
         }
         let (_, second) = harness.create(slot, next).unwrap();
         assert_eq!(second == first, passes);
-        assert_ne!(
-            harness.create(slot, held).unwrap().1,
-            second,
-            "it passes once"
-        );
+        assert_ne!(harness.create(slot, held).unwrap().1, second, "it passes once");
     }
 }
 
@@ -263,10 +234,7 @@ fn addresses_of_the_network_itself_and_of_services_are_never_given_out() {
     let held = AddressPool::read(&harness.state, &harness.network).unwrap();
     assert_eq!(held.holder("10.0.1.1"), Some(Holder::Network));
     assert_eq!(held.holder("10.0.1.3/24"), Some(Holder::Network));
-    assert_eq!(
-        held.holder("10.0.1.2/24"),
-        Some(Holder::Service(harness.service))
-    );
+    assert_eq!(held.holder("10.0.1.2/24"), Some(Holder::Service(harness.service)));
     assert_eq!(held.holder("10.0.1.0"), None, "not the address of a host");
     assert_eq!(harness.start(1).unwrap().1, "10.0.1.4/24");
 }
@@ -275,14 +243,7 @@ fn addresses_of_the_network_itself_and_of_services_are_never_given_out() {
 fn subnets_of_ipv6_work_and_those_without_hosts_are_refused() {
     let mut harness = Harness::new("fd00:7::/64");
     assert_eq!(harness.start(1).unwrap().1, "fd00:7::1/64");
-    for subnet in [
-        "",
-        "10.0.1.0",
-        "10.0.1.0/33",
-        "10.0.1.0/31",
-        "10.0.1.0/x",
-        "blue/24",
-    ] {
+    for subnet in ["", "10.0.1.0", "10.0.1.0/33", "10.0.1.0/31", "10.0.1.0/x", "blue/24"] {
         let network = network(subnet, &mut harness.entropy);
         let error = AddressPool::read(&harness.state, &network).unwrap_err();
         assert!(error.to_string().contains("has no subnet"), "{subnet}");

@@ -15,16 +15,10 @@ use super::{Harness, spec};
 use crate::{SubnetError, allocate_network};
 
 fn wanted(name: &str, subnet: &str) -> NetworkSpec {
-    let config = IpamConfig {
-        subnet: subnet.to_owned(),
-        ..IpamConfig::default()
-    };
+    let config = IpamConfig { subnet: subnet.to_owned(), ..IpamConfig::default() };
     NetworkSpec {
         annotations: Annotations::named(name),
-        ipam: (!subnet.is_empty()).then(|| IpamOptions {
-            driver: None,
-            configs: vec![config],
-        }),
+        ipam: (!subnet.is_empty()).then(|| IpamOptions { driver: None, configs: vec![config] }),
         ..NetworkSpec::default()
     }
 }
@@ -102,10 +96,7 @@ fn a_task_on_a_network_that_was_removed_waits_and_says_so() {
     harness.settle();
     let task = harness.get(one);
     assert_eq!(task.status.state, TaskState::New);
-    assert_eq!(
-        &*task.status.err,
-        "network lost was removed from the cluster"
-    );
+    assert_eq!(&*task.status.err, "network lost was removed from the cluster");
     // The partial allocation was released.
     let other = harness.declare(on("db", &["front"]));
     let two = harness.task(other);
@@ -143,17 +134,12 @@ fn task_waits_until_an_address_is_free() {
     harness.settle();
     let waits = |harness: &Harness| -> Vec<_> {
         let states = tasks.iter().map(|id| (*id, harness.get(*id).clone()));
-        states
-            .filter(|(_, t)| t.status.state == TaskState::New)
-            .collect()
+        states.filter(|(_, t)| t.status.state == TaskState::New).collect()
     };
     let waiting = waits(&harness);
     assert_eq!(waiting.len(), 1);
     let why = &waiting[0].1.status.err;
-    assert!(
-        why.starts_with("no address is left in 192.0.2.0/29 of network small"),
-        "{why}"
-    );
+    assert!(why.starts_with("no address is left in 192.0.2.0/29 of network small"), "{why}");
     let ended = *tasks.iter().find(|id| **id != waiting[0].0).unwrap();
     harness.end(ended);
     harness.apply(vec![Action::Remove(Key::Task(ended))]);
@@ -169,28 +155,16 @@ fn networks_get_subnets_that_overlap_with_no_other_and_hold_no_node() {
     let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
     node.status.addr = "10.0.1.7:2377".into();
     harness.apply(vec![Action::Create(Object::from(node))]);
-    let (one, two) = (
-        harness.network("a", "").unwrap(),
-        harness.network("b", "").unwrap(),
-    );
-    assert_eq!(
-        (&*subnet(&one), &*subnet(&two)),
-        ("10.0.0.0/24", "10.0.2.0/24")
-    );
+    let (one, two) = (harness.network("a", "").unwrap(), harness.network("b", "").unwrap());
+    assert_eq!((&*subnet(&one), &*subnet(&two)), ("10.0.0.0/24", "10.0.2.0/24"));
     assert_ne!(one.vni(), two.vni());
-    let refused = harness
-        .network("c", "10.0.2.128/25")
-        .unwrap_err()
-        .to_string();
+    let refused = harness.network("c", "10.0.2.128/25").unwrap_err().to_string();
     assert_eq!(
         refused,
         "subnet 10.0.2.128/25 overlaps with 10.0.2.0/24 of network b, choose another"
     );
     harness.apply(vec![Action::Remove(Key::Network(two.id))]);
-    assert_eq!(
-        subnet(&harness.network("c", "10.0.2.128/25").unwrap()),
-        "10.0.2.128/25"
-    );
+    assert_eq!(subnet(&harness.network("c", "10.0.2.128/25").unwrap()), "10.0.2.128/25");
 }
 
 #[test]
@@ -198,14 +172,8 @@ fn ingress_port_creates_network_and_node_addresses() {
     let mut harness = Harness::new();
     let node = |n: u128, plugins: Vec<PluginDescription>| {
         let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
-        let engine = EngineDescription {
-            plugins,
-            ..EngineDescription::default()
-        };
-        node.description = Some(Arc::new(NodeDescription {
-            engine,
-            ..NodeDescription::default()
-        }));
+        let engine = EngineDescription { plugins, ..EngineDescription::default() };
+        node.description = Some(Arc::new(NodeDescription { engine, ..NodeDescription::default() }));
         Action::Create(Object::from(node))
     };
     let able = || vec![PluginDescription::overlay_networks()];
@@ -225,10 +193,7 @@ fn ingress_port_creates_network_and_node_addresses() {
     });
     let places: Vec<_> = places.collect();
     let none: Vec<&str> = Vec::new();
-    assert_eq!(
-        places,
-        [vec!["169.254.64.2/18"], none, vec!["169.254.64.3/18"]]
-    );
+    assert_eq!(places, [vec!["169.254.64.2/18"], none, vec!["169.254.64.3/18"]]);
 }
 
 #[test]
@@ -240,10 +205,7 @@ fn prefers_subnets_outside_node_routes() {
     ] {
         let mut description = NodeDescription::default();
         let label = types::network_status::ROUTES_LABEL;
-        description
-            .engine
-            .labels
-            .insert(label.into(), routes.into());
+        description.engine.labels.insert(label.into(), routes.into());
         let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
         node.description = Some(Arc::new(description));
         let mut harness = Harness::new();
@@ -279,11 +241,7 @@ fn the_mtu_of_a_new_network_fits_the_smallest_link() {
             name: String::new(),
             options: [(key.to_owned(), value.to_owned())].into(),
         });
-        let spec = NetworkSpec {
-            driver,
-            ipv6_enabled,
-            ..wanted("a", "")
-        };
+        let spec = NetworkSpec { driver, ipv6_enabled, ..wanted("a", "") };
         let network = allocate_network(&harness.state, spec, &mut harness.entropy).unwrap();
         assert_eq!(network.mtu(), expected, "{links:?} {option:?}");
     }
@@ -316,15 +274,7 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
     harness.settle();
     let virtual_ip = harness.virtual_ips(service)[0].replace("/24", "");
     let gateway = network.subnet().unwrap().gateway.clone();
-    let asked = [
-        "10.9.0.7",
-        "10.9.0.7",
-        "",
-        &virtual_ip,
-        &gateway,
-        "10.8.0.7",
-        "10.9.0.255",
-    ];
+    let asked = ["10.9.0.7", "10.9.0.7", "", &virtual_ip, &gateway, "10.8.0.7", "10.9.0.255"];
     let ids = asked.map(|address| harness.attach(&network, address));
     harness.settle();
     let mut rivals =
@@ -334,12 +284,9 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
     assert_eq!(rivals, [won, (TaskState::Rejected, Vec::new())]);
     let free = types::network::ipv4_without_prefix(&harness.addresses(ids[2])[0]).unwrap();
     assert!(free.octets()[3] > 128, "{free} is not from the range");
-    for (id, why) in ids[3..].iter().zip([
-        "in use",
-        "in use",
-        "not a host address",
-        "not a host address",
-    ]) {
+    for (id, why) in
+        ids[3..].iter().zip(["in use", "in use", "not a host address", "not a host address"])
+    {
         let err = &harness.get(*id).status.err;
         assert!(err.contains(why), "{err}");
     }

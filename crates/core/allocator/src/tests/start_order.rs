@@ -19,11 +19,7 @@ fn depending(name: &str, on: &[&str]) -> ServiceSpec {
 }
 
 fn with_mode(name: &str, mode: ServiceMode) -> ServiceSpec {
-    ServiceSpec {
-        annotations: Annotations::named(name),
-        mode,
-        ..ServiceSpec::default()
-    }
+    ServiceSpec { annotations: Annotations::named(name), mode, ..ServiceSpec::default() }
 }
 
 fn replicas(name: &str, replicas: u64) -> ServiceSpec {
@@ -31,10 +27,7 @@ fn replicas(name: &str, replicas: u64) -> ServiceSpec {
 }
 
 fn job(name: &str, total_completions: u64) -> ServiceSpec {
-    let mode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions,
-    };
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions };
     with_mode(name, mode)
 }
 
@@ -49,11 +42,7 @@ impl Harness {
             spec_version,
             slot,
             node,
-            desired_state: if job.is_some() {
-                TaskState::Complete
-            } else {
-                TaskState::Running
-            },
+            desired_state: if job.is_some() { TaskState::Complete } else { TaskState::Running },
             job_iteration: job.map(|j| j.iteration),
         })]);
         id
@@ -67,10 +56,7 @@ impl Harness {
             applied_at: self.now,
             ..TaskStatus::default()
         };
-        self.apply(vec![Action::Report {
-            task,
-            status: Box::new(status),
-        }]);
+        self.apply(vec![Action::Report { task, status: Box::new(status) }]);
     }
 
     fn desire(&mut self, task: TaskId, state: TaskState) {
@@ -105,20 +91,11 @@ fn a_task_waits_until_every_task_of_the_other_service_runs_and_says_which_is_mis
     let web = harness.declare(depending("web", &["db"]));
     let task = harness.slot_task(web, 1, None);
     harness.settle();
-    assert_eq!(
-        harness.err(task),
-        "waits for service db, which does not exist"
-    );
+    assert_eq!(harness.err(task), "waits for service db, which does not exist");
     let db = harness.declare(replicas("db", 2));
     harness.wait(A_WHILE);
-    assert_eq!(
-        harness.err(task),
-        "waits for service db to be healthy: 0 of 2 tasks are"
-    );
-    let (one, two) = (
-        harness.slot_task(db, 1, None),
-        harness.slot_task(db, 2, None),
-    );
+    assert_eq!(harness.err(task), "waits for service db to be healthy: 0 of 2 tasks are");
+    let (one, two) = (harness.slot_task(db, 1, None), harness.slot_task(db, 2, None));
     harness.settle();
     harness.report(one, TaskState::Running, "");
     harness.report(two, TaskState::Pending, "no suitable node");
@@ -141,10 +118,7 @@ fn condition_started_does_not_require_health() {
         harness.declare(depending("init", &["db:started"])),
         harness.declare(depending("web", &["db"])),
     );
-    let (starts, runs) = (
-        harness.slot_task(starts, 1, None),
-        harness.slot_task(runs, 1, None),
-    );
+    let (starts, runs) = (harness.slot_task(starts, 1, None), harness.slot_task(runs, 1, None));
     assert!(!harness.passes(starts));
     harness.report(up, TaskState::Starting, "");
     assert!(harness.passes(starts) && !harness.passes(runs));
@@ -179,10 +153,7 @@ fn cancelled_waiting_task_does_not_count_as_first_start() {
     harness.desire(first, TaskState::Shutdown);
     harness.apply(vec![Action::Report {
         task: first,
-        status: Box::new(TaskStatus {
-            state: TaskState::Shutdown,
-            ..TaskStatus::default()
-        }),
+        status: Box::new(TaskStatus { state: TaskState::Shutdown, ..TaskStatus::default() }),
     }]);
     let next = harness.slot_task(web, 1, None);
     assert!(!harness.passes(next));
@@ -194,10 +165,7 @@ fn a_job_that_is_waited_for_must_complete_in_its_present_run() {
     let migrate = harness.declare(job("migrate", 2));
     let web = harness.declare(depending("web", &["migrate:completed"]));
     let task = harness.slot_task(web, 1, None);
-    let (zero, one) = (
-        harness.slot_task(migrate, 0, None),
-        harness.slot_task(migrate, 1, None),
-    );
+    let (zero, one) = (harness.slot_task(migrate, 0, None), harness.slot_task(migrate, 1, None));
     harness.settle();
     harness.report(zero, TaskState::Complete, "");
     harness.report(one, TaskState::Failed, "exit code 1");
@@ -221,10 +189,7 @@ fn a_global_service_is_healthy_when_it_runs_on_each_of_its_nodes() {
     let web = harness.declare(depending("web", &["agent"]));
     let task = harness.slot_task(web, 1, None);
     harness.settle();
-    assert_eq!(
-        harness.err(task),
-        "waits for service agent to be healthy: it has no task yet"
-    );
+    assert_eq!(harness.err(task), "waits for service agent to be healthy: it has no task yet");
     let nodes = [0, 1].map(|_| NodeId::random(&mut harness.entropy));
     let tasks = nodes.map(|node| harness.slot_task(agent, 0, Some(node)));
     harness.settle();
@@ -248,10 +213,7 @@ fn a_global_job_of_which_one_node_failed_for_good_is_not_completed() {
     harness.desire(tasks[1], TaskState::Shutdown);
     harness.wait(A_WHILE);
     let (node, text) = (nodes[1], harness.err(task));
-    assert!(
-        text.ends_with(&format!("1 of 2 tasks are, prepare.{node} is failed")),
-        "{text}"
-    );
+    assert!(text.ends_with(&format!("1 of 2 tasks are, prepare.{node} is failed")), "{text}");
 }
 
 #[test]
@@ -270,11 +232,7 @@ fn impossible_condition_suggests_a_valid_one() {
     let other = harness.declare(depending("other", &["db:completed"]));
     let task = harness.slot_task(other, 1, None);
     harness.settle();
-    assert!(
-        harness
-            .err(task)
-            .ends_with("but it is not a job: depend on db:healthy")
-    );
+    assert!(harness.err(task).ends_with("but it is not a job: depend on db:healthy"));
 }
 
 #[test]
@@ -286,11 +244,7 @@ fn a_scheduled_job_is_waited_for_until_its_first_run_and_waits_itself_in_each_ru
     let web = harness.declare(depending("web", &["nightly:completed"]));
     let task = harness.slot_task(web, 1, None);
     harness.settle();
-    assert!(
-        harness
-            .err(task)
-            .ends_with("its schedule has not run it yet")
-    );
+    assert!(harness.err(task).ends_with("its schedule has not run it yet"));
 
     let mut report = depending("report", &["db"]);
     report.mode = job("report", 1).mode;
@@ -333,10 +287,7 @@ fn waits_for_recreated_dependency() {
     assert!(!harness.passes(task));
     harness.apply(vec![Action::Remove(Key::Service(db))]);
     harness.wait(A_WHILE);
-    assert_eq!(
-        harness.err(task),
-        "waits for service DB, which does not exist"
-    );
+    assert_eq!(harness.err(task), "waits for service DB, which does not exist");
     let db = harness.declare(replicas("db", 1));
     let up = harness.slot_task(db, 1, None);
     harness.settle();
@@ -361,10 +312,7 @@ fn rate_limits_status_updates_of_waiting_tasks() {
     assert_eq!(harness.get(waiting[0]).meta.version, written);
     let plan = harness.plan();
     assert!(plan.steps.is_empty());
-    assert!(
-        plan.wake_at.is_some_and(|at| at > harness.now),
-        "it will be, a little later"
-    );
+    assert!(plan.wake_at.is_some_and(|at| at > harness.now), "it will be, a little later");
     harness.wait(A_WHILE);
     assert!(harness.err(waiting[9]).ends_with("49 of 50 tasks are"));
     assert!(harness.plan().steps.is_empty());
@@ -374,10 +322,8 @@ fn rate_limits_status_updates_of_waiting_tasks() {
 
 #[test]
 fn a_global_service_for_no_node_counts_as_started() {
-    for (constraint, passes) in [
-        ("node.labels.gpu==true", true),
-        ("node.labels.gpu!=true", false),
-    ] {
+    for (constraint, passes) in [("node.labels.gpu==true", true), ("node.labels.gpu!=true", false)]
+    {
         let mut harness = Harness::new();
         let node = types::Node::new(NodeId::MIN, types::NodeSpec::default());
         harness.apply(vec![Action::Create(Object::from(node))]);

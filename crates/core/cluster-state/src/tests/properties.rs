@@ -11,12 +11,7 @@ use crate::{Action, Key, State, StateBuilder, TaskTable};
 /// Applies a random action; refused ones are part of the test.
 fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u64) {
     let pick = |list: &[types::ServiceId], n: u64| list[(n % list.len() as u64) as usize];
-    let task = f
-        .state
-        .tasks()
-        .iter()
-        .nth((random as usize / 7) % 8)
-        .map(|t| t.id);
+    let task = f.state.tasks().iter().nth((random as usize / 7) % 8).map(|t| t.id);
     match (random % 7, task) {
         (0, _) => {
             let name = format!("s{}", f.entropy.below(6));
@@ -32,14 +27,8 @@ fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u6
         }
         (3, Some(task)) => drop(f.apply(vec![Action::Allocate { task }])),
         (4, Some(task)) => {
-            let status = TaskStatus {
-                state: TaskState::Running,
-                ..TaskStatus::default()
-            };
-            drop(f.apply(vec![Action::Report {
-                task,
-                status: Box::new(status),
-            }]));
+            let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
+            drop(f.apply(vec![Action::Report { task, status: Box::new(status) }]));
         }
         (5, Some(task)) => drop(f.apply(vec![Action::Remove(Key::Task(task))])),
         (6, _) if !services.is_empty() => {
@@ -53,19 +42,12 @@ fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u6
 fn check(state: &State) {
     let all = state.tasks().iter().count();
     assert_eq!(all, state.tasks().len());
-    let counted: usize = types::task_state::ALL_STATES
-        .iter()
-        .map(|s| state.tasks().count(*s))
-        .sum();
+    let counted: usize =
+        types::task_state::ALL_STATES.iter().map(|s| state.tasks().count(*s)).sum();
     assert_eq!(counted, all, "every task is counted in exactly one state");
     for task in state.tasks().iter() {
         let (service, version) = (task.service_id.unwrap(), task.spec_version.unwrap());
-        assert!(
-            state
-                .tasks()
-                .of_slot(service, task.slot)
-                .any(|t| t.id == task.id)
-        );
+        assert!(state.tasks().of_slot(service, task.slot).any(|t| t.id == task.id));
         assert!(state.revision(service, version).unwrap().tasks > 0);
     }
 }

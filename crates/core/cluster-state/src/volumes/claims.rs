@@ -49,16 +49,12 @@ impl State {
 
     /// The claim of one copy of a volume.
     pub fn claim(&self, volume: &str, slot: u64) -> Option<&Arc<Claim>> {
-        self.claims
-            .get(*self.claim_index.0.get(&key(volume, slot))?)
+        self.claims.get(*self.claim_index.0.get(&key(volume, slot))?)
     }
 
     /// The claims of all copies of a volume, by slot.
     pub fn claims_of(&self, volume: &str) -> impl Iterator<Item = &Arc<Claim>> + use<'_> {
-        let ids = self
-            .claim_index
-            .0
-            .range(key(volume, 0)..=key(volume, u64::MAX));
+        let ids = self.claim_index.0.range(key(volume, 0)..=key(volume, u64::MAX));
         ids.filter_map(|(_, id)| self.claims.get(*id))
     }
 

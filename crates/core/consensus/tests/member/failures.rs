@@ -21,9 +21,7 @@ impl Cluster {
     }
 
     fn send_removal_notice(&mut self, n: u64, fork: Option<LogPosition>) -> Removal {
-        self.node(n)
-            .consensus
-            .handle(Input::RemovalNotice { by: id(3), fork });
+        self.node(n).consensus.handle(Input::RemovalNotice { by: id(3), fork });
         self.status(n).removal
     }
 }
@@ -41,10 +39,7 @@ fn a_stalled_leader_steps_down_and_is_not_reelected() {
         assert_eq!(cluster.status(1).role, Role::Follower);
         cluster.write();
         assert_eq!(cluster.leader().answered(), [1]);
-        let back = Input::TransferLeader {
-            id: ProposalId(2),
-            to: Some(id(1)),
-        };
+        let back = Input::TransferLeader { id: ProposalId(2), to: Some(id(1)) };
         cluster.leader().consensus.handle(back);
         cluster.ticks(STALL);
         assert_eq!(cluster.status(1).role, Role::Follower);
@@ -124,10 +119,7 @@ fn empty_election_entries_do_not_block_a_forced_removal() {
     cluster.write();
     cluster.cut = vec![3];
     let (fork, _) = cluster.node(3).disk.end().unwrap();
-    let transfer = Input::TransferLeader {
-        id: ProposalId(2),
-        to: Some(id(2)),
-    };
+    let transfer = Input::TransferLeader { id: ProposalId(2), to: Some(id(2)) };
     cluster.leader().consensus.handle(transfer);
     cluster.ticks(3);
     assert!(cluster.node(2).consensus.commit_index() > fork.index);
@@ -144,11 +136,7 @@ fn a_write_that_was_acknowledged_just_before_a_power_cut_is_kept_by_its_majority
         let (fork, _) = cluster.node(3).disk.end().unwrap();
         cluster.leader().propose(1, b"x");
         cluster.settle();
-        cluster.nodes = cluster
-            .nodes
-            .into_iter()
-            .map(|(n, node)| (n, node.restart()))
-            .collect();
+        cluster.nodes = cluster.nodes.into_iter().map(|(n, node)| (n, node.restart())).collect();
         cluster.cut = cut;
         cluster.settle();
         assert!(cluster.node(1).consensus.commit_index() <= fork.index);

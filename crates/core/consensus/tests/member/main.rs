@@ -20,11 +20,7 @@ fn id(n: u64) -> RaftId {
 }
 
 fn member(n: u64) -> Member {
-    Member {
-        raft_id: id(n),
-        node_id: format!("node{n}"),
-        addr: format!("10.0.0.{n}:2377"),
-    }
+    Member { raft_id: id(n), node_id: format!("node{n}"), addr: format!("10.0.0.{n}:2377") }
 }
 
 /// A member whose writes are durable and applied at once.
@@ -114,8 +110,7 @@ impl Node {
         }
         self.rejected.extend(effects.rejected);
         self.reads.extend(effects.reads.iter().map(|r| r.id));
-        self.refused
-            .extend(effects.refused.into_iter().map(|(_, reason)| reason));
+        self.refused.extend(effects.refused.into_iter().map(|(_, reason)| reason));
     }
 
     fn term(&self) -> u64 {
@@ -124,29 +119,19 @@ impl Node {
 
     /// Returns the IDs of the committed proposals.
     fn answered(&self) -> Vec<u64> {
-        let writes = self
-            .applied
-            .iter()
-            .filter(|e| matches!(e.payload, Payload::Normal(_)));
+        let writes = self.applied.iter().filter(|e| matches!(e.payload, Payload::Normal(_)));
         writes.filter_map(|e| e.id).map(|id| id.0).collect()
     }
 
     fn propose(&mut self, n: u64, data: &[u8]) {
         let data = Bytes::copy_from_slice(data);
         let term = self.term();
-        self.consensus.handle(Input::Propose {
-            id: ProposalId(n),
-            term,
-            data,
-        });
+        self.consensus.handle(Input::Propose { id: ProposalId(n), term, data });
     }
 
     fn change(&mut self, change: MemberChange) -> Option<Rejected> {
         self.rejected.clear();
-        self.consensus.handle(Input::Change {
-            id: ProposalId(99),
-            change,
-        });
+        self.consensus.handle(Input::Change { id: ProposalId(99), change });
         self.settle();
         self.rejected.pop().map(|(_, reason)| reason)
     }
@@ -228,18 +213,12 @@ impl Cluster {
 
     fn leader(&mut self) -> &mut Node {
         let leads = |n: &&mut Node| n.consensus.status().role == Role::Leader;
-        self.nodes
-            .values_mut()
-            .filter(leads)
-            .max_by_key(|n| n.term())
-            .expect("somebody leads")
+        self.nodes.values_mut().filter(leads).max_by_key(|n| n.term()).expect("somebody leads")
     }
 
     fn ticks(&mut self, count: usize) {
         for _ in 0..count {
-            self.nodes
-                .values_mut()
-                .for_each(|n| n.consensus.handle(Input::Tick));
+            self.nodes.values_mut().for_each(|n| n.consensus.handle(Input::Tick));
             self.settle();
         }
     }
@@ -247,11 +226,8 @@ impl Cluster {
     fn settle(&mut self) {
         loop {
             self.nodes.values_mut().for_each(Node::settle);
-            let messages: Vec<Message> = self
-                .nodes
-                .values_mut()
-                .flat_map(|n| n.outbox.drain(..))
-                .collect();
+            let messages: Vec<Message> =
+                self.nodes.values_mut().flat_map(|n| n.outbox.drain(..)).collect();
             if messages.is_empty() {
                 return;
             }
@@ -297,32 +273,18 @@ fn rejects_proposals_with_a_stale_term_or_bad_size_or_on_a_follower() {
     let mut node = Node::leader();
     let term = node.term() - 1;
     let data = Bytes::from_static(b"x");
-    node.consensus.handle(Input::Propose {
-        id: ProposalId(1),
-        term,
-        data,
-    });
+    node.consensus.handle(Input::Propose { id: ProposalId(1), term, data });
     node.propose(2, b"");
     node.propose(3, &vec![0; Limits::default().entry_bytes_max + 1]);
     node.settle();
     let reasons: Vec<&Rejected> = node.rejected.iter().map(|(_, reason)| reason).collect();
     assert!(matches!(reasons[0], Rejected::StaleTerm { current: 2 }));
-    assert!(matches!(
-        reasons[1..],
-        [Rejected::BadSize { .. }, Rejected::BadSize { .. }]
-    ));
+    assert!(matches!(reasons[1..], [Rejected::BadSize { .. }, Rejected::BadSize { .. }]));
     let mut follower = Node::start(2, Restored::default());
     follower.propose(4, b"x");
-    follower
-        .consensus
-        .handle(Input::ReadIndex { id: ReadId(5) });
+    follower.consensus.handle(Input::ReadIndex { id: ReadId(5) });
     follower.settle();
-    assert!(
-        follower
-            .rejected
-            .iter()
-            .all(|(_, r)| *r == Rejected::NotLeader { leader: None })
-    );
+    assert!(follower.rejected.iter().all(|(_, r)| *r == Rejected::NotLeader { leader: None }));
     assert_eq!(follower.rejected.len(), 2);
 }
 
@@ -334,11 +296,7 @@ fn proposals_beyond_the_uncommitted_limit_are_refused_until_some_commit() {
     let leader = cluster.leader();
     (0..40).for_each(|n| leader.propose(n, &chunk));
     leader.settle();
-    let busy = leader
-        .rejected
-        .iter()
-        .filter(|(_, r)| *r == Rejected::Busy)
-        .count();
+    let busy = leader.rejected.iter().filter(|(_, r)| *r == Rejected::Busy).count();
     assert_eq!(busy, 40 - 32);
     cluster.cut.clear();
     cluster.settle();
@@ -360,15 +318,9 @@ fn a_deposed_leader_says_that_outcomes_are_unknown_and_refuses_reads() {
     cluster.ticks(3 * ELECTION_TICKS);
     let old = &cluster.nodes[&1];
     assert_eq!(old.reads, []);
-    let unknown = (
-        RequestId::Proposal(ProposalId(1)),
-        Rejected::LostLeadership { leader: None },
-    );
+    let unknown = (RequestId::Proposal(ProposalId(1)), Rejected::LostLeadership { leader: None });
     assert!(old.rejected.contains(&unknown), "{:?}", old.rejected);
-    let read = (
-        RequestId::Read(ReadId(2)),
-        Rejected::NotLeader { leader: None },
-    );
+    let read = (RequestId::Read(ReadId(2)), Rejected::NotLeader { leader: None });
     assert!(old.rejected.contains(&read), "{:?}", old.rejected);
 }
 
@@ -398,42 +350,27 @@ fn reads_share_one_round_and_wait_for_the_quorum() {
 #[test]
 fn a_follower_acknowledges_only_what_is_durable_but_answers_heartbeats() {
     let mut node = Node::start(2, Restored::default());
-    let entry = Entry {
-        term: 1,
-        index: 1,
-        kind: EntryKind::Normal,
-        data: Bytes::from_static(b"x"),
-    };
+    let entry =
+        Entry { term: 1, index: 1, kind: EntryKind::Normal, data: Bytes::from_static(b"x") };
     let heartbeat = Message::empty(MessageKind::Heartbeat, id(1), id(2), 1);
-    let append = Message {
-        entries: vec![entry],
-        ..Message::empty(MessageKind::Append, id(1), id(2), 1)
-    };
+    let append =
+        Message { entries: vec![entry], ..Message::empty(MessageKind::Append, id(1), id(2), 1) };
     // The term is new, so even the heartbeat response waits until the term is on disk.
     node.consensus.handle(Input::Step(heartbeat.clone()));
     let first = node.consensus.ready().unwrap();
     assert_eq!(first.send, []);
     let number = first.persist.unwrap().number;
     node.consensus.handle(Input::Persisted { number });
-    assert_eq!(
-        node.consensus.ready().unwrap().send[0].kind,
-        MessageKind::HeartbeatResponse
-    );
+    assert_eq!(node.consensus.ready().unwrap().send[0].kind, MessageKind::HeartbeatResponse);
 
     node.consensus.handle(Input::Step(append));
     let second = node.consensus.ready().unwrap();
     let number = second.persist.expect("an entry is to be written").number;
     assert_eq!(second.send, []);
     node.consensus.handle(Input::Step(heartbeat));
-    assert_eq!(
-        node.consensus.ready().unwrap().send[0].kind,
-        MessageKind::HeartbeatResponse
-    );
+    assert_eq!(node.consensus.ready().unwrap().send[0].kind, MessageKind::HeartbeatResponse);
     node.consensus.handle(Input::Persisted { number });
-    assert_eq!(
-        node.consensus.ready().unwrap().send[0].kind,
-        MessageKind::AppendResponse
-    );
+    assert_eq!(node.consensus.ready().unwrap().send[0].kind, MessageKind::AppendResponse);
 }
 
 #[test]
@@ -454,9 +391,7 @@ fn a_sole_voter_sends_no_message_before_its_vote_is_durable() {
     assert_eq!(effects.send, []);
     node.consensus.handle(Input::Tick);
     assert!(node.consensus.ready().is_none_or(|e| e.send.is_empty()));
-    node.consensus.handle(Input::Persisted {
-        number: persist.number,
-    });
+    node.consensus.handle(Input::Persisted { number: persist.number });
     assert!(!node.consensus.ready().unwrap().send.is_empty());
 }
 
@@ -468,17 +403,9 @@ fn an_idle_member_writes_its_commit_index_once_and_then_nothing() {
     cluster.ticks(COMMIT_WRITE_TICKS as usize + 2);
     let commit = cluster.leader().consensus.commit_index();
     let writes: Vec<u64> = cluster.nodes.values().map(|n| n.writes).collect();
-    assert!(
-        cluster
-            .nodes
-            .values()
-            .all(|n| n.disk.hard_state.commit == commit)
-    );
+    assert!(cluster.nodes.values().all(|n| n.disk.hard_state.commit == commit));
     cluster.ticks(100);
-    assert_eq!(
-        writes,
-        cluster.nodes.values().map(|n| n.writes).collect::<Vec<_>>()
-    );
+    assert_eq!(writes, cluster.nodes.values().map(|n| n.writes).collect::<Vec<_>>());
 }
 
 #[test]
@@ -488,18 +415,10 @@ fn an_append_larger_than_a_message_is_sent_in_parts() {
     let chunk = vec![7; 100 << 10];
     (0..20).for_each(|n| leader.propose(n, &chunk));
     leader.settle();
-    let sizes = leader
-        .outbox
-        .iter()
-        .map(|m| m.entries.iter().map(|e| e.data.len()).sum());
+    let sizes = leader.outbox.iter().map(|m| m.entries.iter().map(|e| e.data.len()).sum());
     let sizes: Vec<usize> = sizes.collect();
     assert_eq!(sizes.iter().sum::<usize>(), 20 * chunk.len());
-    assert!(
-        sizes
-            .iter()
-            .all(|s| *s as u64 <= Limits::default().message_bytes_max),
-        "{sizes:?}"
-    );
+    assert!(sizes.iter().all(|s| *s as u64 <= Limits::default().message_bytes_max), "{sizes:?}");
     cluster.settle();
     assert_eq!(cluster.leader().answered().len(), 20);
 }
@@ -509,51 +428,22 @@ fn rejects_invalid_membership_changes() {
     let mut cluster = Cluster::new(1);
     let leader = cluster.leader();
     leader.refuses(MemberChange::Remove(id(1)), ChangeRefused::LastVoter(id(1)));
-    leader.refuses(
-        MemberChange::Remove(id(9)),
-        ChangeRefused::UnknownMember(id(9)),
-    );
-    leader.refuses(
-        MemberChange::Promote(id(1)),
-        ChangeRefused::NotLearner(id(1)),
-    );
-    leader.refuses(
-        MemberChange::AddLearner(member(1)),
-        ChangeRefused::AlreadyMember(id(1)),
-    );
-    let same_node = Member {
-        raft_id: id(5),
-        ..member(1)
-    };
-    let taken = ChangeRefused::NodeIsMember {
-        node_id: "node1".into(),
-        raft_id: id(1),
-    };
+    leader.refuses(MemberChange::Remove(id(9)), ChangeRefused::UnknownMember(id(9)));
+    leader.refuses(MemberChange::Promote(id(1)), ChangeRefused::NotLearner(id(1)));
+    leader.refuses(MemberChange::AddLearner(member(1)), ChangeRefused::AlreadyMember(id(1)));
+    let same_node = Member { raft_id: id(5), ..member(1) };
+    let taken = ChangeRefused::NodeIsMember { node_id: "node1".into(), raft_id: id(1) };
     leader.refuses(MemberChange::AddLearner(same_node), taken);
-    let nameless = Member {
-        node_id: String::new(),
-        ..member(5)
-    };
-    let bad = ChangeRefused::BadMember {
-        max: consensus::MEMBER_TEXT_BYTES_MAX,
-    };
+    let nameless = Member { node_id: String::new(), ..member(5) };
+    let bad = ChangeRefused::BadMember { max: consensus::MEMBER_TEXT_BYTES_MAX };
     leader.refuses(MemberChange::AddLearner(nameless), bad);
-    leader.refuses(
-        MemberChange::UpdateAddr(member(5)),
-        ChangeRefused::UnknownMember(id(5)),
-    );
+    leader.refuses(MemberChange::UpdateAddr(member(5)), ChangeRefused::UnknownMember(id(5)));
 
     // A learner that nobody started.
     assert_eq!(leader.change(MemberChange::AddLearner(member(2))), None);
-    leader.refuses(
-        MemberChange::Promote(id(2)),
-        ChangeRefused::NotActive(id(2)),
-    );
+    leader.refuses(MemberChange::Promote(id(2)), ChangeRefused::NotActive(id(2)));
     assert_eq!(leader.change(MemberChange::Remove(id(2))), None);
-    leader.refuses(
-        MemberChange::AddLearner(member(2)),
-        ChangeRefused::WasRemoved(id(2)),
-    );
+    leader.refuses(MemberChange::AddLearner(member(2)), ChangeRefused::WasRemoved(id(2)));
 }
 
 #[test]
@@ -571,11 +461,7 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
     let mut cluster = Cluster::new(3);
     cluster.cut = vec![3];
     cluster.ticks(ELECTION_TICKS + 1);
-    let breaks = ChangeRefused::BreaksQuorum {
-        id: id(2),
-        active: 1,
-        needed: 2,
-    };
+    let breaks = ChangeRefused::BreaksQuorum { id: id(2), active: 1, needed: 2 };
     let leader = cluster.leader();
     leader.refuses(MemberChange::Remove(id(2)), breaks);
     assert_eq!(cluster.change(MemberChange::Remove(id(3))), None);
@@ -586,32 +472,18 @@ fn a_leader_can_be_removed_after_a_transfer_and_is_notified() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
     leader.refuses(MemberChange::Remove(id(1)), ChangeRefused::IsLeader(id(1)));
-    leader.consensus.handle(Input::TransferLeader {
-        id: ProposalId(5),
-        to: None,
-    });
+    leader.consensus.handle(Input::TransferLeader { id: ProposalId(5), to: None });
     cluster.settle();
     cluster.ticks(2);
     assert_ne!(cluster.leader().consensus.status().raft_id, id(1));
     assert_eq!(cluster.change(MemberChange::Remove(id(1))), None);
     cluster.ticks(1);
-    assert!(
-        !cluster
-            .leader()
-            .consensus
-            .status()
-            .membership
-            .members
-            .contains_key(&id(1))
-    );
+    assert!(!cluster.leader().consensus.status().membership.members.contains_key(&id(1)));
     // The removed member stops hearing from the others, campaigns, and is notified.
     let notified = cluster.removal_notices(1, 3 * ELECTION_TICKS);
     assert!(notified.contains(&id(1)));
     let removed = cluster.nodes.get_mut(&1).unwrap();
-    removed.consensus.handle(Input::RemovalNotice {
-        by: id(2),
-        fork: None,
-    });
+    removed.consensus.handle(Input::RemovalNotice { by: id(2), fork: None });
     assert_eq!(removed.consensus.status().removal, Removal::Done);
 }
 
@@ -625,10 +497,7 @@ fn a_learner_that_was_removed_while_it_was_cut_off_learns_of_it() {
     let timeout = usize::try_from(LEADERLESS_TICKS + REMOVAL_PROBE_TICKS).unwrap();
     assert!(cluster.removal_notices(3, timeout).contains(&id(3)));
     let removed = cluster.nodes.get_mut(&3).unwrap();
-    removed.consensus.handle(Input::RemovalNotice {
-        by: id(2),
-        fork: None,
-    });
+    removed.consensus.handle(Input::RemovalNotice { by: id(2), fork: None });
     assert_eq!(removed.consensus.status().removal, Removal::Done);
 }
 
@@ -654,10 +523,7 @@ fn a_learner_with_an_empty_log_is_not_promoted() {
     cluster.ticks(ELECTION_TICKS);
     let leader = cluster.leader();
     let behind = leader.consensus.last_index();
-    leader.refuses(
-        MemberChange::Promote(id(2)),
-        ChangeRefused::NotCaughtUp { id: id(2), behind },
-    );
+    leader.refuses(MemberChange::Promote(id(2)), ChangeRefused::NotCaughtUp { id: id(2), behind });
     cluster.loses_log = false;
     cluster.ticks(ELECTION_TICKS);
     assert_eq!(cluster.change(MemberChange::Promote(id(2))), None);
@@ -684,26 +550,15 @@ fn a_learner_with_a_leader_sends_no_removal_probe() {
     let mut cluster = Cluster::new(1);
     cluster.add_learner(2);
     cluster.ticks(usize::try_from(LEADERLESS_TICKS).unwrap());
-    assert_eq!(
-        cluster
-            .removal_notices(2, REMOVAL_PROBE_TICKS as usize)
-            .len(),
-        0
-    );
+    assert_eq!(cluster.removal_notices(2, REMOVAL_PROBE_TICKS as usize).len(), 0);
     assert_eq!(cluster.nodes[&2].consensus.status().removal, Removal::No);
 }
 
 #[test]
 fn a_member_moves_to_another_address() {
     let mut cluster = Cluster::new(2);
-    let moved = Member {
-        addr: "10.9.9.9:2377".into(),
-        ..member(2)
-    };
-    assert_eq!(
-        cluster.change(MemberChange::UpdateAddr(moved.clone())),
-        None
-    );
+    let moved = Member { addr: "10.9.9.9:2377".into(), ..member(2) };
+    assert_eq!(cluster.change(MemberChange::UpdateAddr(moved.clone())), None);
     for node in cluster.nodes.values() {
         assert_eq!(node.consensus.status().membership.members[&id(2)], moved);
     }
@@ -715,10 +570,7 @@ fn a_restarted_member_replays_the_entries_after_its_snapshot() {
     (0..5).for_each(|n| node.propose(n, b"x"));
     node.settle();
     let snapshot = node.consensus.snapshot_meta().unwrap();
-    node.consensus.handle(Input::Compact {
-        snapshot: snapshot.clone(),
-        keep_entries: 2,
-    });
+    node.consensus.handle(Input::Compact { snapshot: snapshot.clone(), keep_entries: 2 });
     assert_eq!(node.consensus.first_index(), snapshot.index - 1);
     (5..8).for_each(|n| node.propose(n, b"y"));
     node.settle();
@@ -748,10 +600,7 @@ fn a_cluster_is_rebuilt_from_one_survivor_with_everything_in_its_log() {
     assert_eq!(on_disk, rebuilt);
     let mut node = Node::start(1, rebuilt);
     node.tick_until(|s| s.ready_term.is_some());
-    let data = node
-        .applied
-        .iter()
-        .filter(|e| matches!(e.payload, Payload::Normal(_)));
+    let data = node.applied.iter().filter(|e| matches!(e.payload, Payload::Normal(_)));
     assert_eq!(data.count(), 2);
     let membership = &node.consensus.status().membership;
     assert_eq!(membership.members.len(), 1);
@@ -760,10 +609,7 @@ fn a_cluster_is_rebuilt_from_one_survivor_with_everything_in_its_log() {
 
     let stranger = force_new_cluster(id(8), "a:1", survivor.clone());
     assert_eq!(stranger.unwrap_err(), ForceError::NotMember(id(8)));
-    assert!(matches!(
-        force_new_cluster(id(1), "", survivor),
-        Err(ForceError::BadAddr { .. })
-    ));
+    assert!(matches!(force_new_cluster(id(1), "", survivor), Err(ForceError::BadAddr { .. })));
 }
 
 #[test]
@@ -777,41 +623,24 @@ fn a_damaged_log_does_not_start() {
     let start = |disk: Restored| Consensus::new(Config::new(id(1), 1), disk).err().unwrap();
     let mut gap = good.clone();
     gap.entries.remove(2);
-    assert_eq!(
-        start(gap),
-        StartError::Gap {
-            expected: 3,
-            found: 4
-        }
-    );
+    assert_eq!(start(gap), StartError::Gap { expected: 3, found: 4 });
     let mut cut = good.clone();
     cut.hard_state.commit = 6;
     cut.entries.truncate(5);
-    assert_eq!(
-        start(cut),
-        StartError::CommittedMissing { commit: 6, last: 5 }
-    );
+    assert_eq!(start(cut), StartError::CommittedMissing { commit: 6, last: 5 });
     let mut future = good.clone();
     future.entries[3].term = 9;
-    assert!(matches!(
-        start(future),
-        StartError::BadEntry { index: 4, .. }
-    ));
+    assert!(matches!(start(future), StartError::BadEntry { index: 4, .. }));
     let mut change = good;
     change.entries[0].data = Bytes::from_static(b"?");
-    assert!(matches!(
-        start(change),
-        StartError::BadEntry { index: 1, .. }
-    ));
+    assert!(matches!(start(change), StartError::BadEntry { index: 1, .. }));
 }
 
 #[test]
 fn a_heartbeat_reveals_a_lost_log() {
     let mut node = Node::start(2, Restored::default());
-    let heartbeat = Message {
-        commit: 9,
-        ..Message::empty(MessageKind::Heartbeat, id(1), id(2), 3)
-    };
+    let heartbeat =
+        Message { commit: 9, ..Message::empty(MessageKind::Heartbeat, id(1), id(2), 3) };
     node.consensus.handle(Input::Step(heartbeat));
     node.settle();
     assert_eq!(node.refused, [MessageRefused::LogLost(9)]);
@@ -849,9 +678,7 @@ fn a_heartbeat_commits_an_entry_only_if_its_term_matches() {
 fn lines_of_the_raft_library_reach_the_caller() {
     let (sender, lines) = mpsc::channel();
     let config = Config {
-        log: Some(Arc::new(move |_, line: &str| {
-            drop(sender.send(line.to_owned()))
-        })),
+        log: Some(Arc::new(move |_, line: &str| drop(sender.send(line.to_owned())))),
         ..Config::new(id(1), 1)
     };
     let mut node = Node::with(config, bootstrap(&member(1)).0);
@@ -876,47 +703,36 @@ fn any_message() -> impl Strategy<Value = Message> {
     let numbers = (number(), number(), number(), number(), number(), number());
     let entry = (0u64..10, 0u64..14, any::<bool>(), 0usize..4);
     let entries = proptest::collection::vec(entry, 0..4);
-    (
-        kind,
-        1u64..6,
-        numbers,
-        entries,
-        any::<bool>(),
-        any::<bool>(),
-    )
-        .prop_map(
-            |(
-                kind,
-                from,
-                (term, log_term, index, commit, commit_term, hint),
-                list,
+    (kind, 1u64..6, numbers, entries, any::<bool>(), any::<bool>()).prop_map(
+        |(
+            kind,
+            from,
+            (term, log_term, index, commit, commit_term, hint),
+            list,
+            reject,
+            is_well_formed,
+        )| {
+            let mut message = Message {
+                log_term,
+                index,
+                commit,
+                commit_term,
                 reject,
-                is_well_formed,
-            )| {
-                let mut message = Message {
-                    log_term,
-                    index,
-                    commit,
-                    commit_term,
-                    reject,
-                    reject_hint: hint,
-                    ..Message::empty(kind, id(from), id(1), term)
-                };
-                if kind == MessageKind::Append || !is_well_formed {
-                    message.entries = entries_of(&list, index, log_term, term, is_well_formed);
-                }
-                if kind == MessageKind::Snapshot || !is_well_formed {
-                    let membership = Cluster::new(1).leader().consensus.status().membership;
-                    let membership = consensus::Membership::clone(&membership);
-                    message.snapshot = Some(consensus::SnapshotMeta {
-                        index,
-                        term: log_term,
-                        membership,
-                    });
-                }
-                message
-            },
-        )
+                reject_hint: hint,
+                ..Message::empty(kind, id(from), id(1), term)
+            };
+            if kind == MessageKind::Append || !is_well_formed {
+                message.entries = entries_of(&list, index, log_term, term, is_well_formed);
+            }
+            if kind == MessageKind::Snapshot || !is_well_formed {
+                let membership = Cluster::new(1).leader().consensus.status().membership;
+                let membership = consensus::Membership::clone(&membership);
+                message.snapshot =
+                    Some(consensus::SnapshotMeta { index, term: log_term, membership });
+            }
+            message
+        },
+    )
 }
 
 fn entries_of(
@@ -927,11 +743,8 @@ fn entries_of(
     is_well_formed: bool,
 ) -> Vec<Entry> {
     let entry = |(n, (entry_term, entry_index, change, len)): (usize, &(u64, u64, bool, usize))| {
-        let kind = if *change && !is_well_formed {
-            EntryKind::ConfChange
-        } else {
-            EntryKind::Normal
-        };
+        let kind =
+            if *change && !is_well_formed { EntryKind::ConfChange } else { EntryKind::Normal };
         let data = Bytes::from(vec![1; *len]);
         let next = index.wrapping_add(n as u64 + 1);
         let (index, term) = if is_well_formed {
@@ -939,12 +752,7 @@ fn entries_of(
         } else {
             (*entry_index, *entry_term)
         };
-        Entry {
-            term,
-            index,
-            kind,
-            data,
-        }
+        Entry { term, index, kind, data }
     };
     list.iter().enumerate().map(entry).collect()
 }

@@ -28,11 +28,8 @@ impl World {
             .collect();
         let leaders = self.leaders();
         // Mostly pick a leader, and sometimes a member that must reject the request.
-        let chosen = if self.rng.chance(9_000) {
-            self.rng.pick(&leaders)
-        } else {
-            self.rng.pick(&up)
-        };
+        let chosen =
+            if self.rng.chance(9_000) { self.rng.pick(&leaders) } else { self.rng.pick(&up) };
         let Some(id) = chosen else { return };
         if self.rng.chance(3_000) {
             self.read(id);
@@ -66,11 +63,7 @@ impl World {
         process.proposals.insert(name);
         let before = process.consensus.last_index();
         let data = Bytes::from(data);
-        process.consensus.handle(Input::Propose {
-            id: name,
-            term,
-            data,
-        });
+        process.consensus.handle(Input::Propose { id: name, term, data });
         let index = process.consensus.last_index();
         if bug == Some(Bug::AckBeforeQuorum) && index > before {
             process.proposals.remove(&name);
@@ -104,11 +97,7 @@ impl World {
         // The cluster grows quickly until it first reaches its target size, then changes slowly.
         let is_grown = self.oracle.membership.voters.len() as u64 >= self.params.members_target;
         self.grown |= is_grown;
-        let ms_max = if self.grown {
-            self.params.admin_ms_max
-        } else {
-            300
-        };
+        let ms_max = if self.grown { self.params.admin_ms_max } else { 300 };
         let ms = self.rng.between(1, ms_max);
         self.after(ms, Event::Admin);
         let leaders = self.leaders();
@@ -117,11 +106,7 @@ impl World {
         };
         let name = ProposalId(ADMIN_IDS + self.next_serial);
         self.next_serial += 1;
-        let status = self.hosts[&leader]
-            .up()
-            .expect("it leads")
-            .consensus
-            .status();
+        let status = self.hosts[&leader].up().expect("it leads").consensus.status();
         let members: Vec<RaftId> = status.membership.members.keys().copied().collect();
         let learners: Vec<RaftId> = status.membership.learners.iter().copied().collect();
         let size = members.len() as u64;
@@ -131,10 +116,7 @@ impl World {
             6 | 7 => self.rng.pick(&members).map(MemberChange::Remove),
             8 => self.rng.pick(&members).map(|id| {
                 let addr = format!("10.0.1.{}:2377", self.rng.below(250));
-                MemberChange::UpdateAddr(Member {
-                    addr,
-                    ..self.member_of(&status, id)
-                })
+                MemberChange::UpdateAddr(Member { addr, ..self.member_of(&status, id) })
             }),
             _ => None,
         };
@@ -232,10 +214,7 @@ impl World {
         self.mark("split");
         let (left, right): (Vec<RaftId>, Vec<RaftId>) =
             all.iter().partition(|_| self.rng.chance(5_000));
-        for (a, b) in left
-            .iter()
-            .flat_map(|a| right.iter().map(move |b| (*a, *b)))
-        {
+        for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b))) {
             self.cut.insert((a, b));
             self.cut.insert((b, a));
         }

@@ -27,37 +27,22 @@ impl Disk {
     /// One durable write, all or nothing.
     pub(crate) fn write(&mut self, persist: Persist) {
         if let Some(snapshot) = persist.snapshot {
-            assert!(
-                self.files.contains_key(&(snapshot.index, snapshot.term)),
-                "file comes first"
-            );
+            assert!(self.files.contains_key(&(snapshot.index, snapshot.term)), "file comes first");
             self.entries.clear();
             self.mark = Some(snapshot);
         }
         if let Some(first) = persist.entries.first() {
-            assert!(
-                first.index <= self.last_index() + 1,
-                "a write leaves no hole"
-            );
+            assert!(first.index <= self.last_index() + 1, "a write leaves no hole");
             self.entries.retain(|e| e.index < first.index);
             self.entries.extend(persist.entries);
         }
         if let Some(hard_state) = persist.hard_state {
-            assert!(
-                hard_state.term >= self.hard_state.term,
-                "R4: the term went back"
-            );
-            assert!(
-                hard_state.commit >= self.hard_state.commit,
-                "R4: the commit index went back"
-            );
+            assert!(hard_state.term >= self.hard_state.term, "R4: the term went back");
+            assert!(hard_state.commit >= self.hard_state.commit, "R4: the commit index went back");
             self.hard_state = hard_state;
         }
         let (commit, last) = (self.hard_state.commit, self.last_index());
-        assert!(
-            commit <= last,
-            "R4: entry {commit} is committed, the log on disk ends at {last}"
-        );
+        assert!(commit <= last, "R4: entry {commit} is committed, the log on disk ends at {last}");
     }
 
     /// Drops what a durable snapshot covers.

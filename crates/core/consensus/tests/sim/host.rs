@@ -38,9 +38,7 @@ pub(crate) struct Process {
 
 impl std::fmt::Debug for Host {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Host {
-            id, disk, broken, ..
-        } = self;
+        let Host { id, disk, broken, .. } = self;
         let (written, last) = (disk.hard_state, disk.last_index());
         write!(f, "\n  {id}: broken {broken}, disk {written:?} to {last}; ")?;
         let Some(process) = self.up() else {
@@ -50,26 +48,14 @@ impl std::fmt::Debug for Host {
         let ids = |set: &BTreeSet<RaftId>| set.iter().map(|id| id.get()).collect::<Vec<_>>();
         let members = &status.membership;
         let (voters, learners) = (ids(&members.voters), ids(&members.learners));
-        let (role, term, leader) = (
-            status.role,
-            status.term,
-            status.leader.map_or(0, RaftId::get),
-        );
-        let (commit, last) = (
-            process.consensus.commit_index(),
-            process.consensus.last_index(),
-        );
+        let (role, term, leader) = (status.role, status.term, status.leader.map_or(0, RaftId::get));
+        let (commit, last) = (process.consensus.commit_index(), process.consensus.last_index());
         let applied = process.machine.applied;
         write!(
             f,
             "{role:?} in {term}, leader {leader}, voters {voters:?}, learners {learners:?}, "
         )?;
-        write!(
-            f,
-            "removed {:?} {:?}, ",
-            ids(&members.removed),
-            status.removal
-        )?;
+        write!(f, "removed {:?} {:?}, ", ids(&members.removed), status.removal)?;
         write!(f, "applied {applied}, commit {commit}, last {last}")
     }
 }
@@ -100,10 +86,7 @@ impl Host {
         let (restored, mut machine) = self.disk.restore();
         let limits = params.limits;
         let seed = mix(seed ^ mix(self.start));
-        let config = Config {
-            limits,
-            ..Config::new(self.id, seed)
-        };
+        let config = Config { limits, ..Config::new(self.id, seed) };
         if bug == Some(Bug::ApplyTwice) {
             replay_early(&mut machine, &restored);
         }
@@ -146,10 +129,7 @@ impl Host {
 fn replay_early(machine: &mut Machine, restored: &consensus::Restored) {
     use consensus::{Committed, EntryKind, Payload};
     let (commit, applied) = (restored.hard_state.commit, machine.applied);
-    let early = restored
-        .entries
-        .iter()
-        .filter(|e| e.index > applied && e.index <= commit);
+    let early = restored.entries.iter().filter(|e| e.index > applied && e.index <= commit);
     for entry in early.filter(|e| e.kind == EntryKind::Normal && !e.data.is_empty()) {
         machine.apply(&Committed {
             index: entry.index,

@@ -39,11 +39,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Outcome {
     prove_alive(&mut world, "after everything healed");
     world.break_minority();
     prove_alive(&mut world, "after a minority was lost for good");
-    Outcome {
-        trace: world.trace,
-        coverage: world.coverage,
-        simulated_ms: world.now,
-    }
+    Outcome { trace: world.trace, coverage: world.coverage, simulated_ms: world.now }
 }
 
 /// Checks that the cluster elects a leader, commits writes and converges within the time limits.
@@ -66,11 +62,7 @@ fn prove_alive(world: &mut World, when: &str) {
                 break;
             }
         }
-        assert!(
-            world.now < end,
-            "L1: not converged {when}: {:?}",
-            world.hosts
-        );
+        assert!(world.now < end, "L1: not converged {when}: {:?}", world.hosts);
     }
     for host in world.hosts.values().filter(|h| !h.broken) {
         let is_member = world.oracle.membership.members.contains_key(&host.id);
@@ -83,18 +75,11 @@ fn prove_alive(world: &mut World, when: &str) {
 fn leader_within(world: &mut World, ms: u64, when: &str) -> RaftId {
     let end = world.now + ms;
     loop {
-        let leads = world
-            .hosts
-            .values()
-            .filter(|h| !h.broken && h.leads_ready().is_some());
+        let leads = world.hosts.values().filter(|h| !h.broken && h.leads_ready().is_some());
         if let Some(leader) = leads.max_by_key(|h| h.leads_ready()) {
             return leader.id;
         }
-        assert!(
-            world.now < end,
-            "L2: no leader {when}: {:?}",
-            world.hosts.values()
-        );
+        assert!(world.now < end, "L2: no leader {when}: {:?}", world.hosts.values());
         world.run_until(world.now + 50);
     }
 }
@@ -141,10 +126,7 @@ fn every_invariant_holds_under_faults_and_the_cluster_recovers() {
             *coverage.entry(name).or_default() += count;
         }
     }
-    println!(
-        "{seeds} seeds, {} simulated seconds: {coverage:?}",
-        simulated_ms / 1_000
-    );
+    println!("{seeds} seeds, {} simulated seconds: {coverage:?}", simulated_ms / 1_000);
     for name in REACHED {
         assert!(coverage.contains_key(name), "never reached: {name}");
     }

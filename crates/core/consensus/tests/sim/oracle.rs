@@ -72,11 +72,7 @@ impl Machine {
         self.hash = fold(fold(self.hash, entry.index), tag);
         if matches!(entry.payload, Payload::Normal(_)) {
             let before = Rc::make_mut(&mut self.serials).insert(tag, entry.index);
-            assert_eq!(
-                before, None,
-                "R6: write {tag} was applied twice, again at {}",
-                entry.index
-            );
+            assert_eq!(before, None, "R6: write {tag} was applied twice, again at {}", entry.index);
         }
     }
 }
@@ -93,10 +89,7 @@ impl Oracle {
         self.history.insert(index, machine.hash);
         if let Payload::Normal(data) = &entry.payload {
             let serial = serial_of(data);
-            assert!(
-                !self.failed.contains(&serial),
-                "write {serial} failed, but is at {index}"
-            );
+            assert!(!self.failed.contains(&serial), "write {serial} failed, but is at {index}");
         }
         if let (Payload::Membership(m), true) = (&entry.payload, index > self.membership_index) {
             self.membership = Membership::clone(m);
@@ -109,11 +102,7 @@ impl Oracle {
         let truth = self.history.get(&machine.applied).copied();
         let expected = if machine.applied == 0 { Some(0) } else { truth };
         let index = machine.applied;
-        assert_eq!(
-            Some(machine.hash),
-            expected,
-            "R8: {id} restored another state at {index}"
-        );
+        assert_eq!(Some(machine.hash), expected, "R8: {id} restored another state at {index}");
     }
 
     /// Records an acknowledged write, for R1.
@@ -149,20 +138,13 @@ impl Oracle {
     pub(crate) fn holds_all(&self, id: RaftId, machine: &Machine) {
         for (serial, index) in &self.acked {
             let found = machine.serials.get(serial);
-            assert_eq!(
-                found,
-                Some(index),
-                "R1: acknowledged write {serial} is not there on {id}"
-            );
+            assert_eq!(found, Some(index), "R1: acknowledged write {serial} is not there on {id}");
         }
     }
 
     /// R10: a read sees every write acknowledged before it began.
     pub(crate) fn read(&self, id: RaftId, floor: u64, machine: &Machine) {
         let applied = machine.applied;
-        assert!(
-            applied >= floor,
-            "R10: read on {id} saw {applied}, {floor} was acknowledged"
-        );
+        assert!(applied >= floor, "R10: read on {id} saw {applied}, {floor} was acknowledged");
     }
 }

@@ -171,15 +171,9 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.calm = true;
         self.cut.clear();
-        self.hosts
-            .values_mut()
-            .for_each(|host| host.paused_until = 0);
-        let down: Vec<RaftId> = self
-            .hosts
-            .values()
-            .filter(|h| h.process.is_none())
-            .map(|h| h.id)
-            .collect();
+        self.hosts.values_mut().for_each(|host| host.paused_until = 0);
+        let down: Vec<RaftId> =
+            self.hosts.values().filter(|h| h.process.is_none()).map(|h| h.id).collect();
         down.into_iter().for_each(|id| self.boot(id));
     }
 
@@ -193,8 +187,7 @@ impl World {
                 0 => self.crash(id),
                 way => {
                     for other in self.hosts.keys().filter(|other| **other != id) {
-                        self.cut
-                            .insert(if way == 1 { (id, *other) } else { (*other, id) });
+                        self.cut.insert(if way == 1 { (id, *other) } else { (*other, id) });
                     }
                 }
             }
@@ -211,21 +204,15 @@ impl World {
     }
 
     pub(crate) fn host(&mut self, id: RaftId) -> &mut Host {
-        self.hosts
-            .get_mut(&id)
-            .expect("asked for a host that exists")
+        self.hosts.get_mut(&id).expect("asked for a host that exists")
     }
 
     pub(crate) fn process(&mut self, id: RaftId) -> Option<&mut Process> {
-        self.hosts
-            .get_mut(&id)
-            .and_then(|host| host.process.as_mut())
+        self.hosts.get_mut(&id).and_then(|host| host.process.as_mut())
     }
 
     fn is_start(&self, id: RaftId, start: u64) -> bool {
-        self.hosts
-            .get(&id)
-            .is_some_and(|h| h.process.is_some() && h.start == start)
+        self.hosts.get(&id).is_some_and(|h| h.process.is_some() && h.start == start)
     }
 
     pub(crate) fn after(&mut self, ms: u64, event: Event) {
@@ -242,11 +229,7 @@ impl World {
 
     pub(crate) fn member(&self, id: RaftId) -> Member {
         let node_id = self.hosts[&id].node_id.clone();
-        Member {
-            raft_id: id,
-            node_id,
-            addr: format!("10.0.0.{id}:2377"),
-        }
+        Member { raft_id: id, node_id, addr: format!("10.0.0.{id}:2377") }
     }
 
     pub(crate) fn boot(&mut self, id: RaftId) {
@@ -296,10 +279,7 @@ impl World {
     }
 
     fn handle_event(&mut self, event: Event) {
-        let paused_until = event
-            .host()
-            .and_then(|id| self.hosts.get(&id))
-            .map(|h| h.paused_until);
+        let paused_until = event.host().and_then(|id| self.hosts.get(&id)).map(|h| h.paused_until);
         if let Some(until) = paused_until.filter(|until| *until > self.now) {
             return self.after(until - self.now, event);
         }
@@ -319,12 +299,7 @@ impl World {
             Event::SnapshotMade { host, start, file } if self.is_start(host, start) => {
                 self.snapshot_made(host, *file);
             }
-            Event::SnapshotEnded {
-                host,
-                start,
-                to,
-                ok,
-            } if self.is_start(host, start) => {
+            Event::SnapshotEnded { host, start, to, ok } if self.is_start(host, start) => {
                 self.input(host, Input::SnapshotSent { to, ok });
             }
             Event::Unreachable { host, start, to } if self.is_start(host, start) => {
@@ -436,10 +411,7 @@ impl World {
             return;
         };
         let joined = !process.waiting.is_empty();
-        process
-            .waiting
-            .drain(..)
-            .for_each(|later| persist.merge(later));
+        process.waiting.drain(..).for_each(|later| persist.merge(later));
         process.writing = Some(persist);
         if joined {
             self.mark("writes joined");
@@ -496,11 +468,7 @@ impl World {
                 self.mark("snapshot installed");
             }
             Apply::Entry(entry) => {
-                assert_eq!(
-                    entry.index,
-                    process.machine.applied + 1,
-                    "R4: entries in order"
-                );
+                assert_eq!(entry.index, process.machine.applied + 1, "R4: entries in order");
                 if bug == Some(Bug::SkipApply) && process.making_snapshot {
                     process.machine.applied = entry.index;
                 } else {
@@ -559,10 +527,7 @@ impl World {
             return;
         };
         let before = process.status.replace(status.clone());
-        assert!(
-            before.is_none_or(|b| b.term <= status.term),
-            "R4: the term went back"
-        );
+        assert!(before.is_none_or(|b| b.term <= status.term), "R4: the term went back");
         let last = process.consensus.last_index();
         self.note(5, id, status.term);
         if status.role == consensus::Role::Leader {
@@ -583,15 +548,9 @@ impl World {
         let consensus = &process.consensus;
         let applied = process.machine.applied;
         let (commit, last) = (consensus.commit_index(), consensus.last_index());
-        assert!(
-            commit >= process.commit,
-            "R4: the commit index of {id} went back"
-        );
+        assert!(commit >= process.commit, "R4: the commit index of {id} went back");
         assert!(commit <= last, "R4: {id} committed {commit} of {last}");
-        assert!(
-            applied <= commit,
-            "R4: {id} applied {applied} of {commit} committed"
-        );
+        assert!(applied <= commit, "R4: {id} applied {applied} of {commit} committed");
         process.commit = commit;
     }
 
@@ -628,14 +587,7 @@ impl World {
         let file = Box::new(SnapshotFile { meta, machine });
         let start = host.start;
         let ms = self.rng.between(1, 500);
-        self.after(
-            ms,
-            Event::SnapshotMade {
-                host: id,
-                start,
-                file,
-            },
-        );
+        self.after(ms, Event::SnapshotMade { host: id, start, file });
     }
 
     fn snapshot_made(&mut self, id: RaftId, mut file: SnapshotFile) {
@@ -650,19 +602,11 @@ impl World {
             file.machine = process.machine.clone();
         }
         let SnapshotFile { meta, machine } = file;
-        if host
-            .disk
-            .mark
-            .as_ref()
-            .is_some_and(|m| m.index >= meta.index)
-        {
+        if host.disk.mark.as_ref().is_some_and(|m| m.index >= meta.index) {
             return; // A newer one was received meanwhile.
         }
         host.disk.files.insert((meta.index, meta.term), machine);
-        process.consensus.handle(Input::Compact {
-            snapshot: meta.clone(),
-            keep_entries,
-        });
+        process.consensus.handle(Input::Compact { snapshot: meta.clone(), keep_entries });
         let first = process.consensus.first_index();
         host.disk.truncate(meta, first);
         self.mark("snapshot made");
@@ -675,22 +619,11 @@ impl World {
         self.note(6, message.to, message.index ^ (message.kind as u64) << 32);
         self.oracle.sends(&message, &self.hosts[&id].disk);
         let to = message.to;
-        let file = message
-            .snapshot
-            .as_ref()
-            .map(|meta| self.snapshot_file(id, meta));
+        let file = message.snapshot.as_ref().map(|meta| self.snapshot_file(id, meta));
         match file {
             Some(None) => {
                 let start = self.hosts[&id].start;
-                self.after(
-                    1,
-                    Event::SnapshotEnded {
-                        host: id,
-                        start,
-                        to,
-                        ok: false,
-                    },
-                );
+                self.after(1, Event::SnapshotEnded { host: id, start, to, ok: false });
             }
             Some(Some(file)) => self.post(id, to, Content::Message(Box::new(message), Some(file))),
             None => self.post(id, to, Content::Message(Box::new(message), None)),
@@ -699,79 +632,43 @@ impl World {
 
     fn snapshot_file(&self, id: RaftId, meta: &SnapshotMeta) -> Option<SnapshotFile> {
         let machine = self.hosts[&id].disk.files.get(&(meta.index, meta.term))?;
-        Some(SnapshotFile {
-            meta: meta.clone(),
-            machine: Machine::clone(machine),
-        })
+        Some(SnapshotFile { meta: meta.clone(), machine: Machine::clone(machine) })
     }
 
     fn post(&mut self, from: RaftId, to: RaftId, content: Content) {
         let copies = 1 + u64::from(!self.calm && self.rng.chance(self.params.duplicates));
         let from_start = self.hosts[&from].start;
         for _ in 0..copies {
-            let heavy = if !self.calm && self.rng.chance(100) {
-                10
-            } else {
-                1
-            };
+            let heavy = if !self.calm && self.rng.chance(100) { 10 } else { 1 };
             let ms = self.rng.between(0, self.params.delay_ms_max * heavy);
-            let packet = Packet {
-                from,
-                from_start,
-                to,
-                content: content.clone(),
-            };
+            let packet = Packet { from, from_start, to, content: content.clone() };
             self.after(ms, Event::Deliver(Box::new(packet)));
         }
     }
 
     fn deliver(&mut self, packet: Packet) {
-        let Packet {
-            from,
-            from_start,
-            to,
-            content,
-        } = packet;
+        let Packet { from, from_start, to, content } = packet;
         let lost = self.cut.contains(&(from, to))
             || (!self.calm && self.rng.chance(self.params.loss))
             || self.hosts.get(&to).is_none_or(|h| h.process.is_none());
         let is_snapshot = matches!(&content, Content::Message(_, Some(_)));
         if is_snapshot {
-            let ended = Event::SnapshotEnded {
-                host: from,
-                start: from_start,
-                to,
-                ok: !lost,
-            };
+            let ended = Event::SnapshotEnded { host: from, start: from_start, to, ok: !lost };
             self.after(5, ended);
         }
         if lost {
             if self.rng.chance(3_000) {
-                self.after(
-                    1,
-                    Event::Unreachable {
-                        host: from,
-                        start: from_start,
-                        to,
-                    },
-                );
+                self.after(1, Event::Unreachable { host: from, start: from_start, to });
             }
             return;
         }
         match content {
-            Content::YouWereRemoved => self.input(
-                to,
-                Input::RemovalNotice {
-                    by: from,
-                    fork: None,
-                },
-            ),
+            Content::YouWereRemoved => {
+                self.input(to, Input::RemovalNotice { by: from, fork: None })
+            }
             Content::Message(message, file) => {
                 if let Some(SnapshotFile { meta, machine }) = file {
-                    self.host(to)
-                        .disk
-                        .files
-                        .insert((meta.index, meta.term), machine);
+                    self.host(to).disk.files.insert((meta.index, meta.term), machine);
                 }
                 let asks = message.kind == MessageKind::RequestVote;
                 if asks && !self.calm && self.rng.chance(self.params.crash_after_vote) {

@@ -8,18 +8,12 @@ use super::*;
 fn node(n: u128) -> Node {
     let description = NodeDescription {
         hostname: format!("host-{n}"),
-        platform: Platform {
-            architecture: "x86_64".into(),
-            os: "linux".into(),
-        },
+        platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
         ..NodeDescription::default()
     };
     Node {
         description: Some(description.into()),
-        ..Node::new(
-            NodeId::from_u128((1 << 127) + n).unwrap(),
-            NodeSpec::default(),
-        )
+        ..Node::new(NodeId::from_u128((1 << 127) + n).unwrap(), NodeSpec::default())
     }
 }
 
@@ -157,10 +151,9 @@ fn an_unknown_key_is_refused_with_the_nearest_known_one() {
         ("nod==x", "node"),
     ] {
         match parse(text) {
-            Err(ParseError {
-                problem: Problem::UnknownKey { nearest, .. },
-                ..
-            }) => assert_eq!(nearest, want, "{text}"),
+            Err(ParseError { problem: Problem::UnknownKey { nearest, .. }, .. }) => {
+                assert_eq!(nearest, want, "{text}")
+            }
             other => panic!("{text}: {other:?}"),
         }
     }

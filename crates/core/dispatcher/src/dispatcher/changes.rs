@@ -74,8 +74,7 @@ impl Dispatcher {
     pub(super) fn watch_orphans(&mut self, node: &Node) {
         if node.status.state == NodeState::Down {
             let since = node.meta.updated_at;
-            self.orphans
-                .set(node.id, since.plus(defaults::ORPHAN_TIMEOUT));
+            self.orphans.set(node.id, since.plus(defaults::ORPHAN_TIMEOUT));
         } else {
             self.orphans.clear(node.id);
         }
@@ -136,10 +135,7 @@ impl Dispatcher {
         while let Some(node) = self.sends.pop(cx.now) {
             self.send_assignments(node, cx);
         }
-        debug_assert!(
-            self.sends.next().is_none_or(|at| at > cx.now),
-            "nothing stays due"
-        );
+        debug_assert!(self.sends.next().is_none_or(|at| at > cx.now), "nothing stays due");
     }
 
     /// Extends the deadlines after a stall of this process, whose queues may still hold heartbeats.
@@ -180,7 +176,6 @@ impl Dispatcher {
         set.busy = true;
         set.last_sent_at = cx.now;
         let stream = set.stream;
-        self.effects
-            .push(Effect::SendAssignments { stream, message });
+        self.effects.push(Effect::SendAssignments { stream, message });
     }
 }

@@ -20,9 +20,7 @@ impl Dispatcher {
         let node = cx.view.nodes().get(id).ok_or(CallError::NoSuchNode(id))?;
         let period = heartbeat_period(cx.view);
         if let Absence::Left { machine } = absence {
-            return self
-                .left(id, machine, cx)
-                .map(|()| Answer::Heartbeat { period });
+            return self.left(id, machine, cx).map(|()| Answer::Heartbeat { period });
         }
         let since = match self.nodes.get(&id).map(|entry| &entry.presence) {
             // The daemon has not stopped yet, or is back.
@@ -53,8 +51,7 @@ impl Dispatcher {
         } else if let Some(since) = since {
             // Stop extending the deadline. The daemon still gets one grace period from when it
             // stopped, as it would without a keep-alive process.
-            self.heartbeats
-                .set(id, since.plus(grace(period)).max(cx.now));
+            self.heartbeats.set(id, since.plus(grace(period)).max(cx.now));
         }
         Ok(Answer::Heartbeat { period })
     }

@@ -67,10 +67,7 @@ impl Dispatcher {
     ///
     /// The effects of the first [`Input::Tick`], due at once, mark those nodes as unknown.
     pub fn new(leader: LeaderInfo, view: &State, now: Timestamp) -> Self {
-        assert!(
-            !leader.managers.is_empty(),
-            "a leader is one of the managers it tells agents of"
-        );
+        assert!(!leader.managers.is_empty(), "a leader is one of the managers it tells agents of");
         let mut this = Self {
             leader,
             nodes: BTreeMap::new(),
@@ -91,8 +88,7 @@ impl Dispatcher {
             if node.status.state != NodeState::Down {
                 let entry = this.nodes.entry(node.id).or_default();
                 entry.presence = Presence::Awaited;
-                this.heartbeats
-                    .set(node.id, this.registration_deadline(node.id, view));
+                this.heartbeats.set(node.id, this.registration_deadline(node.id, view));
                 if node.status.state != NodeState::Unknown {
                     this.batcher.node(node.id);
                 }
@@ -128,35 +124,22 @@ impl Dispatcher {
         self.apply_period(cx);
         match input {
             Input::OpenSession(open) => self.open_session(open, cx, entropy),
-            Input::OpenAssignments {
-                stream,
-                node,
-                session,
-            } => self.open_assignments(stream, node, &session, cx),
+            Input::OpenAssignments { stream, node, session } => {
+                self.open_assignments(stream, node, &session, cx)
+            }
             Input::StreamClosed { stream } => self.stream_closed(stream),
             Input::StreamReady { stream } => self.stream_ready(stream, cx),
-            Input::Heartbeat {
-                call,
-                node,
-                session,
-            } => {
+            Input::Heartbeat { call, node, session } => {
                 let result = self.heartbeat(node, &session, cx, entropy);
                 self.effects.push(Effect::Answer { call, result });
             }
-            Input::Absent {
-                call,
-                node,
-                absence,
-            } => {
+            Input::Absent { call, node, absence } => {
                 let result = self.absent(node, absence, cx);
                 self.answer(call, result);
             }
-            Input::UpdateStatus {
-                call,
-                node,
-                session,
-                updates,
-            } => self.update_status(call, (node, &session), updates, cx),
+            Input::UpdateStatus { call, node, session, updates } => {
+                self.update_status(call, (node, &session), updates, cx)
+            }
             Input::Committed(commit) => self.committed(&commit, cx),
             Input::Resync => self.resync(cx),
             Input::Settled { batch, outcome } => self.settled(batch, outcome, cx),
@@ -190,8 +173,7 @@ impl Dispatcher {
 /// The cluster's heartbeat period; never zero, which would make agents spin.
 pub(crate) fn heartbeat_period(view: &State) -> Duration {
     let set = view.cluster().and_then(|c| c.spec.heartbeat_period);
-    set.filter(|p| !p.is_zero())
-        .unwrap_or(defaults::HEARTBEAT_PERIOD)
+    set.filter(|p| !p.is_zero()).unwrap_or(defaults::HEARTBEAT_PERIOD)
 }
 
 /// Returns the heartbeat timeout for a period.

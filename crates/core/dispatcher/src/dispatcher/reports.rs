@@ -113,10 +113,7 @@ impl Dispatcher {
                 applied_at: cx.now,
                 ..task.status.clone()
             };
-            let report = Action::Report {
-                task: task.id,
-                status: Box::new(status),
-            };
+            let report = Action::Report { task: task.id, status: Box::new(status) };
             plan.push(Step::guarded(Guard::node(node), report));
         }
     }
@@ -177,12 +174,10 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
         TaskReason::Finished => reported.stated_reason != Some(reason),
         _ => reason.state() == TaskState::Failed,
     };
-    Some(
-        match is_doubtful && task.desired_state >= TaskState::Shutdown {
-            true => TaskReason::Ordered,
-            false => reason,
-        },
-    )
+    Some(match is_doubtful && task.desired_state >= TaskState::Shutdown {
+        true => TaskReason::Ordered,
+        false => reason,
+    })
 }
 
 /// Whether a report advances a task's state or changes its details.

@@ -56,11 +56,8 @@ impl Dispatcher {
             "a node has one session"
         );
         self.sessions += 1;
-        let id = SessionId {
-            term: self.leader.term,
-            serial: self.sessions,
-            nonce: entropy.next_u64(),
-        };
+        let id =
+            SessionId { term: self.leader.term, serial: self.sessions, nonce: entropy.next_u64() };
         let session = Session {
             id,
             addr: open.addr,
@@ -140,11 +137,7 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if session
-            .session_stream
-            .as_ref()
-            .is_some_and(|o| o.stream == stream)
-        {
+        if session.session_stream.as_ref().is_some_and(|o| o.stream == stream) {
             session.session_stream = None;
         }
         let assignments = session.assignments.as_ref();
@@ -161,10 +154,7 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if let Some(session_stream) = session
-            .session_stream
-            .as_mut()
-            .filter(|o| o.stream == stream)
+        if let Some(session_stream) = session.session_stream.as_mut().filter(|o| o.stream == stream)
         {
             session_stream.busy = false;
             return self.send_session(node, cx);
@@ -240,14 +230,8 @@ impl Dispatcher {
         session: &str,
     ) -> Result<&mut Session, CallError> {
         let entry = self.nodes.get_mut(&node);
-        let current = entry
-            .and_then(Entry::session)
-            .ok_or(CallError::NotRegistered)?;
-        if session.parse() == Ok(current.id) {
-            Ok(current)
-        } else {
-            Err(CallError::StaleSession)
-        }
+        let current = entry.and_then(Entry::session).ok_or(CallError::NotRegistered)?;
+        if session.parse() == Ok(current.id) { Ok(current) } else { Err(CallError::StaleSession) }
     }
 
     /// Ends the node's session, if it has one, and its streams.
@@ -379,11 +363,7 @@ fn would_expose_host(open: &OpenSession, view: &cluster_state::State) -> bool {
 }
 
 fn session_stream(stream: StreamId) -> SessionStream {
-    SessionStream {
-        stream,
-        busy: false,
-        dirty: true,
-    }
+    SessionStream { stream, busy: false, dirty: true }
 }
 
 fn is_current(entry: &mut Entry, session: &str) -> bool {

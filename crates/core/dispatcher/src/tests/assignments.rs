@@ -46,11 +46,7 @@ fn a_change_after_a_pause_is_sent_at_once_and_a_burst_is_gathered() {
     for n in 0..50 {
         rig.add_task(task_id(n), node, &[]);
     }
-    assert_eq!(
-        messages(&rig, stream).len(),
-        2,
-        "complete, then the first task"
-    );
+    assert_eq!(messages(&rig, stream).len(), 2, "complete, then the first task");
     rig.pass(limits::ASSIGNMENTS_INTERVAL);
     assert_eq!(messages(&rig, stream).len(), 3);
     assert_eq!(rig.agents[&stream].tasks.len(), 50);
@@ -62,18 +58,10 @@ fn a_slow_node_gets_one_message_for_all_it_missed() {
     let node = node_id(0);
     let session = rig.register(node);
     let stream = StreamId(5000);
-    let open = Input::OpenAssignments {
-        stream,
-        node,
-        session,
-    };
+    let open = Input::OpenAssignments { stream, node, session };
     let (state, now) = (rig.state.clone(), rig.now);
     let effects = rig.dispatcher.handle(open, &state, now, &mut rig.entropy);
-    assert_eq!(
-        effects.len(),
-        1,
-        "the complete set, never taken from the queue"
-    );
+    assert_eq!(effects.len(), 1, "the complete set, never taken from the queue");
     for n in 0..20 {
         rig.add_task(task_id(n), node, &[]);
         rig.pass(secs(0));
@@ -146,9 +134,7 @@ fn a_secret_leaves_a_node_however_many_tasks_that_used_it_end_at_once() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     let tasks = (0..=limits::ASSIGNMENTS_TASKS_MAX as u128).map(task_id);
-    tasks
-        .clone()
-        .for_each(|id| rig.add_task(id, node, &[secret_id(1)]));
+    tasks.clone().for_each(|id| rig.add_task(id, node, &[secret_id(1)]));
     let session = rig.register(node);
     let stream = rig.assignments(node, &session);
     rig.pass(secs(1));
@@ -231,10 +217,9 @@ fn run(rig: &mut Rig, links: &mut Links, term: &mut u64, op: Op) {
                 rig.report(node, session, update);
             }
         }
-        Op::Desire(t) if exists(rig, t) => rig.act(Action::Desire {
-            task: task_id(t),
-            state: TaskState::Shutdown,
-        }),
+        Op::Desire(t) if exists(rig, t) => {
+            rig.act(Action::Desire { task: task_id(t), state: TaskState::Shutdown })
+        }
         Op::Remove(t) if exists(rig, t) => rig.remove_task(task_id(t)),
         Op::Reopen(n) => {
             if let Some((session, stream)) = links.0.get_mut(&n) {
@@ -320,10 +305,7 @@ fn a_node_without_host_paths_gets_the_bind_mount_that_one_stands_for() {
         rig.pass(secs(1));
         let stream = rig.assignments(node, &rig.session_of(opened).unwrap());
         let mut spec = ServiceSpec::default();
-        let container = ContainerSpec {
-            mounts: vec![converted.clone()],
-            ..<_>::default()
-        };
+        let container = ContainerSpec { mounts: vec![converted.clone()], ..<_>::default() };
         spec.task.runtime = Runtime::Container(container.into());
         let mut task = Task::new(task_id(1), spec);
         (task.node_id, task.status.state) = (Some(node), TaskState::Assigned);

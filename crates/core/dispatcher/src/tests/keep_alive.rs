@@ -14,11 +14,7 @@ fn stopped_daemon() -> Rig {
 
 fn keep_alive(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
     let (call, node) = (CallId(rig.fresh()), node_id(0));
-    rig.input(Input::Absent {
-        call,
-        node,
-        absence,
-    });
+    rig.input(Input::Absent { call, node, absence });
     rig.answer(call).unwrap()
 }
 
@@ -34,21 +30,12 @@ fn after(rig: &mut Rig, absence: Absence, seconds: u64) -> NodeState {
 #[test]
 fn keep_alive_extends_deadline_across_leaders() {
     let mut rig = stopped_daemon();
-    assert_eq!(
-        after(&mut rig, Absence::TasksRun, 2),
-        NodeState::Disconnected
-    );
+    assert_eq!(after(&mut rig, Absence::TasksRun, 2), NodeState::Disconnected);
     let written = rig.proposals();
-    assert_eq!(
-        after(&mut rig, Absence::TasksRun, 100),
-        NodeState::Disconnected
-    );
+    assert_eq!(after(&mut rig, Absence::TasksRun, 100), NodeState::Disconnected);
     assert_eq!(rig.proposals(), written);
     rig.new_leader(2);
-    assert_eq!(
-        after(&mut rig, Absence::TasksRun, 100),
-        NodeState::Disconnected
-    );
+    assert_eq!(after(&mut rig, Absence::TasksRun, 100), NodeState::Disconnected);
     rig.pass(3 * PERIOD);
     assert_eq!(after(&mut rig, Absence::TasksRun, 2), NodeState::Down);
 }
@@ -76,10 +63,9 @@ fn a_drained_node_is_not_awaited() {
 
 #[test]
 fn a_node_with_a_task_that_has_yet_to_start_is_not_awaited() {
-    for (state, wanted) in [
-        (TaskState::Preparing, NodeState::Down),
-        (TaskState::Running, NodeState::Disconnected),
-    ] {
+    for (state, wanted) in
+        [(TaskState::Preparing, NodeState::Down), (TaskState::Running, NodeState::Disconnected)]
+    {
         let (mut rig, task) = (stopped_daemon(), task_id(0));
         rig.add_task(task, node_id(0), &[]);
         let status = Box::new(status(state, ""));
@@ -109,15 +95,8 @@ fn failure_of_stopping_task_is_recorded_as_shutdown() {
     let (task, state) = (tasks[0], TaskState::Shutdown);
     rig.act(Action::Desire { task, state });
     let (call, node) = (CallId(rig.fresh()), node_id(0));
-    let updates = tasks
-        .map(|t| (t, status(TaskState::Failed, "started")))
-        .into();
-    rig.input(Input::UpdateStatus {
-        call,
-        node,
-        session,
-        updates,
-    });
+    let updates = tasks.map(|t| (t, status(TaskState::Failed, "started"))).into();
+    rig.input(Input::UpdateStatus { call, node, session, updates });
     rig.pass(secs(1));
     assert_eq!(tasks.map(|t| rig.task_state(t)), [state, TaskState::Failed]);
 }
@@ -135,20 +114,11 @@ fn stopped_task_completes_only_with_stated_reason() {
     let mut updates = tasks.map(|t| (t, status(TaskState::Complete, "finished")));
     updates[1].1.stated_reason = Some(types::TaskReason::Finished);
     let (call, node) = (CallId(rig.fresh()), node_id(0));
-    rig.input(Input::UpdateStatus {
-        call,
-        node,
-        session,
-        updates: updates.into(),
-    });
+    rig.input(Input::UpdateStatus { call, node, session, updates: updates.into() });
     rig.pass(secs(1));
     assert_eq!(
         tasks.map(|t| rig.task_state(t)),
-        [
-            TaskState::Shutdown,
-            TaskState::Complete,
-            TaskState::Complete
-        ]
+        [TaskState::Shutdown, TaskState::Complete, TaskState::Complete]
     );
 }
 

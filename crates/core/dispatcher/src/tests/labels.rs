@@ -5,10 +5,7 @@ use types::{Cluster, ClusterId, ClusterSpec, waiting_labels};
 use super::*;
 
 fn open_named(rig: &mut Rig, node: u128, hostname: &str) {
-    let description = NodeDescription {
-        hostname: hostname.into(),
-        ..NodeDescription::default()
-    };
+    let description = NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
     rig.open_as(node_id(node), "", description);
 }
 

@@ -21,18 +21,12 @@ fn ready_is_committed_before_first_session_message() {
     rig.commits = false;
     let stream = rig.open(node_id(0), "");
     assert_eq!(rig.session_of(stream), None);
-    let (batch, plan) = rig
-        .proposed
-        .pop()
-        .expect("the node's record is proposed at once");
+    let (batch, plan) = rig.proposed.pop().expect("the node's record is proposed at once");
     rig.commit_batch(batch, plan);
     assert!(rig.session_of(stream).is_some());
     let node = rig.node(node_id(0));
     assert_eq!(node.status.state, NodeState::Ready);
-    assert_eq!(
-        (node.status.addr.as_str(), node.hostname()),
-        ("10.0.0.9", "host")
-    );
+    assert_eq!((node.status.addr.as_str(), node.hostname()), ("10.0.0.9", "host"));
 }
 
 #[test]
@@ -101,10 +95,7 @@ fn executor_problem_marks_node_down_until_it_registers() {
     assert_eq!(rig.state.version(), before);
     rig.register(node_id(0));
     let status = &rig.node(node_id(0)).status;
-    assert_eq!(
-        (status.state, status.message.as_str()),
-        (NodeState::Ready, "")
-    );
+    assert_eq!((status.state, status.message.as_str()), (NodeState::Ready, ""));
 }
 
 #[test]
@@ -282,11 +273,8 @@ fn a_report_is_answered_after_it_is_committed() {
     rig.add_task(task_id(1), node, &[]);
     rig.pass(secs(1));
     rig.commits = false;
-    let call = rig.report(
-        node,
-        &session,
-        vec![(task_id(1), status(TaskState::Running, "started"))],
-    );
+    let call =
+        rig.report(node, &session, vec![(task_id(1), status(TaskState::Running, "started"))]);
     assert_eq!(rig.answer(call), None);
     let (batch, plan) = rig.proposed.pop().expect("proposed at once when idle");
     rig.commit_batch(batch, plan);
@@ -303,10 +291,7 @@ fn a_refused_batch_is_reported_to_the_callers_and_nodes_are_tried_again() {
     rig.commits = false;
     let stream = rig.open(node_id(0), "");
     let (batch, _) = rig.proposed.pop().unwrap();
-    rig.input(Input::Settled {
-        batch,
-        outcome: BatchOutcome::Refused,
-    });
+    rig.input(Input::Settled { batch, outcome: BatchOutcome::Refused });
     assert!(rig.proposed.is_empty(), "not at once");
     rig.commits = true;
     rig.pass(secs(1));
@@ -353,10 +338,7 @@ fn preemption_reason_survives_agent_reports() {
     let running = rig.state.tasks().get(task_id(1)).unwrap().status.clone();
     rig.act(Action::Report {
         task: task_id(1),
-        status: Box::new(types::TaskStatus {
-            err: reason.into(),
-            ..running
-        }),
+        status: Box::new(types::TaskStatus { err: reason.into(), ..running }),
     });
     let before = rig.state.version();
     rig.report(node, &session, started());
@@ -404,16 +386,8 @@ fn many_reports_share_few_batches() {
         })
         .collect();
     rig.pass(secs(1));
-    assert!(
-        calls
-            .iter()
-            .all(|c| rig.answer(*c) == Some(Ok(Answer::Recorded)))
-    );
-    assert_eq!(
-        rig.proposals() - before,
-        2,
-        "the first at once, then all others"
-    );
+    assert!(calls.iter().all(|c| rig.answer(*c) == Some(Ok(Answer::Recorded))));
+    assert_eq!(rig.proposals() - before, 2, "the first at once, then all others");
     assert_eq!(rig.state.tasks().count(TaskState::Running), 500);
 }
 

@@ -51,11 +51,7 @@ pub(super) fn secret_id(n: u128) -> SecretId {
 }
 
 pub(super) fn status(state: TaskState, text: &'static str) -> TaskStatus {
-    TaskStatus {
-        state,
-        message: message(text),
-        ..TaskStatus::default()
-    }
+    TaskStatus { state, message: message(text), ..TaskStatus::default() }
 }
 
 pub(super) fn secs(n: u64) -> Duration {
@@ -68,11 +64,7 @@ pub(super) fn leader(term: u64) -> LeaderInfo {
         addr: "10.0.0.1:2377".into(),
         weight: limits::MANAGER_WEIGHT,
     };
-    LeaderInfo {
-        term,
-        node: node_id(900),
-        managers: [manager].into(),
-    }
+    LeaderInfo { term, node: node_id(900), managers: [manager].into() }
 }
 
 impl Rig {
@@ -82,10 +74,7 @@ impl Rig {
         let mut initial = State::default();
         let actions = (0..nodes).map(|n| {
             let node = Node {
-                status: NodeStatus {
-                    state,
-                    ..NodeStatus::default()
-                },
+                status: NodeStatus { state, ..NodeStatus::default() },
                 ..Node::new(node_id(n), Default::default())
             };
             Action::Create(Object::from(node))
@@ -127,9 +116,7 @@ impl Rig {
         let mut queue = vec![input];
         while let Some(input) = queue.pop() {
             let state = self.state.clone();
-            let effects = self
-                .dispatcher
-                .handle(input, &state, self.now, &mut self.entropy);
+            let effects = self.dispatcher.handle(input, &state, self.now, &mut self.entropy);
             for effect in effects {
                 self.effects.push(effect.clone());
                 match effect {
@@ -155,10 +142,7 @@ impl Rig {
 
     pub(super) fn commit_batch(&mut self, batch: BatchId, plan: Plan) {
         self.commit(plan);
-        self.input(Input::Settled {
-            batch,
-            outcome: BatchOutcome::Committed,
-        });
+        self.input(Input::Settled { batch, outcome: BatchOutcome::Committed });
     }
 
     /// Commits a plan as the leader's shell would: steps that do not fit are dropped.
@@ -193,10 +177,8 @@ impl Rig {
     }
 
     pub(super) fn open(&mut self, node: NodeId, session: &str) -> StreamId {
-        let mut description = NodeDescription {
-            hostname: "host".into(),
-            ..NodeDescription::default()
-        };
+        let mut description =
+            NodeDescription { hostname: "host".into(), ..NodeDescription::default() };
         let label = types::node::OWN_AGENT_LABEL.to_owned();
         description.engine.labels.insert(label, String::new());
         self.open_as(node, session, description)
@@ -246,21 +228,13 @@ impl Rig {
 
     pub(super) fn assignments(&mut self, node: NodeId, session: &str) -> StreamId {
         let stream = StreamId(self.fresh());
-        self.input(Input::OpenAssignments {
-            stream,
-            node,
-            session: session.into(),
-        });
+        self.input(Input::OpenAssignments { stream, node, session: session.into() });
         stream
     }
 
     pub(super) fn heartbeat(&mut self, node: NodeId, session: &str) -> Result<Answer, CallError> {
         let call = CallId(self.fresh());
-        self.input(Input::Heartbeat {
-            call,
-            node,
-            session: session.into(),
-        });
+        self.input(Input::Heartbeat { call, node, session: session.into() });
         self.answer(call).expect("heartbeats are answered at once")
     }
 
@@ -271,12 +245,7 @@ impl Rig {
         updates: Vec<(TaskId, TaskStatus)>,
     ) -> CallId {
         let call = CallId(self.fresh());
-        self.input(Input::UpdateStatus {
-            call,
-            node,
-            session: session.into(),
-            updates,
-        });
+        self.input(Input::UpdateStatus { call, node, session: session.into(), updates });
         call
     }
 
@@ -312,10 +281,8 @@ impl Rig {
         for secret in secrets {
             self.add_secret(*secret);
         }
-        let mut spec = TaskSpec {
-            runtime: Runtime::Container(Box::default()),
-            ..TaskSpec::default()
-        };
+        let mut spec =
+            TaskSpec { runtime: Runtime::Container(Box::default()), ..TaskSpec::default() };
         let references = secrets.iter().map(|id| SecretReference {
             secret_id: *id,
             secret_name: id.to_string(),
@@ -325,13 +292,7 @@ impl Rig {
         let task = Task {
             node_id: Some(node),
             status: status(TaskState::Assigned, "scheduler assigned task to node"),
-            ..Task::new(
-                id,
-                ServiceSpec {
-                    task: spec,
-                    ..ServiceSpec::default()
-                },
-            )
+            ..Task::new(id, ServiceSpec { task: spec, ..ServiceSpec::default() })
         };
         self.act(Action::Create(Object::from(task)));
     }

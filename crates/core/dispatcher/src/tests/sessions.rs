@@ -8,10 +8,7 @@ fn set_period(rig: &mut Rig, period: u64) {
     if let Some(cluster) = rig.state.cluster() {
         rig.act(Action::Remove(cluster_state::Key::Cluster(cluster.id)));
     }
-    let spec = ClusterSpec {
-        heartbeat_period: Some(secs(period)),
-        ..ClusterSpec::default()
-    };
+    let spec = ClusterSpec { heartbeat_period: Some(secs(period)), ..ClusterSpec::default() };
     rig.act(Action::Create(Cluster::new(ClusterId::MIN, spec).into()));
 }
 

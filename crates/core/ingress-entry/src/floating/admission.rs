@@ -26,23 +26,14 @@ const OTHER_WAYS: &str = "on rented machines, use --provider, or managed DNS rec
 fn reports<'a>(state: &'a State, address: &FloatingAddress) -> Vec<(String, &'a AddressReport)> {
     let connected = state.nodes().iter().filter(|node| is_connected(node));
     connected
-        .filter_map(|node| {
-            Some((
-                state.node_name(node.id),
-                report_of(state, address, node.id)?,
-            ))
-        })
+        .filter_map(|node| Some((state.node_name(node.id), report_of(state, address, node.id)?)))
         .collect()
 }
 
 fn refuse(address: &mut FloatingAddress, reason: &str, now: Timestamp) {
     // A node that has not connected yet may still serve an address that was paused.
     let was_paused = address.phase == Phase::Probing && address.counter > 0;
-    let phase = if was_paused {
-        Phase::Paused
-    } else {
-        Phase::Refused
-    };
+    let phase = if was_paused { Phase::Paused } else { Phase::Refused };
     enter(address, phase, reason, now);
     address.holder = None;
 }

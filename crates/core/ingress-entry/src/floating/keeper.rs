@@ -105,11 +105,7 @@ impl Keeper {
     /// Creates the state of an address about which the leader has said nothing yet.
     pub fn new(address: IpAddr) -> Self {
         Self {
-            assignment: AddressAssignment {
-                address,
-                generation: 0,
-                duty: Duty::Keep,
-            },
+            assignment: AddressAssignment { address, generation: 0, duty: Duty::Keep },
             is_paused: false,
             duty_since: None,
             duty_age: Duration::ZERO,
@@ -203,8 +199,7 @@ impl Keeper {
 
     fn announce(&mut self, claims: &[Claim], now: Duration) -> Vec<Effect> {
         self.hear(claims, now);
-        self.rival
-            .take_if(|rival| now >= rival.last_heard + RIVAL_TIME);
+        self.rival.take_if(|rival| now >= rival.last_heard + RIVAL_TIME);
         if now < self.next_send {
             return Vec::new();
         }

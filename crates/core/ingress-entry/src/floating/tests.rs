@@ -25,10 +25,7 @@ struct World {
 impl World {
     /// A cluster of three entry nodes without addresses.
     fn new() -> Self {
-        let mut world = Self {
-            state: State::default(),
-            now: Timestamp::from_secs(1_000),
-        };
+        let mut world = Self { state: State::default(), now: Timestamp::from_secs(1_000) };
         world.create(Cluster {
             feature_level: types::level::NEWEST,
             ..Cluster::new(ClusterId::MIN, <_>::default())
@@ -123,11 +120,8 @@ impl World {
     }
 
     fn add(&mut self, last: u8, kind: Option<ProviderKind>) {
-        let provider = kind.map(|kind| Provider {
-            kind,
-            credentials: String::new(),
-            url: String::new(),
-        });
+        let provider =
+            kind.map(|kind| Provider { kind, credentials: String::new(), url: String::new() });
         let address = probing(ip(last), provider, 1, self.now);
         self.edit_ingress(|ingress| ingress.addresses.push(address));
     }
@@ -191,19 +185,10 @@ fn the_address_moves_when_its_holder_is_no_longer_eligible_and_never_returns() {
     type Fault = fn(&mut World);
     let faults: [(Fault, &str); 6] = [
         (|w| w.set(1, NodeState::Down), "is down"),
-        (
-            |w| w.edit_node(1, |n| n.spec.availability = Availability::Drain),
-            "is drained",
-        ),
-        (
-            |w| w.edit_proxy(1, |p| p.problems = vec!["crashed".into()]),
-            "failing proxy",
-        ),
+        (|w| w.edit_node(1, |n| n.spec.availability = Availability::Drain), "is drained"),
+        (|w| w.edit_proxy(1, |p| p.problems = vec!["crashed".into()]), "failing proxy"),
         (|w| w.edit_proxy(1, |p| p.addresses.clear()), "0.4.0"),
-        (
-            |w| w.report(1, |r| r.state = AddressState::OffLink),
-            "no connected interface",
-        ),
+        (|w| w.report(1, |r| r.state = AddressState::OffLink), "no connected interface"),
         (|w| w.write(Action::Remove(Key::Node(id(1)))), "removed"),
     ];
     for (fault, reason) in faults {
@@ -264,10 +249,7 @@ fn an_old_worker_is_never_chosen() {
     assert_eq!(world.holders(), [3]);
     world.report(3, |report| report.state = AddressState::Holding);
     world.set(3, NodeState::Down);
-    assert_eq!(
-        (world.holders(), world.address().phase),
-        (vec![3], Phase::Active)
-    );
+    assert_eq!((world.holders(), world.address().phase), (vec![3], Phase::Active));
 }
 
 #[test]
@@ -332,10 +314,7 @@ fn a_restored_copy_never_takes_the_address() {
     assert_eq!(world.duty(3), Some(Duty::Keep));
     // The address had moved since the backup, and its holder now connects to this cluster.
     world.report(2, |report| report.state = AddressState::Holding);
-    assert_eq!(
-        (world.holders(), world.address().phase),
-        (vec![2], Phase::Active)
-    );
+    assert_eq!((world.holders(), world.address().phase), (vec![2], Phase::Active));
 }
 
 #[test]
@@ -351,10 +330,7 @@ fn an_address_that_a_drained_node_has_kept_resumes_on_an_eligible_node() {
 
     let planned = plan(&world.state, now).unwrap();
     let address = &planned.addresses[0];
-    assert_eq!(
-        (address.phase, address.holder),
-        (Phase::Active, Some(id(2)))
-    );
+    assert_eq!((address.phase, address.holder), (Phase::Active, Some(id(2))));
     assert!(address.reason.contains("is drained"), "{}", address.reason);
 }
 
@@ -367,18 +343,12 @@ fn a_provider_address_needs_a_known_server_and_a_confirmation_but_no_subnet() {
     assert_eq!(duties(&world), [Duty::Accept, Duty::Standby]);
     world.route(|routing, _| routing.unknown_nodes = vec![id(1)]);
     world.report(2, |report| report.state = AddressState::Holding);
-    assert_eq!(
-        (world.holders(), world.address().phase),
-        (vec![2], Phase::Verifying)
-    );
+    assert_eq!((world.holders(), world.address().phase), (vec![2], Phase::Verifying));
     world.route(|routing, counter| routing.confirmed = counter);
     assert_eq!(world.address().phase, Phase::Active);
     assert_eq!(duties(&world), [Duty::Accept; 2]);
     world.route(|routing, _| routing.error = "rate limit".into());
-    assert_eq!(
-        (world.holders(), world.address().phase),
-        (vec![2], Phase::Active)
-    );
+    assert_eq!((world.holders(), world.address().phase), (vec![2], Phase::Active));
 
     // Every entry node has the address, so that proves nothing after a restore.
     let now = world.now;

@@ -52,11 +52,7 @@ pub struct Pass {
 impl Pass {
     /// Returns the report of this pass before any work is done.
     pub fn report(&self) -> Report {
-        Report {
-            zone: self.zone.clone(),
-            access: self.access.clone(),
-            ..Report::default()
-        }
+        Report { zone: self.zone.clone(), access: self.access.clone(), ..Report::default() }
     }
 }
 
@@ -119,8 +115,7 @@ impl Keeper {
         self.pool.observe(state, now);
         let ingress = state.enabled_ingress();
         let zones = ingress.map_or(&[][..], |ingress| &ingress.dns_zones);
-        self.visits
-            .retain(|name, _| zones.iter().any(|zone| zone.name == *name));
+        self.visits.retain(|name, _| zones.iter().any(|zone| zone.name == *name));
         let mut round = Round {
             state,
             pool: &self.pool,
@@ -154,11 +149,7 @@ impl Keeper {
             let others = self.pool.addresses().filter(|other| !own.contains(other));
             probes.extend(others.map(|address| SocketAddr::new(address, port)));
         }
-        Plan {
-            passes,
-            probes,
-            wake_at: round.wake_at,
-        }
+        Plan { passes, probes, wake_at: round.wake_at }
     }
 
     /// Takes the results of the probes of one plan: whether each address accepted a connection.
@@ -274,10 +265,7 @@ impl Round<'_> {
         Some(Intent {
             host: host.to_owned(),
             goal,
-            mark: Mark {
-                cluster: self.state.cluster()?.id.to_string(),
-                epoch: zone.epoch,
-            },
+            mark: Mark { cluster: self.state.cluster()?.id.to_string(), epoch: zone.epoch },
             is_adopting: name.is_adopting,
             was_ours,
             reason,

@@ -238,10 +238,7 @@ fn the_records_stay_when_no_node_works_and_follow_the_first_that_returns() {
     let mut world = World::serving();
     (1..=3).for_each(|node| world.set(node, NodeState::Down));
     world.wait(1_000);
-    assert_eq!(
-        (world.writes.len(), world.published()),
-        (1, ips(&[1, 2, 3]))
-    );
+    assert_eq!((world.writes.len(), world.published()), (1, ips(&[1, 2, 3])));
     let problem = zone_problem(&world.state, world.stored_zone());
     assert!(problem.unwrap().starts_with("no entry node works"));
     world.set(3, NodeState::Ready);

@@ -44,10 +44,7 @@ impl Matcher<usize> {
     fn ask(&self, url: &str) -> Result<usize, Miss<'_>> {
         let (scheme, rest) = url.split_once("://").unwrap();
         let (host, target) = rest.split_at(rest.find('/').unwrap());
-        let request = Request {
-            is_secure: scheme == "https",
-            ..Request::get(host, target)
-        };
+        let request = Request { is_secure: scheme == "https", ..Request::get(host, target) };
         self.lookup(&request).map(|found| found[0].1)
     }
 }
@@ -99,20 +96,14 @@ fn the_other_scheme_does_not_lead_around_a_protected_route() {
         "a/plain:80,scheme=http,allow=::1",
         "a/open:80,scheme=http",
     ]);
-    assert!(matches!(
-        routes.ask("http://a/tls"),
-        Err(Miss::NeedsHttps(_))
-    ));
+    assert!(matches!(routes.ask("http://a/tls"), Err(Miss::NeedsHttps(_))));
     assert_eq!(routes.ask("https://a/plain"), Err(Miss::NoRoute));
     assert_eq!(routes.ask("http://a/plain"), Ok(2));
     assert_eq!(routes.ask("https://a/open"), Ok(0));
 
     let any = "*:80,match=Path(`/tls`),priority=2,allow=::1";
     let routes = parsed(&["a:80,scheme=http,priority=1", any]);
-    assert!(matches!(
-        routes.ask("http://a/tls"),
-        Err(Miss::NeedsHttps(_))
-    ));
+    assert!(matches!(routes.ask("http://a/tls"), Err(Miss::NeedsHttps(_))));
     assert_eq!(routes.ask("http://a/"), Ok(0));
 }
 

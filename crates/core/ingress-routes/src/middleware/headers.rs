@@ -61,17 +61,10 @@ impl Header {
 }
 
 pub(super) fn hsts(value: &str, options: &mut Options<'_>) -> Result<String> {
-    let age = duration(if ["", "true"].contains(&value) {
-        "365d"
-    } else {
-        value
-    });
+    let age = duration(if ["", "true"].contains(&value) { "365d" } else { value });
     let age = age.ok_or_else(|| format!("{value:?} is not a duration such as 180d"))?;
     let mut header = format!("max-age={}", age.as_secs());
-    for (option, directive) in [
-        ("subdomains", "; includeSubDomains"),
-        ("preload", "; preload"),
-    ] {
+    for (option, directive) in [("subdomains", "; includeSubDomains"), ("preload", "; preload")] {
         if options.flag(option)? {
             header.push_str(directive);
         }
@@ -92,26 +85,16 @@ pub struct Cors {
 
 impl Cors {
     pub(super) fn new(value: &str, options: &mut Options<'_>) -> Result<Self> {
-        let origins: Vec<_> = list(value)
-            .map(|o| o.trim_end_matches('/').to_owned())
-            .collect();
+        let origins: Vec<_> = list(value).map(|o| o.trim_end_matches('/').to_owned()).collect();
         let is_origin = |text: &&String| text.contains("://") || ["*", "null"].contains(&&***text);
         if let Some(text) = origins.iter().find(|text| !is_origin(text)) {
-            return Err(format!(
-                "{text:?} is not * or an origin such as https://app.example.com"
-            ));
+            return Err(format!("{text:?} is not * or an origin such as https://app.example.com"));
         }
         let max_age = options.take("max-age").map(|text| {
             let invalid = || format!("max-age {text:?} is not a duration such as 1h");
-            duration(text)
-                .map(|age| age.as_secs().to_string())
-                .ok_or_else(invalid)
+            duration(text).map(|age| age.as_secs().to_string()).ok_or_else(invalid)
         });
-        let credentials = if options.flag("credentials")? {
-            "true"
-        } else {
-            ""
-        };
+        let credentials = if options.flag("credentials")? { "true" } else { "" };
         let mut joined = |name| options.list(name).join(",");
         let mut headers = vec![
             ("access-control-allow-credentials", credentials.to_owned()),
@@ -120,10 +103,7 @@ impl Cors {
         let mut preflight_headers = vec![
             ("access-control-allow-headers", joined("headers")),
             ("access-control-allow-methods", joined("methods")),
-            (
-                "access-control-max-age",
-                max_age.transpose()?.unwrap_or_default(),
-            ),
+            ("access-control-max-age", max_age.transpose()?.unwrap_or_default()),
         ];
         headers.retain(|(_, value)| !value.is_empty());
         preflight_headers.retain(|(_, value)| !value.is_empty());
@@ -137,10 +117,7 @@ impl Cors {
 
     /// Returns the value of `Access-Control-Allow-Origin` for a request's origin, if it is allowed.
     pub fn allow<'a>(&'a self, origin: &'a str) -> Option<&'a str> {
-        let listed = self
-            .origins
-            .iter()
-            .find(|one| *one == "*" || *one == origin);
+        let listed = self.origins.iter().find(|one| *one == "*" || *one == origin);
         let is_like =
             |pattern: &Pattern| !origin.is_empty() && pattern.is_match(origin) == Ok(true);
         let matched = || self.pattern.as_ref().is_some_and(is_like).then_some(origin);

@@ -12,9 +12,7 @@ fn substitution(value: &str) -> Result<(Pattern, String)> {
         return Err("write a regular expression, a space and its replacement".to_owned());
     };
     if replacement.len() > REPLACEMENT_BYTES_MAX {
-        return Err(format!(
-            "a replacement can have {REPLACEMENT_BYTES_MAX} bytes"
-        ));
+        return Err(format!("a replacement can have {REPLACEMENT_BYTES_MAX} bytes"));
     }
     Ok((Pattern::new(pattern.trim_end())?, replacement.to_owned()))
 }
@@ -70,9 +68,7 @@ impl Redirect {
         let location = match &self.to {
             Destination::Https(_) if is_secure => None,
             Destination::Https(port) => {
-                let with_port = authority
-                    .rsplit_once(':')
-                    .filter(|(_, p)| !p.ends_with(']'));
+                let with_port = authority.rsplit_once(':').filter(|(_, p)| !p.ends_with(']'));
                 let host = with_port.map_or(authority, |(host, _)| host);
                 Some(match port.unwrap_or(https_port) {
                     443 => format!("https://{host}{target}"),
@@ -145,10 +141,9 @@ impl Rewrite {
             header: Some(("x-forwarded-prefix", &path[..length])),
         };
         Ok(match self {
-            Self::AddPrefix(prefix) => Some(Rewritten {
-                path: format!("{prefix}{path}"),
-                header: None,
-            }),
+            Self::AddPrefix(prefix) => {
+                Some(Rewritten { path: format!("{prefix}{path}"), header: None })
+            }
             Self::StripPrefix(prefixes) => {
                 let found = prefixes.iter().find(|one| path.starts_with(one.as_str()));
                 found.map(|prefix| strip(prefix.len()))

@@ -67,9 +67,7 @@ fn every_kind_that_a_route_accepts_has_a_meaning() {
 #[test]
 fn repeated_lists_are_merged_and_options_find_their_middleware() {
     let keys = format!("basic-auth.realm=\"a, b\",basic-auth=a:{HASH},basic-auth=b:{HASH}");
-    let Middleware::BasicAuth(auth) = only(&keys) else {
-        panic!()
-    };
+    let Middleware::BasicAuth(auth) = only(&keys) else { panic!() };
     assert_eq!(auth.users.len(), 2);
     assert_eq!(auth.challenge, "Basic realm=\"a, b\"");
     let allow = only("allow=10.0.0.0/8 ::1,allow=192.0.2.1");
@@ -89,31 +87,11 @@ fn a_redirect_of_a_path_keeps_the_query_and_stays_on_its_host() {
         _ => panic!(),
     };
     for (keys, target, expected) in [
-        (
-            "redirect-path=^/old/(.*) /$1",
-            "/old/x?y",
-            "http://a.test:81/x?y",
-        ),
-        (
-            "redirect-path=^/old/(.*) $1",
-            "/old/@b.test",
-            "http://a.test:81/@b.test",
-        ),
-        (
-            "redirect-path=^/old(.*) $1",
-            "/old//b.test",
-            "http://a.test:81//b.test",
-        ),
-        (
-            "redirect-path=^/d$ https://d.test/",
-            "/d",
-            "https://d.test/",
-        ),
-        (
-            "redirect-url=^http://a(.*) http://b${1}",
-            "/?q",
-            "http://b.test:81/?q",
-        ),
+        ("redirect-path=^/old/(.*) /$1", "/old/x?y", "http://a.test:81/x?y"),
+        ("redirect-path=^/old/(.*) $1", "/old/@b.test", "http://a.test:81/@b.test"),
+        ("redirect-path=^/old(.*) $1", "/old//b.test", "http://a.test:81//b.test"),
+        ("redirect-path=^/d$ https://d.test/", "/d", "https://d.test/"),
+        ("redirect-url=^http://a(.*) http://b${1}", "/?q", "http://b.test:81/?q"),
         ("redirect-scheme=https", "/x?y", "https://a.test/x?y"),
         ("redirect-path=^/(.*) /$1", "/loop", ""),
     ] {
@@ -131,9 +109,7 @@ fn only_a_name_without_a_dot_is_a_service() {
         ("http://[::1]/", None, 80),
         ("https://auth.example.com", None, 443),
     ] {
-        let Middleware::ForwardAuth(auth) = only(&format!("forward-auth={url}")) else {
-            panic!()
-        };
+        let Middleware::ForwardAuth(auth) = only(&format!("forward-auth={url}")) else { panic!() };
         assert_eq!((auth.service(), auth.port), (service, port), "{url}");
     }
 }

@@ -133,9 +133,7 @@ impl Parser<'_> {
     fn like(&mut self, text: &str) -> Result<Text> {
         self.patterns += 1;
         if self.patterns > PATTERNS_MAX {
-            return Err(format!(
-                "a rule can have {PATTERNS_MAX} regular expressions"
-            ));
+            return Err(format!("a rule can have {PATTERNS_MAX} regular expressions"));
         }
         Pattern::new(text).map(Text::Like)
     }

@@ -16,11 +16,7 @@ const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirs
 /// Five replicas, of which two are held at `v2`. No task history is kept.
 fn held_canary(order: UpdateOrder) -> Cluster {
     let mut spec = replicated(5);
-    spec.update = Some(UpdateConfig {
-        order,
-        parallelism: 0,
-        ..UpdateConfig::default()
-    });
+    spec.update = Some(UpdateConfig { order, parallelism: 0, ..UpdateConfig::default() });
     let mut c = Cluster::new(2, spec);
     c.set_history_and_level(0, SCALING);
     c.update(|spec| spec.options.canary = 2);
@@ -86,10 +82,7 @@ fn unpromoted_canary_is_not_a_rollback_target() {
         let step = abort(&c.state, c.get(), c.now, "because of errors").unwrap();
         c.apply(vec![step]);
         assert_eq!(versions(&mut c), [5, 0, 0]);
-        assert!(
-            c.update_message()
-                .ends_with("rolled back because of errors")
-        );
+        assert!(c.update_message().ends_with("rolled back because of errors"));
     }
 }
 

@@ -13,28 +13,20 @@ use types::{Availability, Resources, ServiceSpec, Task, TaskId, TaskState};
 use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, update_config};
 
 fn memory(bytes: i64) -> Resources {
-    Resources {
-        memory_bytes: bytes,
-        ..Resources::default()
-    }
+    Resources { memory_bytes: bytes, ..Resources::default() }
 }
 
 fn offer(c: &mut Cluster, at: usize, resources: Resources) {
     c.edit_node(at, |n| {
-        n.description = Some(Arc::new(NodeDescription {
-            resources,
-            ..NodeDescription::default()
-        }));
+        n.description = Some(Arc::new(NodeDescription { resources, ..NodeDescription::default() }));
     });
 }
 
 #[test]
 fn a_node_that_shrinks_keeps_its_oldest_tasks_and_loses_the_rest() {
     let mut spec = replicated(3);
-    spec.task.resources = ResourceRequirements {
-        reservations: Some(memory(100)),
-        ..ResourceRequirements::default()
-    };
+    spec.task.resources =
+        ResourceRequirements { reservations: Some(memory(100)), ..ResourceRequirements::default() };
     let mut c = Cluster::new(1, spec);
     offer(&mut c, 0, memory(300));
     c.settle();
@@ -145,10 +137,7 @@ fn label_change_evicts_tasks_unless_the_node_is_paused() {
 fn task_remaining_on_drained_node_must_still_fit() {
     let mut c = outside_of_zone_b();
     c.update(|s| {
-        s.update = Some(UpdateConfig {
-            order: UpdateOrder::StartFirst,
-            ..UpdateConfig::default()
-        });
+        s.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
     });
     c.set_availability(0, Availability::Drain);
     c.run(Duration::from_secs(1));

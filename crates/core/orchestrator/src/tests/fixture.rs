@@ -51,11 +51,8 @@ pub(super) fn replicated(replicas: u64) -> ServiceSpec {
 }
 
 pub(super) fn spec(mode: ServiceMode) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("web"),
-        mode,
-        ..ServiceSpec::default()
-    };
+    let mut spec =
+        ServiceSpec { annotations: Annotations::named("web"), mode, ..ServiceSpec::default() };
     set_image(&mut spec, "v1");
     spec
 }
@@ -89,10 +86,7 @@ impl Cluster {
     pub(super) fn new(nodes: usize, spec: ServiceSpec) -> Self {
         let mut inner = TestCluster::new(7, Timestamp::from_secs(1_000), Stages::new);
         inner.leader.service = ServiceId::random(&mut inner.entropy);
-        let mut cluster = Self {
-            inner,
-            nodes: Vec::new(),
-        };
+        let mut cluster = Self { inner, nodes: Vec::new() };
         for _ in 0..nodes {
             cluster.add_node();
         }
@@ -146,9 +140,7 @@ impl Cluster {
     }
 
     pub(super) fn remove_service(&mut self) {
-        self.act(Action::Remove(cluster_state::Key::Service(
-            self.leader.service,
-        )));
+        self.act(Action::Remove(cluster_state::Key::Service(self.leader.service)));
     }
 
     pub(super) fn edit_node(&mut self, at: usize, edit: impl FnOnce(&mut Node)) {
@@ -175,10 +167,8 @@ impl Cluster {
         let id = self.nodes.remove(at);
         let active = self.state.tasks().on_node(id).filter(|t| t.is_active());
         let tasks: Vec<_> = active.cloned().collect();
-        let mut actions: Vec<_> = tasks
-            .iter()
-            .map(|t| self.report(t, TaskState::Orphaned))
-            .collect();
+        let mut actions: Vec<_> =
+            tasks.iter().map(|t| self.report(t, TaskState::Orphaned)).collect();
         actions.push(Action::Remove(cluster_state::Key::Node(id)));
         self.apply(vec![Step::together(actions)]);
     }
@@ -245,9 +235,7 @@ impl Cluster {
     /// The slots that run a task, with the image they run.
     pub(super) fn images_running(&self) -> BTreeMap<SlotKey, String> {
         let running = self.running().into_iter();
-        running
-            .map(|t| (SlotKey::of(t), t.spec().container().unwrap().image.clone()))
-            .collect()
+        running.map(|t| (SlotKey::of(t), t.spec().container().unwrap().image.clone())).collect()
     }
 
     pub(super) fn slots_running(&self) -> Vec<u64> {

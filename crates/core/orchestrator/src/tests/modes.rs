@@ -28,11 +28,7 @@ fn scaling_up_reuses_the_lowest_free_slot_numbers() {
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 2 });
     c.settle();
     let kept = c.slots_running();
-    assert_eq!(
-        (kept.len(), c.tasks().len()),
-        (2, 2),
-        "removed records are gone"
-    );
+    assert_eq!((kept.len(), c.tasks().len()), (2, 2), "removed records are gone");
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
     c.settle();
     assert_eq!(c.slots_running(), [1, 2, 3, 4]);
@@ -91,11 +87,7 @@ fn a_service_that_is_removed_leaves_no_task_and_no_record() {
     c.remove_service();
     c.change_leader();
     c.settle();
-    assert_eq!(
-        c.tasks().len(),
-        4,
-        "records stay until the tasks have stopped"
-    );
+    assert_eq!(c.tasks().len(), 4, "records stay until the tasks have stopped");
     c.run(2 * SECOND);
     assert!(c.tasks().is_empty());
 }
@@ -111,10 +103,7 @@ fn history_of_removed_service_is_deleted_directly() {
     c.remove_service();
     let plan = c.plan();
     let actions: Vec<_> = plan.steps.iter().flat_map(|step| &step.actions).collect();
-    let stop = cluster_state::Action::Desire {
-        task: present,
-        state: TaskState::Remove,
-    };
+    let stop = cluster_state::Action::Desire { task: present, state: TaskState::Remove };
     let delete = cluster_state::Action::Remove(cluster_state::Key::Task(past));
     assert!(actions.len() == 2 && actions.contains(&&stop) && actions.contains(&&delete));
 }
@@ -179,10 +168,7 @@ fn a_global_service_has_one_task_on_every_node_that_takes_tasks() {
     nodes.sort_unstable();
     let mut expected = vec![c.nodes[1], c.nodes[2], joined];
     expected.sort_unstable();
-    assert_eq!(
-        nodes, expected,
-        "drained: gone, paused: kept, joined: added"
-    );
+    assert_eq!(nodes, expected, "drained: gone, paused: kept, joined: added");
     c.set_availability(0, Availability::Active);
     c.settle();
     assert_eq!(c.running().len(), 4);
@@ -246,10 +232,7 @@ fn a_label_that_goes_and_comes_back_uses_up_no_attempts_of_a_global_service() {
 }
 
 fn job(max_concurrent: u64, total_completions: u64) -> types::ServiceSpec {
-    let mut job = spec(ServiceMode::ReplicatedJob {
-        max_concurrent,
-        total_completions,
-    });
+    let mut job = spec(ServiceMode::ReplicatedJob { max_concurrent, total_completions });
     job.task.restart = restart(RestartCondition::OnFailure, 0);
     job
 }
@@ -265,12 +248,7 @@ fn a_job_completes_exactly_as_often_as_asked_and_a_new_run_starts_over() {
     assert_eq!(c.created().len(), 10);
     c.update(|_| {});
     c.run(10 * SECOND);
-    let runs = |n| {
-        c.tasks()
-            .iter()
-            .filter(|t| t.job_iteration == Some(n))
-            .count()
-    };
+    let runs = |n| c.tasks().iter().filter(|t| t.job_iteration == Some(n)).count();
     assert_eq!((runs(1), c.created().len()), (10, 20));
 }
 
@@ -351,9 +329,7 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
         state: UpdateState::RollbackStarted,
         ..types::service::UpdateStatus::default()
     });
-    c.act(cluster_state::Action::Update(cluster_state::Object::from(
-        service,
-    )));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(service)));
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     assert_eq!(c.created().len(), created + 2);

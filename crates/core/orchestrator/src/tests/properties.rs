@@ -75,11 +75,7 @@ fn mode() -> impl Strategy<Value = ServiceMode> {
 
 fn update() -> impl Strategy<Value = UpdateConfig> {
     (1..4u64, any::<bool>()).prop_map(|(parallelism, start_first)| UpdateConfig {
-        order: if start_first {
-            UpdateOrder::StartFirst
-        } else {
-            UpdateOrder::StopFirst
-        },
+        order: if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
         ..update_config(parallelism).unwrap()
     })
 }
@@ -122,14 +118,7 @@ fn heal(c: &mut Cluster) {
         c.set_availability(n, Availability::Active);
     }
     let is_job = c.get().spec.mode.is_job();
-    behave(
-        c,
-        if is_job {
-            Behaviour::Completes
-        } else {
-            Behaviour::Runs
-        },
-    );
+    behave(c, if is_job { Behaviour::Completes } else { Behaviour::Runs });
     // The cause of the pause is gone, so the user resumes the update.
     if matches!(c.update_state(), UpdateState::Paused) {
         c.update(|_| {});
@@ -140,9 +129,7 @@ fn heal(c: &mut Cluster) {
 fn wanted(c: &Cluster) -> usize {
     match c.get().spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => total_completions as usize,
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions as usize,
         ServiceMode::Global | ServiceMode::GlobalJob => c.nodes.len(),
     }
 }
@@ -158,55 +145,35 @@ fn check_converged(c: &mut Cluster, history: i64) {
             }
         }
         assert_eq!(done.len(), wanted(c));
-        assert!(
-            done.values().all(|n| *n == 1),
-            "completions are exact: {done:?}"
-        );
+        assert!(done.values().all(|n| *n == 1), "completions are exact: {done:?}");
     } else {
         assert_eq!(c.images_running().len(), wanted(c));
         let current = c.running().iter().all(|t| t.spec().runtime == runtime);
         assert!(current, "{:?} {}", c.update_state(), c.update_message());
-        assert!(!matches!(
-            c.update_state(),
-            UpdateState::Updating | UpdateState::RollbackStarted
-        ));
+        assert!(!matches!(c.update_state(), UpdateState::Updating | UpdateState::RollbackStarted));
     }
     let mut slots: BTreeMap<SlotKey, Vec<TaskState>> = BTreeMap::new();
     for task in c.tasks() {
-        slots
-            .entry(SlotKey::of(task))
-            .or_default()
-            .push(task.status.state);
+        slots.entry(SlotKey::of(task)).or_default().push(task.status.state);
     }
     // The newest records stay, and so does the task that runs, if that is older than all of them.
     let limit = usize::try_from(history).unwrap_or(usize::MAX);
     for (slot, states) in slots {
-        let most = limit
-            .saturating_add(usize::from(states[0] == TaskState::Running))
-            .max(2);
-        assert!(
-            states.len() <= most,
-            "history is bounded: {slot:?} has {states:?}"
-        );
+        let most = limit.saturating_add(usize::from(states[0] == TaskState::Running)).max(2);
+        assert!(states.len() <= most, "history is bounded: {slot:?} has {states:?}");
     }
 }
 
 #[test]
 fn history_keeps_running_task_older_than_its_failed_successors() {
     let mut spec = spec(ServiceMode::Replicated { replicas: 4 });
-    spec.update = update_config(1).map(|config| UpdateConfig {
-        order: UpdateOrder::StartFirst,
-        ..config
-    });
+    spec.update =
+        update_config(1).map(|config| UpdateConfig { order: UpdateOrder::StartFirst, ..config });
     spec.task.restart = restart(RestartCondition::Any, 0);
     let mut c = Cluster::new(NODES, spec);
     c.set_history(2);
     c.settle();
-    for event in [
-        Event::Behave(Behaviour::Missing),
-        Event::Drain(0),
-        Event::Wait(8_000),
-    ] {
+    for event in [Event::Behave(Behaviour::Missing), Event::Drain(0), Event::Wait(8_000)] {
         apply_event(&mut c, &event);
     }
     heal(&mut c);

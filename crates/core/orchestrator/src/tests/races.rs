@@ -153,10 +153,7 @@ fn slot_on_drained_node_is_in_flight_until_stop_is_applied() {
 
 #[test]
 fn job_slot_with_surplus_task_is_busy_until_stop_is_applied() {
-    let mode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 3,
-    };
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 3 };
     let mut c = Cluster::new(2, spec(mode));
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
@@ -339,10 +336,7 @@ fn eviction_dropped_by_irrelevant_service_change_is_replanned() {
 
 #[test]
 fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
-    let mode = ServiceMode::ReplicatedJob {
-        max_concurrent: 1,
-        total_completions: 1,
-    };
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     let mut c = Cluster::new(2, spec(mode));
     c.agents.timing.stop = 600 * SECOND;
     c.settle();
@@ -371,17 +365,12 @@ fn unwanted_job_slot_is_busy_until_stop_is_applied() {
     // An update leaves the run that is under way alone.
     job.options.schedule = Some(Schedule::of("0 0 1 1 *"));
     let mut c = Cluster::new(1, job);
-    edit_service(&mut c, |s| {
-        s.job_status.get_or_insert_default().iteration = 1
-    });
+    edit_service(&mut c, |s| s.job_status.get_or_insert_default().iteration = 1);
     c.agents.set_behaviour("v1", Behaviour::Slow);
     c.settle();
     let [first, second] = [0, 1].map(|n| c.in_state(TaskState::Preparing)[n].clone());
     // The first task is preempted, which empties its slot.
-    c.act(Action::Desire {
-        task: first.id,
-        state: TaskState::Shutdown,
-    });
+    c.act(Action::Desire { task: first.id, state: TaskState::Shutdown });
     c.update(|s| s.mode = mode(1, 1));
     let plan = c.plan();
     let report = c.report(&second, TaskState::Ready);

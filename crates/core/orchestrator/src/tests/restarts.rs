@@ -32,10 +32,7 @@ fn replaced_after_the_delay(history: i64) {
     let victim = c.running()[0].id;
     c.fail(victim);
     c.settle();
-    let held = c
-        .tasks()
-        .into_iter()
-        .filter(|t| t.desired_state == TaskState::Ready);
+    let held = c.tasks().into_iter().filter(|t| t.desired_state == TaskState::Ready);
     assert_eq!(held.count(), 1, "the replacement is made ready meanwhile");
     c.run(Duration::from_millis(4_900));
     assert_eq!(c.running().len(), 1);
@@ -95,10 +92,8 @@ fn attempt_count_survives_leader_changes_and_short_history() {
 #[test]
 fn attempts_outside_the_window_are_forgotten() {
     let mut spec = replicated(1);
-    spec.task.restart = restart(RestartCondition::Any, 2).map(|p| types::task::RestartPolicy {
-        window: Some(10 * SECOND),
-        ..p
-    });
+    spec.task.restart = restart(RestartCondition::Any, 2)
+        .map(|p| types::task::RestartPolicy { window: Some(10 * SECOND), ..p });
     let mut c = Cluster::new(1, spec);
     c.settle();
     for _ in 0..10 {
@@ -126,11 +121,7 @@ fn an_image_that_cannot_be_pulled_makes_no_hot_loop() {
         let starts = c.created();
         let gaps = starts[1..].windows(2).map(|w| w[1].0.since(w[0].0));
         let least = gaps.min().unwrap_or_default();
-        assert!(
-            starts.len() > 5 && starts.len() <= 62,
-            "{behaviour:?} {}",
-            starts.len()
-        );
+        assert!(starts.len() > 5 && starts.len() <= 62, "{behaviour:?} {}", starts.len());
         assert!(least >= SECOND, "{behaviour:?} {least:?}");
         assert!(c.tasks().len() <= 6, "history is bounded");
     }
@@ -145,10 +136,8 @@ fn a_zero_delay_makes_no_hot_loop() {
     for (behaviour, history, most) in [crashes, completes, missing, without_history] {
         let mut spec = replicated(1);
         let policy = restart(RestartCondition::Any, 0);
-        spec.task.restart = policy.map(|p| types::task::RestartPolicy {
-            delay: Some(Duration::ZERO),
-            ..p
-        });
+        spec.task.restart =
+            policy.map(|p| types::task::RestartPolicy { delay: Some(Duration::ZERO), ..p });
         let mut c = Cluster::new(1, spec);
         c.set_history(history);
         c.agents.set_behaviour("v1", behaviour);
@@ -202,14 +191,7 @@ fn history_keeps_the_newest_records_of_a_slot() {
     }
     c.run(50 * SECOND);
     let created: Vec<Timestamp> = c.tasks().iter().map(|t| t.meta.created_at).collect();
-    let newest: Vec<Timestamp> = c
-        .created()
-        .iter()
-        .rev()
-        .take(3)
-        .rev()
-        .map(|(t, ..)| *t)
-        .collect();
+    let newest: Vec<Timestamp> = c.created().iter().rev().take(3).rev().map(|(t, ..)| *t).collect();
     assert_eq!(created, newest);
 }
 
@@ -249,10 +231,7 @@ fn a_replacement_that_fails_beside_a_task_of_a_drained_node_is_tried_again_after
         c.set_availability(at, types::Availability::Drain);
         c.run(60 * SECOND);
         let created = c.created().len();
-        assert!(
-            (3..=most).contains(&created),
-            "{history} {max_attempts}: {created}"
-        );
+        assert!((3..=most).contains(&created), "{history} {max_attempts}: {created}");
         assert_eq!(c.running().len(), 1, "the old task goes on meanwhile");
     }
 }
@@ -269,11 +248,7 @@ fn old_task_failing_after_its_successor_counts_as_an_attempt() {
     c.settle();
     let old = c.running()[0].clone();
     c.agents.set_behaviour("v1", Behaviour::Slow);
-    let at = c
-        .nodes
-        .iter()
-        .position(|n| Some(*n) == old.node_id)
-        .unwrap();
+    let at = c.nodes.iter().position(|n| Some(*n) == old.node_id).unwrap();
     c.set_availability(at, types::Availability::Drain);
     c.settle();
     let new = c.in_state(TaskState::Preparing)[0].id;

@@ -14,10 +14,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
 
 fn job(cron: &str, edit: impl FnOnce(&mut Schedule)) -> ServiceSpec {
-    let mut spec = spec(ServiceMode::ReplicatedJob {
-        max_concurrent: 2,
-        total_completions: 3,
-    });
+    let mut spec = spec(ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 3 });
     let mut schedule = Schedule::of(cron);
     edit(&mut schedule);
     spec.options.schedule = Some(schedule);
@@ -30,9 +27,7 @@ fn cluster(spec: ServiceSpec, behaviour: Behaviour) -> Cluster {
     c.now = Timestamp::from_secs(1_020);
     let mut service = types::Service::clone(c.get());
     service.job_status.as_mut().unwrap().last_execution = c.now;
-    c.act(cluster_state::Action::Update(cluster_state::Object::from(
-        service,
-    )));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(service)));
     c.agents.set_behaviour("v1", behaviour);
     c.settle();
     c
@@ -92,11 +87,7 @@ fn upstream_has_no_schedules_and_a_run_that_is_not_over_is_left_alone_by_default
     assert_eq!(c.get().job_status.unwrap().last_execution, newest_due);
     c.agents.set_behaviour("v1", Behaviour::Completes);
     c.run(30 * SECOND);
-    assert_eq!(
-        iteration(&c),
-        1,
-        "a time that was left out is not made up for"
-    );
+    assert_eq!(iteration(&c), 1, "a time that was left out is not made up for");
     c.run(MINUTE);
     assert_eq!(iteration(&c), 2);
 }
@@ -127,11 +118,7 @@ fn allow_policy_lets_overlapping_runs_finish() {
         let failed = c.in_state(TaskState::Running)[0].id;
         c.fail(failed);
         c.run(10 * SECOND);
-        assert_eq!(
-            by_run(&c, TaskState::Running),
-            each(2),
-            "it is run again in its run"
-        );
+        assert_eq!(by_run(&c, TaskState::Running), each(2), "it is run again in its run");
         c.agents.set_behaviour("v1", Behaviour::Completes);
         for _ in 0..20 {
             if leaders {
@@ -154,19 +141,13 @@ fn an_earlier_run_that_is_over_is_not_begun_again_when_more_completions_are_aske
     let mut c = cluster(spec, Behaviour::Completes);
     c.run(2 * MINUTE + SECOND);
     c.update(|s| {
-        s.mode = ServiceMode::ReplicatedJob {
-            max_concurrent: 5,
-            total_completions: 5,
-        };
+        s.mode = ServiceMode::ReplicatedJob { max_concurrent: 5, total_completions: 5 };
     });
     c.run(20 * SECOND);
     assert_eq!(by_run(&c, TaskState::Complete), [(1, 3), (2, 5)].into());
     c.change_leader();
     c.run(MINUTE);
-    assert_eq!(
-        by_run(&c, TaskState::Complete),
-        [(1, 3), (2, 5), (3, 5)].into()
-    );
+    assert_eq!(by_run(&c, TaskState::Complete), [(1, 3), (2, 5), (3, 5)].into());
 }
 
 #[test]
@@ -178,11 +159,7 @@ fn keeps_newest_run_and_configured_history() {
         c.run(6 * MINUTE + SECOND);
         let kept = by_run(&c, TaskState::Complete);
         let first = 6 - u64::from(history);
-        assert_eq!(
-            kept,
-            (first..=6).map(|run| (run, 3)).collect(),
-            "{history} {limit}"
-        );
+        assert_eq!(kept, (first..=6).map(|run| (run, 3)).collect(), "{history} {limit}");
         c.change_leader();
         c.settle();
         assert_eq!(by_run(&c, TaskState::Complete), kept);
@@ -257,11 +234,7 @@ fn a_schedule_that_changes_counts_from_now_on() {
     c.run(10 * MINUTE);
     c.update(|s| s.options.schedule.as_mut().unwrap().cron = "* * * * *".into());
     c.settle();
-    assert_eq!(
-        iteration(&c),
-        0,
-        "what would have been due is not made up for"
-    );
+    assert_eq!(iteration(&c), 0, "what would have been due is not made up for");
     c.run(MINUTE);
     assert_eq!(iteration(&c), 1);
 }

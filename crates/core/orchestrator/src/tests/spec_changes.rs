@@ -44,14 +44,8 @@ fn displace(c: &mut Cluster, task: TaskId) {
         err: format!("{DISPLACED}task x of service y (priority 70 over 0)").into(),
         ..task.status.clone()
     };
-    c.act(Action::Report {
-        task: task.id,
-        status: Box::new(status),
-    });
-    c.act(Action::Desire {
-        task: task.id,
-        state: TaskState::Shutdown,
-    });
+    c.act(Action::Report { task: task.id, status: Box::new(status) });
+    c.act(Action::Desire { task: task.id, state: TaskState::Shutdown });
 }
 
 #[test]
@@ -70,10 +64,7 @@ fn restarted_task_gets_new_credentials_without_an_update() {
     assert_eq!(c.update_state(), UpdateState::Unknown);
     assert_eq!((c.created().len(), c.running().len()), (4, 3));
     let version = Some(c.get().spec_version);
-    let new = c
-        .running()
-        .into_iter()
-        .filter(|t| t.spec_version == version);
+    let new = c.running().into_iter().filter(|t| t.spec_version == version);
     assert_eq!(new.count(), 1);
     let old = c.running().into_iter().find(|t| t.spec_version != version);
     let old = old.unwrap().id;
@@ -100,10 +91,7 @@ fn a_paused_node_that_leaves_the_zone_keeps_its_tasks_until_an_update() {
     c.set_availability(0, Availability::Pause);
     set_zone(&mut c, 0, "b");
     c.run(20 * SECOND);
-    assert_eq!(
-        (c.update_state(), c.created().len()),
-        (UpdateState::Unknown, 2)
-    );
+    assert_eq!((c.update_state(), c.created().len()), (UpdateState::Unknown, 2));
 }
 
 #[test]
@@ -121,10 +109,7 @@ fn completed_task_is_not_rerun_after_node_removal() {
     c.remove_node(at);
     c.change_leader();
     c.run(20 * SECOND);
-    assert_eq!(
-        (c.created().len(), c.update_state()),
-        (1, UpdateState::Unknown)
-    );
+    assert_eq!((c.created().len(), c.update_state()), (1, UpdateState::Unknown));
 }
 
 #[test]
@@ -158,10 +143,7 @@ fn new_credentials_do_not_rerun_a_failed_task() {
     let only = c.running()[0].id;
     c.fail(only);
     c.run(20 * SECOND);
-    assert_eq!(
-        (c.created().len(), c.update_state()),
-        (1, UpdateState::Unknown)
-    );
+    assert_eq!((c.created().len(), c.update_state()), (1, UpdateState::Unknown));
 }
 
 /// The enforcer runs before the orchestrator, and so before the update has started.
@@ -214,12 +196,7 @@ fn deferred_slots_count_towards_the_failure_ratio() {
     let steps = steps.collect();
     assert_eq!(c.apply(steps), 0);
     c.run(2 * SECOND);
-    assert_eq!(
-        c.update_state(),
-        UpdateState::Updating,
-        "{}",
-        c.update_message()
-    );
+    assert_eq!(c.update_state(), UpdateState::Updating, "{}", c.update_message());
 }
 
 #[test]
@@ -288,11 +265,7 @@ fn scaling_keeps_the_records_that_an_update_monitors() {
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 3 });
     c.change_leader();
     c.run(5 * SECOND);
-    assert_eq!(
-        c.running().len(),
-        1,
-        "one slot is in flight, and the new one"
-    );
+    assert_eq!(c.running().len(), 1, "one slot is in flight, and the new one");
     assert_eq!(c.update_state(), UpdateState::Updating);
 }
 
@@ -405,10 +378,7 @@ fn resumed_update_counts_finished_slots_without_monitoring_them() {
     c.run(25 * SECOND);
     c.agents.set_behaviour("v2", Behaviour::Slow);
     c.run(PLACED_DEADLINE + 60 * SECOND);
-    assert_eq!(
-        (c.update_state(), c.running().len()),
-        (UpdateState::Paused, 3)
-    );
+    assert_eq!((c.update_state(), c.running().len()), (UpdateState::Paused, 3));
     c.update(|_| {});
     c.run(SECOND);
     let last = c.in_state(TaskState::Preparing)[0].id;

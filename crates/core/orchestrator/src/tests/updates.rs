@@ -49,11 +49,7 @@ fn an_update_replaces_every_slot_once_with_no_more_in_flight_than_allowed() {
         c.run(30 * SECOND);
         all_run(&c, "v2", 6);
         assert_eq!(c.created().len(), 12);
-        let expected = if parallelism == 0 {
-            6
-        } else {
-            parallelism as usize
-        };
+        let expected = if parallelism == 0 { 6 } else { parallelism as usize };
         assert_eq!(c.leader.monitor.slots_in_flight_max, expected);
         assert_eq!(c.update_state(), UpdateState::Completed);
         assert_eq!(c.update_message(), "update completed");
@@ -68,11 +64,7 @@ fn the_delay_passes_between_one_slot_and_the_next_also_across_leaders() {
     assert_eq!(c.created().len(), 4);
     c.change_leader();
     c.run(Duration::from_millis(900));
-    assert_eq!(
-        c.created().len(),
-        4,
-        "a new leader does not start the delay again or skip it"
-    );
+    assert_eq!(c.created().len(), 4, "a new leader does not start the delay again or skip it");
     c.run(Duration::from_millis(200));
     assert_eq!(c.created().len(), 5);
 }
@@ -87,10 +79,7 @@ fn a_leader_change_at_every_step_repeats_no_slot_and_skips_none() {
         c.run(Duration::from_millis(250));
     }
     all_run(&c, "v2", 8);
-    assert_eq!(
-        (c.created().len(), c.leader.monitor.slots_in_flight_max),
-        (16, 2)
-    );
+    assert_eq!((c.created().len(), c.leader.monitor.slots_in_flight_max), (16, 2));
     assert_eq!(c.update_state(), UpdateState::Completed);
 }
 
@@ -138,14 +127,9 @@ fn a_rollback_that_fails_pauses_whatever_its_failure_action() {
         s.rollback = s.update;
     });
     c.agents.set_behaviour("v1", Behaviour::Crashes);
-    let rollback = UpdateConfig {
-        failure_action: FailureAction::Rollback,
-        ..update_config(1).unwrap()
-    };
-    assert_eq!(
-        c.get().spec.rollback.unwrap().failure_action,
-        rollback.failure_action
-    );
+    let rollback =
+        UpdateConfig { failure_action: FailureAction::Rollback, ..update_config(1).unwrap() };
+    assert_eq!(c.get().spec.rollback.unwrap().failure_action, rollback.failure_action);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackPaused);
 }
@@ -157,9 +141,7 @@ fn without_a_previous_spec_a_rollback_becomes_a_pause_that_says_so() {
     let mut service = types::Service::clone(c.get());
     service.previous_spec = None;
     service.previous_spec_version = None;
-    c.act(cluster_state::Action::Update(cluster_state::Object::from(
-        service,
-    )));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(service)));
     c.run(5 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
     assert!(c.update_message().contains("no previous spec"));
@@ -180,12 +162,7 @@ fn the_failure_ratio_is_a_share_of_the_slots_to_update() {
         let mut c = service(4, |u| u.max_failure_ratio = ratio);
         c.update(to("v2"));
         c.settle();
-        let first = c
-            .running()
-            .iter()
-            .find(|t| t.spec_version != Some(0))
-            .unwrap()
-            .id;
+        let first = c.running().iter().find(|t| t.spec_version != Some(0)).unwrap().id;
         c.fail(first);
         c.run(60 * SECOND);
         assert_eq!(c.update_state(), state, "ratio {ratio}");
@@ -197,12 +174,7 @@ fn a_task_that_fails_after_its_monitor_period_does_not_fail_the_update() {
     let mut c = service(4, |u| u.delay = 5 * SECOND);
     c.update(to("v2"));
     c.run(4 * SECOND);
-    let first = c
-        .running()
-        .iter()
-        .find(|t| t.spec_version != Some(0))
-        .unwrap()
-        .id;
+    let first = c.running().iter().find(|t| t.spec_version != Some(0)).unwrap().id;
     c.fail(first);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
@@ -281,10 +253,7 @@ fn an_update_that_cannot_be_placed_pauses_with_the_reason() {
     assert_eq!(c.update_state(), UpdateState::Updating);
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
-    assert!(
-        c.update_message()
-            .contains("did not run within 10 minutes, it is pending")
-    );
+    assert!(c.update_message().contains("did not run within 10 minutes, it is pending"));
 }
 
 #[test]
@@ -294,11 +263,7 @@ fn idle_slots_are_updated_first() {
     c.fail(broken.id);
     c.update(to("v2"));
     c.settle();
-    let first = c
-        .tasks()
-        .into_iter()
-        .find(|t| t.spec_version != Some(0))
-        .unwrap();
+    let first = c.tasks().into_iter().find(|t| t.spec_version != Some(0)).unwrap();
     assert_eq!(first.slot, broken.slot);
 }
 
@@ -310,10 +275,7 @@ fn changing_only_the_number_of_replicas_replaces_nothing() {
         s.annotations.labels.insert("a".to_owned(), "b".to_owned());
     });
     c.run(5 * SECOND);
-    assert_eq!(
-        (c.created().len(), c.update_state()),
-        (5, UpdateState::Unknown)
-    );
+    assert_eq!((c.created().len(), c.update_state()), (5, UpdateState::Unknown));
 }
 
 #[test]
@@ -321,9 +283,8 @@ fn credential_and_placement_changes_replace_only_affected_tasks() {
     let mut c = service(3, |_| {});
     c.update(|s| {
         let container = s.task.container_mut().unwrap();
-        container.pull_options = Some(types::container::PullOptions {
-            registry_auth: "e30".to_owned(),
-        });
+        container.pull_options =
+            Some(types::container::PullOptions { registry_auth: "e30".to_owned() });
         s.task.placement = Some(types::task::Placement {
             constraints: vec!["node.role==worker".to_owned()],
             ..types::task::Placement::default()
@@ -388,10 +349,7 @@ fn a_global_service_is_updated_node_by_node_and_a_paused_node_keeps_what_it_has(
 fn a_node_that_takes_tasks_again_is_brought_up_to_date_and_nothing_else_is_touched() {
     for failure_action in [FailureAction::Pause, FailureAction::Rollback] {
         let mut global = spec(ServiceMode::Global);
-        global.update = Some(UpdateConfig {
-            failure_action,
-            ..update_config(1).unwrap()
-        });
+        global.update = Some(UpdateConfig { failure_action, ..update_config(1).unwrap() });
         let mut c = Cluster::new(3, global);
         c.settle();
         c.set_availability(0, Availability::Pause);
@@ -426,10 +384,7 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
     c.agents.set_behaviour("v2", Behaviour::Slow);
     (0..2).for_each(|at| c.set_availability(at, Availability::Active));
     c.run(20 * SECOND);
-    assert_eq!(
-        (c.running().len(), c.leader.monitor.slots_in_flight_max),
-        (2, 1)
-    );
+    assert_eq!((c.running().len(), c.leader.monitor.slots_in_flight_max), (2, 1));
     c.now = c.now.plus(PLACED_DEADLINE);
     c.run(SECOND);
     assert_eq!(c.running().len(), 1, "the second one waits no longer");
@@ -636,12 +591,7 @@ fn the_progress_deadline_of_the_service_replaces_the_default() {
         assert_eq!(c.update_state(), UpdateState::Updating);
         c.change_leader();
         c.run(Duration::from_secs(paused_after - going_after));
-        assert_eq!(
-            c.update_state(),
-            UpdateState::Paused,
-            "{}",
-            c.update_message()
-        );
+        assert_eq!(c.update_state(), UpdateState::Paused, "{}", c.update_message());
     }
 }
 
@@ -664,10 +614,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
     });
     c.run(Duration::from_secs(22));
     assert_eq!(c.update_state(), UpdateState::RollbackStarted);
-    assert!(
-        c.update_message()
-            .contains("did not run within 20 seconds, it is preparing")
-    );
+    assert!(c.update_message().contains("did not run within 20 seconds, it is preparing"));
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     all_run(&c, "v1", 2);
@@ -791,10 +738,7 @@ fn rollback_respects_parallelism_when_only_replacements_remain() {
         u.order = UpdateOrder::StartFirst;
     });
     c.expect_overlap();
-    let at_once = RestartPolicy {
-        delay: Some(Duration::ZERO),
-        ..RestartPolicy::default()
-    };
+    let at_once = RestartPolicy { delay: Some(Duration::ZERO), ..RestartPolicy::default() };
     c.update(|s| s.task.restart = Some(at_once));
     c.run(10 * SECOND);
     c.agents.set_behaviour("v2", Behaviour::Slow);
@@ -847,10 +791,7 @@ fn service_with_config(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> (
     let config = Config {
         id,
         meta: Meta::default(),
-        spec: ConfigSpec {
-            annotations: Annotations::named("site"),
-            ..ConfigSpec::default()
-        },
+        spec: ConfigSpec { annotations: Annotations::named("site"), ..ConfigSpec::default() },
     };
     c.act(Action::Create(Object::from(config)));
     c.update(|s| {
@@ -962,10 +903,8 @@ fn attempts_of_paused_update_do_not_block_a_drain() {
 #[test]
 fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stopped() {
     let mut global = spec(ServiceMode::Global);
-    global.update = Some(UpdateConfig {
-        failure_action: FailureAction::Continue,
-        ..update_config(1).unwrap()
-    });
+    global.update =
+        Some(UpdateConfig { failure_action: FailureAction::Continue, ..update_config(1).unwrap() });
     let mut c = Cluster::new(3, global);
     c.settle();
     c.agents.set_behaviour("v2", Behaviour::Slow);
@@ -1054,14 +993,8 @@ fn task_preempted_during_paused_update_keeps_its_spec() {
         err: format!("{DISPLACED}task x of service y (priority 70 over 0)").into(),
         ..healthy.status.clone()
     };
-    c.act(Action::Report {
-        task: healthy.id,
-        status: Box::new(status),
-    });
-    c.act(Action::Desire {
-        task: healthy.id,
-        state: TaskState::Shutdown,
-    });
+    c.act(Action::Report { task: healthy.id, status: Box::new(status) });
+    c.act(Action::Desire { task: healthy.id, state: TaskState::Shutdown });
     c.run(20 * SECOND);
     all_run(&c, "v1", count);
 }

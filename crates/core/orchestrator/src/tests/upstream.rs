@@ -17,19 +17,14 @@ use super::fixture::{
 const SECOND: Duration = Duration::from_secs(1);
 
 fn job(max_concurrent: u64, total_completions: u64) -> ServiceSpec {
-    let mut job = spec(ServiceMode::ReplicatedJob {
-        max_concurrent,
-        total_completions,
-    });
+    let mut job = spec(ServiceMode::ReplicatedJob { max_concurrent, total_completions });
     job.task.restart = restart(RestartCondition::OnFailure, 0);
     job
 }
 
 fn jobs_running(c: &Cluster) -> usize {
     let running = c.in_state(TaskState::Running).into_iter();
-    running
-        .filter(|t| t.desired_state == TaskState::Complete)
-        .count()
+    running.filter(|t| t.desired_state == TaskState::Complete).count()
 }
 
 #[test]
@@ -77,10 +72,8 @@ fn upstream_records_of_jobs_are_never_reaped() {
 
 #[test]
 fn upstream_a_rollback_that_fails_with_action_rollback_is_called_completed() {
-    let config = update_config(1).map(|u| UpdateConfig {
-        failure_action: FailureAction::Rollback,
-        ..u
-    });
+    let config =
+        update_config(1).map(|u| UpdateConfig { failure_action: FailureAction::Rollback, ..u });
     let mut spec = replicated(3);
     (spec.update, spec.rollback) = (config, config);
     let mut c = Cluster::new(2, spec);
@@ -91,16 +84,9 @@ fn upstream_a_rollback_that_fails_with_action_rollback_is_called_completed() {
     c.update(|s| set_image(s, "bad"));
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackPaused);
-    assert!(
-        c.update_message()
-            .starts_with("rollback paused due to failure")
-    );
+    assert!(c.update_message().starts_with("rollback paused due to failure"));
     c.run(60 * SECOND);
-    assert_eq!(
-        c.update_state(),
-        UpdateState::RollbackPaused,
-        "and it stays so"
-    );
+    assert_eq!(c.update_state(), UpdateState::RollbackPaused, "and it stays so");
 }
 
 #[test]
@@ -125,10 +111,7 @@ fn upstream_a_lost_generic_resource_ends_the_scan_after_one_arbitrary_victim() {
     let mut spec = replicated(3);
     spec.task.resources = ResourceRequirements {
         reservations: Some(Resources {
-            generic: vec![GenericResource::Discrete {
-                kind: "gpu".into(),
-                value: 1,
-            }],
+            generic: vec![GenericResource::Discrete { kind: "gpu".into(), value: 1 }],
             ..Resources::default()
         }),
         ..ResourceRequirements::default()
@@ -137,19 +120,15 @@ fn upstream_a_lost_generic_resource_ends_the_scan_after_one_arbitrary_victim() {
     let offer = |c: &mut Cluster, names: &[&str]| {
         let resources = gpus(names);
         c.edit_node(0, |n| {
-            n.description = Some(Arc::new(NodeDescription {
-                resources,
-                ..NodeDescription::default()
-            }));
+            n.description =
+                Some(Arc::new(NodeDescription { resources, ..NodeDescription::default() }));
         });
     };
     offer(&mut c, &["a", "b", "c"]);
     c.leader.placer.gives_generic = vec!["a", "b", "c"];
     c.settle();
-    let keeper = c
-        .running()
-        .into_iter()
-        .find(|t| t.assigned_generic_resources == gpus(&["b"]).generic);
+    let keeper =
+        c.running().into_iter().find(|t| t.assigned_generic_resources == gpus(&["b"]).generic);
     let keeper = keeper.unwrap().id;
     c.leader.placer.full = true;
     offer(&mut c, &["b"]);
@@ -168,20 +147,13 @@ fn upstream_the_restart_history_is_lost_with_the_leader() {
         c.change_leader();
         c.run(SECOND);
     }
-    assert_eq!(
-        c.created().len(),
-        3,
-        "the first task and two attempts, whoever leads"
-    );
+    assert_eq!(c.created().len(), 3, "the first task and two attempts, whoever leads");
 }
 
 #[test]
 fn upstream_a_failed_task_of_a_paused_update_comes_back_with_the_new_spec() {
     let mut spec = replicated(3);
-    spec.update = update_config(1).map(|u| UpdateConfig {
-        delay: 5 * SECOND,
-        ..u
-    });
+    spec.update = update_config(1).map(|u| UpdateConfig { delay: 5 * SECOND, ..u });
     let mut c = Cluster::new(2, spec);
     c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.settle();
@@ -196,10 +168,7 @@ fn upstream_a_failed_task_of_a_paused_update_comes_back_with_the_new_spec() {
     let (victim, slot) = victim.map(|t| (t.id, SlotKey::of(t))).unwrap();
     c.fail(victim);
     c.run(20 * SECOND);
-    assert_eq!(
-        (good(&c), c.images_running().get(&slot).cloned()),
-        (2, Some("v1".to_owned()))
-    );
+    assert_eq!((good(&c), c.images_running().get(&slot).cloned()), (2, Some("v1".to_owned())));
 }
 
 #[test]

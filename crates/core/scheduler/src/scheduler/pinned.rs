@@ -43,10 +43,8 @@ impl Scheduler {
         cycle: &mut Cycle,
     ) -> (Option<VolumePin>, Review) {
         let volumes = volume_claims::uses(cycle.view, task).into_iter();
-        let mut review = Review {
-            volumes: volumes.map(|one| one.volume).collect(),
-            ..Review::default()
-        };
+        let mut review =
+            Review { volumes: volumes.map(|one| one.volume).collect(), ..Review::default() };
         let group = Group::undecided(cycle.view, task);
         if let Some(group) = group.or_else(|| Group::of_owner(cycle.view, task)) {
             // The first claim of the group decides, and until then every node may.
@@ -67,10 +65,7 @@ impl Scheduler {
                 if !cycle.report_pending(task, &pinning::blocked(cycle.view, &conflict)) {
                     self.pins.set_stale(task.id);
                 }
-                let holders = review
-                    .volumes
-                    .iter()
-                    .map(|v| volume_claims::holders(cycle.view, v));
+                let holders = review.volumes.iter().map(|v| volume_claims::holders(cycle.view, v));
                 review.nodes.extend(holders.flatten());
                 (Some(VolumePin::Blocked), review)
             }
@@ -177,10 +172,7 @@ impl Cycle<'_> {
         if all.is_empty() {
             return Some(self.without_claims());
         }
-        let keys = || {
-            all.iter()
-                .filter_map(|one| Some((one.volume.clone(), one.slot?)))
-        };
+        let keys = || all.iter().filter_map(|one| Some((one.volume.clone(), one.slot?)));
         let group = Group::undecided(self.view, task).into_iter();
         let mut decisive = keys().chain(group.flat_map(|group| group.claims));
         if decisive.any(|key| self.claimed.contains(&key)) {
@@ -200,8 +192,7 @@ impl Cycle<'_> {
         let mut step = Step::default();
         if self.view.feature_level() < VOLUME_CLAIMS {
             let version = self.view.cluster().map(|cluster| cluster.meta.version);
-            step.guards
-                .extend(version.map(|version| Guard::Cluster { version }));
+            step.guards.extend(version.map(|version| Guard::Cluster { version }));
         }
         step
     }

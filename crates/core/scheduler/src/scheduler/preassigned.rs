@@ -45,10 +45,7 @@ impl Scheduler {
                 cycle.full = true;
                 return;
             }
-            let tasks = self
-                .queue
-                .preassigned(node)
-                .filter_map(|id| cycle.pending(id));
+            let tasks = self.queue.preassigned(node).filter_map(|id| cycle.pending(id));
             let mut tasks: Vec<_> = tasks.collect();
             tasks.sort_by_key(|task| Reverse(task.service_spec.options.priority));
             let mut settled = true;
@@ -256,11 +253,6 @@ impl<'a> PendingTask<'a> {
         let reqs = Requirements::of(task);
         let constraints = filter::parse_constraints(&reqs);
         let affinities = ResolvedAffinities::of(constraints.affinities.as_ref());
-        Self {
-            task,
-            reqs,
-            constraints,
-            affinities,
-        }
+        Self { task, reqs, constraints, affinities }
     }
 }

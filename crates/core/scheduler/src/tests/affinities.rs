@@ -98,18 +98,11 @@ fn a_hard_affinity_waits_and_a_soft_one_does_not() {
     let hard = world.pending(2, 1)[0];
     let soft = world.pending(3, 1)[0];
     world.settle();
-    assert_eq!(
-        world.err(hard),
-        "no suitable node (affinity not satisfied on 2 nodes)"
-    );
+    assert_eq!(world.err(hard), "no suitable node (affinity not satisfied on 2 nodes)");
     assert!(world.node_of(soft).is_some());
     world.pending(1, 1);
     world.settle();
-    assert_eq!(
-        world.node_of(hard),
-        Some(2),
-        "it comes after what it waited for"
-    );
+    assert_eq!(world.node_of(hard), Some(2), "it comes after what it waited for");
 }
 
 #[test]
@@ -140,15 +133,10 @@ fn task_anti_affinity_sees_previous_assignments() {
 fn preassigned_tasks_obey_affinities() {
     let mut world = with_service_on_node_2();
     world.create(service(2, |s| affinity(s, &["service==service-1"])));
-    let tasks: Vec<_> = (1..=2)
-        .map(|n| world.pending_on(2, Some(node_id(n))))
-        .collect();
+    let tasks: Vec<_> = (1..=2).map(|n| world.pending_on(2, Some(node_id(n)))).collect();
     world.settle();
     assert_eq!(world.node_of(tasks[0]), None);
-    assert_eq!(
-        world.err(tasks[0]),
-        "no suitable node (affinity not satisfied on 1 node)"
-    );
+    assert_eq!(world.err(tasks[0]), "no suitable node (affinity not satisfied on 1 node)");
     assert_eq!(world.node_of(tasks[1]), Some(2));
 }
 
@@ -214,11 +202,7 @@ fn image_locality_breaks_ties() {
     for holders in [vec![3], (3..=200).collect::<Vec<u64>>()] {
         for nodes in [3u64, 300] {
             let of = |n| {
-                if holders.contains(&n) {
-                    node_with_images(n, "redis:7")
-                } else {
-                    node(n)
-                }
+                if holders.contains(&n) { node_with_images(n, "redis:7") } else { node(n) }
             };
             let mut world = World::with((1..=nodes).map(of));
             world.create(service(1, |s| image(s, "docker.io/library/redis:7")));
@@ -227,10 +211,7 @@ fn image_locality_breaks_ties() {
             assert_eq!(world.node_of(first), Some(3), "{nodes} nodes");
             let more = world.pending(1, 2);
             world.settle();
-            assert!(
-                !world.spread(&more).contains_key(&3),
-                "spreading comes before saving a pull"
-            );
+            assert!(!world.spread(&more).contains_key(&3), "spreading comes before saving a pull");
         }
     }
 }
@@ -248,17 +229,11 @@ fn removed_image_no_longer_breaks_ties() {
 #[test]
 fn nodes_rank_by_how_many_soft_expressions_hold() {
     let mut best = labelled(3, "disk", "ssd");
-    best.spec
-        .annotations
-        .labels
-        .insert("rack".into(), "b".into());
+    best.spec.annotations.labels.insert("rack".into(), "b".into());
     let mut world = World::with([node(1), labelled(2, "disk", "ssd"), best, node(4)]);
     world.create(service(1, |s| {
         place(s, |p| {
-            p.constraints = vec![
-                "node.labels.disk==~ssd".into(),
-                "node.labels.rack!=~a".into(),
-            ];
+            p.constraints = vec!["node.labels.disk==~ssd".into(), "node.labels.rack!=~a".into()];
             p.max_replicas = 1;
         });
     }));
@@ -280,17 +255,13 @@ fn nodes_rank_by_how_many_soft_expressions_hold() {
 
 #[test]
 fn soft_expressions_rank_within_the_branch_that_a_preference_chooses() {
-    let mut world = World::with([
-        labelled(1, "zone", "a"),
-        labelled(2, "zone", "a"),
-        labelled(3, "zone", "b"),
-    ]);
+    let mut world =
+        World::with([labelled(1, "zone", "a"), labelled(2, "zone", "a"), labelled(3, "zone", "b")]);
     world.create(service(1, |s| {
         place(s, |p| {
             p.constraints = vec!["node.hostname==~host-2".into()];
-            p.preferences = vec![PlacementPreference::Spread {
-                descriptor: "node.labels.zone".into(),
-            }];
+            p.preferences =
+                vec![PlacementPreference::Spread { descriptor: "node.labels.zone".into() }];
         });
     }));
     let tasks = world.pending(1, 4);
@@ -339,16 +310,9 @@ fn standalone_containers_need_plugin_and_obey_label_anti_affinity() {
     let mut old = world.task(tasks[0]).clone();
     let labels = &mut old.annotations.get_or_insert_default().labels;
     labels.insert(constraint::affinity::REPLACED_LABEL.into(), String::new());
-    let successor = types::Task {
-        id: task_id(4),
-        ..world.task(tasks[2]).clone()
-    };
+    let successor = types::Task { id: task_id(4), ..world.task(tasks[2]).clone() };
     let gone = Action::Remove(cluster_state::Key::Task(tasks[2]));
-    world.act([
-        gone,
-        Action::Update(old.into()),
-        Action::Create(successor.into()),
-    ]);
+    world.act([gone, Action::Update(old.into()), Action::Create(successor.into())]);
     world.settle();
     assert_eq!(world.node_of(task_id(4)), world.node_of(tasks[0]));
 }

@@ -16,10 +16,7 @@ fn a_waiting_task_is_explained_node_by_node() {
     nodes[0].status.state = NodeState::Down;
     nodes[1].spec.availability = Availability::Drain;
     for node in &mut nodes[2..6] {
-        node.spec
-            .annotations
-            .labels
-            .insert("rack".into(), "b".into());
+        node.spec.annotations.labels.insert("rack".into(), "b".into());
     }
     let mut world = World::with(nodes);
     world.create(service(1, |s| {
@@ -44,18 +41,9 @@ fn a_waiting_task_is_explained_node_by_node() {
     let examples = &why.filtered[0].examples;
     assert_eq!(examples.len(), explain::EXAMPLES_MAX);
     assert_eq!(examples[0].hostname, "host-3");
-    assert_eq!(
-        examples[0].detail,
-        "node.labels.rack==a does not hold, it has \"b\""
-    );
-    assert_eq!(
-        why.filtered[1].examples[0].detail,
-        "cpu: 5.000 CPUs wanted, 4.000 CPUs free"
-    );
-    assert_eq!(
-        why.filtered[3].examples[0].detail,
-        "its availability is drain"
-    );
+    assert_eq!(examples[0].detail, "node.labels.rack==a does not hold, it has \"b\"");
+    assert_eq!(why.filtered[1].examples[0].detail, "cpu: 5.000 CPUs wanted, 4.000 CPUs free");
+    assert_eq!(why.filtered[3].examples[0].detail, "its availability is drain");
     let short = &why.exhausted[0];
     assert_eq!((short.resource.as_str(), short.nodes), ("cpu", 2));
     assert_eq!((short.wanted, short.free_max), (5 * CPU, 4 * CPU));
@@ -88,20 +76,10 @@ fn a_placed_task_shows_how_the_nodes_ranked_for_it() {
     let why = explain(&world, tasks[0]);
     assert_eq!(why.suitable, 3);
     assert_eq!(why.reason(), "");
-    let ranked: Vec<_> = why
-        .ranked
-        .iter()
-        .map(|r| (r.hostname.as_str(), r.service_tasks, r.tasks))
-        .collect();
-    assert_eq!(
-        ranked,
-        [("host-2", 0, 0), ("host-1", 0, 1), ("host-3", 1, 1)]
-    );
-    assert_eq!(
-        world.node_of(tasks[0]),
-        Some(2),
-        "it has the node that ranks first"
-    );
+    let ranked: Vec<_> =
+        why.ranked.iter().map(|r| (r.hostname.as_str(), r.service_tasks, r.tasks)).collect();
+    assert_eq!(ranked, [("host-2", 0, 0), ("host-1", 0, 1), ("host-3", 1, 1)]);
+    assert_eq!(world.node_of(tasks[0]), Some(2), "it has the node that ranks first");
 }
 
 #[test]
@@ -127,11 +105,7 @@ fn explains_port_conflicts_and_failures() {
     }
     let next = world.pending(2, 1)[0];
     let why = explain(&world, next);
-    let ranked: Vec<_> = why
-        .ranked
-        .iter()
-        .map(|r| (r.hostname.as_str(), r.failures))
-        .collect();
+    let ranked: Vec<_> = why.ranked.iter().map(|r| (r.hostname.as_str(), r.failures)).collect();
     assert_eq!(ranked, [("host-1", 0), ("host-2", 5)]);
 }
 
@@ -184,10 +158,7 @@ fn explains_affinities_and_reports_nearest_node() {
     let nearest = why.nearest.unwrap();
     assert_eq!(nearest.filter, Filter::Resources);
     assert_eq!(nearest.example.hostname, "host-2");
-    assert_eq!(
-        nearest.example.detail,
-        "cpu: 2.000 CPUs wanted, 1.000 CPUs free"
-    );
+    assert_eq!(nearest.example.detail, "cpu: 2.000 CPUs wanted, 1.000 CPUs free");
     assert_eq!(why.exhausted[0].wanted_text(), "2.000 CPUs");
     assert_eq!(why.exhausted[0].free_text(), "1.000 CPUs");
 }
@@ -204,10 +175,7 @@ fn nearest_node_has_smallest_shortage() {
     world.settle();
     let nearest = explain(&world, task).nearest.unwrap();
     assert_eq!(nearest.example.hostname, "host-2");
-    assert_eq!(
-        nearest.example.detail,
-        "memory: 16384 MiB wanted, 15360 MiB free"
-    );
+    assert_eq!(nearest.example.detail, "memory: 16384 MiB wanted, 15360 MiB free");
 }
 
 #[test]
@@ -242,11 +210,7 @@ fn ranking_lists_branches_soft_expressions_weight_and_image() {
     assert_eq!(why.strategy, types::Strategy::Binpack);
     let there = world.node_of(tasks[1]).unwrap();
     let first = &why.ranked[0];
-    assert_eq!(
-        first.node,
-        node_id(there),
-        "it has the node that ranks first"
-    );
+    assert_eq!(first.node, node_id(there), "it has the node that ranks first");
     let row = |n: u64| {
         let ranked = why.ranked.iter().find(|r| r.node == node_id(n)).unwrap();
         (ranked.missed.clone(), ranked.weight, ranked.holds_image)

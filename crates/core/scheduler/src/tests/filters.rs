@@ -47,19 +47,13 @@ fn a_node_that_does_not_answer_or_is_not_active_gets_no_task() {
         no_node("2 nodes not ready; 2 nodes not available for new tasks")
     );
     assert_eq!(schedule_one([down], |_| {}), no_node("1 node not ready"));
-    assert_eq!(
-        schedule_one([], |_| {}),
-        no_node("the cluster has no nodes")
-    );
+    assert_eq!(schedule_one([], |_| {}), no_node("the cluster has no nodes"));
 }
 
 #[test]
 fn filters_by_reservations() {
     let small = |n| node_with(n, |d| d.resources.nano_cpus = CPU);
-    assert_eq!(
-        schedule_one([small(1), node(2)], |s| reserve(s, 2 * CPU, 0)).0,
-        Some(2)
-    );
+    assert_eq!(schedule_one([small(1), node(2)], |s| reserve(s, 2 * CPU, 0)).0, Some(2));
     assert_eq!(
         schedule_one([small(1), node(2)], |s| reserve(s, 5 * CPU, 0)),
         no_node("insufficient resources on 2 nodes")
@@ -94,10 +88,7 @@ fn gpus(n: u64, names: &[&str]) -> Node {
     node_with(n, |d| {
         d.resources.generic = names
             .iter()
-            .map(|name| GenericResource::Named {
-                kind: "gpu".into(),
-                value: (*name).into(),
-            })
+            .map(|name| GenericResource::Named { kind: "gpu".into(), value: (*name).into() })
             .collect();
     })
 }
@@ -124,10 +115,7 @@ fn named_resources_are_exclusive_until_task_ends() {
         held.iter().map(name).collect()
     };
     assert_eq!(names(&world, tasks[0]), ["a", "b"]);
-    assert_eq!(
-        world.err(tasks[1]),
-        no_node("insufficient resources on 1 node").1
-    );
+    assert_eq!(world.err(tasks[1]), no_node("insufficient resources on 1 node").1);
     world.report(tasks[0], types::TaskState::Complete);
     world.settle();
     assert_eq!(names(&world, tasks[1]), ["a", "b"]);
@@ -144,19 +132,13 @@ fn counted_units_are_never_exceeded() {
     let tasks = world.pending(1, 3);
     world.settle();
     assert_eq!(world.spread(&tasks), [(1, 2)].into());
-    assert_eq!(
-        schedule_one([node(1)], |s| ask_generic(s, "fpga", 1)).0,
-        None
-    );
+    assert_eq!(schedule_one([node(1)], |s| ask_generic(s, "fpga", 1)).0, None);
 }
 
 /// The expected results are those of Docker 28 in swarm mode, which also repeats shared units.
 #[test]
 fn repeated_reservations_must_each_fit_and_add_up_only_if_they_are_counted() {
-    let counted = |value| GenericResource::Discrete {
-        kind: "gpu".into(),
-        value,
-    };
+    let counted = |value| GenericResource::Discrete { kind: "gpu".into(), value };
     let three = || node_with(1, |d| d.resources.generic = vec![counted(3)]);
     let named = || gpus(1, &["a", "b", "c"]);
     for (node, reserved, held, left) in [
@@ -201,16 +183,10 @@ fn with_plugins(n: u64, plugins: &[(&str, &str)]) -> Node {
 }
 
 fn volume_of(driver: &str, kind: MountKind) -> Mount {
-    let driver = Driver {
-        name: driver.into(),
-        ..Driver::default()
-    };
+    let driver = Driver { name: driver.into(), ..Driver::default() };
     Mount {
         kind,
-        volume: Some(VolumeOptions {
-            driver: Some(driver),
-            ..VolumeOptions::default()
-        }),
+        volume: Some(VolumeOptions { driver: Some(driver), ..VolumeOptions::default() }),
         ..Mount::default()
     }
 }
@@ -224,10 +200,7 @@ fn a_volume_with_initial_content_needs_a_node_that_can_seed_it() {
         s.task.container_mut().unwrap().mounts.push(mount);
     };
     let others = || vec![node(1), with_plugins(2, &[("Volume", "local")])];
-    assert_eq!(
-        schedule_one(others(), seeded),
-        no_node("missing plugin on 2 nodes")
-    );
+    assert_eq!(schedule_one(others(), seeded), no_node("missing plugin on 2 nodes"));
     let mut nodes = others();
     nodes.push(with_plugins(3, &[("Feature", "volume-seed")]));
     assert_eq!(schedule_one(nodes, seeded).0, Some(3));
@@ -250,48 +223,23 @@ fn a_volume_or_log_driver_must_be_on_the_node() {
     let log = |driver: &'static str| {
         move |s: &mut ServiceSpec| {
             let name = driver.into();
-            s.task.log_driver = Some(Driver {
-                name,
-                ..Driver::default()
-            });
+            s.task.log_driver = Some(Driver { name, ..Driver::default() });
         }
     };
     assert_eq!(schedule_one(nodes(), mount("nfs")).0, Some(2));
-    assert_eq!(
-        schedule_one(nodes(), mount("local")).0,
-        Some(1),
-        "local needs no plugin"
-    );
+    assert_eq!(schedule_one(nodes(), mount("local")).0, Some(1), "local needs no plugin");
     assert_eq!(schedule_one(nodes(), log("syslog")).0, Some(2));
-    assert_eq!(
-        schedule_one(nodes(), log("none")).0,
-        Some(1),
-        "none needs no plugin"
-    );
-    assert_eq!(
-        schedule_one(nodes(), mount("ceph")),
-        no_node("missing plugin on 2 nodes")
-    );
-    assert_eq!(
-        schedule_one([node(1)], mount("ceph")).0,
-        Some(1),
-        "no engine, no list"
-    );
+    assert_eq!(schedule_one(nodes(), log("none")).0, Some(1), "none needs no plugin");
+    assert_eq!(schedule_one(nodes(), mount("ceph")), no_node("missing plugin on 2 nodes"));
+    assert_eq!(schedule_one([node(1)], mount("ceph")).0, Some(1), "no engine, no list");
     let unlisted = with_plugins(1, &[("Volume", "local")]);
-    assert_eq!(
-        schedule_one([unlisted], log("syslog")).0,
-        Some(1),
-        "lists no log driver at all"
-    );
+    assert_eq!(schedule_one([unlisted], log("syslog")).0, Some(1), "lists no log driver at all");
 }
 
 #[test]
 fn platforms_compare_by_the_names_images_use() {
     let on = |os: &str, arch: &str| {
-        let wanted = Platform {
-            architecture: arch.into(),
-            os: os.into(),
-        };
+        let wanted = Platform { architecture: arch.into(), os: os.into() };
         schedule_one([node(1)], |s| place(s, |p| p.platforms = vec![wanted])).0
     };
     assert_eq!(on("linux", "amd64"), Some(1));
@@ -310,15 +258,9 @@ fn a_fixed_port_is_used_once_per_node_across_services() {
     let first = world.pending(1, 1);
     let second = world.pending(2, 2);
     world.settle();
-    let waiting: Vec<_> = second
-        .iter()
-        .filter(|t| world.node_of(**t).is_none())
-        .collect();
+    let waiting: Vec<_> = second.iter().filter(|t| world.node_of(**t).is_none()).collect();
     assert_eq!(waiting.len(), 1);
-    assert_eq!(
-        world.err(*waiting[0]),
-        no_node("host-mode port already in use on 2 nodes").1
-    );
+    assert_eq!(world.err(*waiting[0]), no_node("host-mode port already in use on 2 nodes").1);
     world.report(first[0], types::TaskState::Failed);
     world.settle();
     assert_eq!(world.spread(&second).len(), 2);
@@ -331,16 +273,10 @@ fn at_most_max_replicas_active_tasks_of_a_service_share_a_node() {
     let tasks = world.pending(1, 5);
     world.settle();
     assert_eq!(world.spread(&tasks), [(1, 2), (2, 2)].into());
-    assert_eq!(
-        world.err(tasks[4]),
-        no_node("max replicas per node reached on 2 nodes").1
-    );
+    assert_eq!(world.err(tasks[4]), no_node("max replicas per node reached on 2 nodes").1);
     world.desire(tasks[0], types::TaskState::Shutdown);
     world.settle();
-    assert!(
-        world.node_of(tasks[4]).is_some(),
-        "a task told to stop makes room"
-    );
+    assert!(world.node_of(tasks[4]).is_some(), "a task told to stop makes room");
 }
 
 #[test]
@@ -349,10 +285,7 @@ fn rejects_cluster_volumes() {
         let container = s.task.container_mut().unwrap();
         container.mounts.push(volume_of("csi", MountKind::Cluster));
     };
-    assert_eq!(
-        schedule_one([node(1)], mount),
-        no_node("cluster volumes are not supported")
-    );
+    assert_eq!(schedule_one([node(1)], mount), no_node("cluster volumes are not supported"));
 }
 
 #[test]

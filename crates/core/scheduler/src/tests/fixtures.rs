@@ -28,21 +28,11 @@ pub(crate) fn node(n: u64) -> Node {
     Node {
         description: Some(Arc::new(NodeDescription {
             hostname: format!("host-{n}"),
-            platform: Platform {
-                architecture: "x86_64".into(),
-                os: "linux".into(),
-            },
-            resources: Resources {
-                nano_cpus: 4 * CPU,
-                memory_bytes: 8 * GIB,
-                generic: Vec::new(),
-            },
+            platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
+            resources: Resources { nano_cpus: 4 * CPU, memory_bytes: 8 * GIB, generic: Vec::new() },
             ..NodeDescription::default()
         })),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(node_id(n), NodeSpec::default())
     }
 }
@@ -79,19 +69,13 @@ pub(crate) fn service(n: u64, edit: impl FnOnce(&mut ServiceSpec)) -> Service {
         spec: declared,
         virtual_ips: Vec::new(),
     });
-    Service {
-        endpoint: endpoint.map(Arc::new),
-        ..Service::new(service_id(n), spec)
-    }
+    Service { endpoint: endpoint.map(Arc::new), ..Service::new(service_id(n), spec) }
 }
 
 /// Sets what a service's tasks reserve.
 pub(crate) fn reserve(spec: &mut ServiceSpec, nano_cpus: i64, memory_bytes: i64) {
-    spec.task.resources.reservations = Some(Resources {
-        nano_cpus,
-        memory_bytes,
-        generic: Vec::new(),
-    });
+    spec.task.resources.reservations =
+        Some(Resources { nano_cpus, memory_bytes, generic: Vec::new() });
 }
 
 /// Changes the placement of a service's tasks.
@@ -122,12 +106,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let state = State::default();
         let now = Timestamp::from_secs(1_000_000);
-        Self {
-            scheduler: Scheduler::new(&state, now),
-            state,
-            now,
-            tasks: 0,
-        }
+        Self { scheduler: Scheduler::new(&state, now), state, now, tasks: 0 }
     }
 
     /// A world with these nodes.
@@ -148,10 +127,7 @@ impl World {
             actions: actions.into_iter().collect(),
         };
         let commit = self.state.apply(&tx).unwrap();
-        commit
-            .changes
-            .iter()
-            .for_each(|c| self.scheduler.observe(c));
+        commit.changes.iter().for_each(|c| self.scheduler.observe(c));
     }
 
     pub(crate) fn create(&mut self, object: impl Into<Object>) {
@@ -196,10 +172,7 @@ impl World {
             state,
             ..TaskStatus::default()
         };
-        self.act([Action::Report {
-            task,
-            status: Box::new(status),
-        }]);
+        self.act([Action::Report { task, status: Box::new(status) }]);
     }
 
     pub(crate) fn desire(&mut self, task: TaskId, state: TaskState) {
@@ -221,10 +194,7 @@ impl World {
         }
         let (_, commit, state) = draft.finish();
         self.state = state;
-        commit
-            .changes
-            .iter()
-            .for_each(|c| self.scheduler.observe(c));
+        commit.changes.iter().for_each(|c| self.scheduler.observe(c));
         plan
     }
 

@@ -50,10 +50,7 @@ fn running(world: &mut World, service: u64, count: u64) -> Vec<TaskId> {
 
 fn displaced(world: &World) -> BTreeSet<TaskId> {
     let tasks = world.state.tasks().iter();
-    tasks
-        .filter(|t| t.desired_state == TaskState::Shutdown)
-        .map(|t| t.id)
-        .collect()
+    tasks.filter(|t| t.desired_state == TaskState::Shutdown).map(|t| t.id).collect()
 }
 
 #[test]
@@ -115,10 +112,7 @@ fn preempts_only_once_enabled() {
     let urgent = world.pending(2, 1)[0];
     world.settle();
     assert!(displaced(&world).is_empty());
-    assert_eq!(
-        world.err(urgent),
-        "no suitable node (insufficient resources on 1 node)"
-    );
+    assert_eq!(world.err(urgent), "no suitable node (insufficient resources on 1 node)");
     allow_preemption(&mut world);
     world.settle();
     assert_eq!(displaced(&world), low.into_iter().collect());
@@ -185,10 +179,7 @@ fn preassigned_task_preempts_once_enabled() {
     let urgent = world.pending_on(2, Some(node_id(1)));
     world.settle();
     assert!(displaced(&world).is_empty());
-    assert_eq!(
-        world.err(urgent),
-        "no suitable node (insufficient resources on 1 node)"
-    );
+    assert_eq!(world.err(urgent), "no suitable node (insufficient resources on 1 node)");
     allow_preemption(&mut world);
     world.settle();
     assert_eq!(displaced(&world), low.into_iter().collect());
@@ -214,14 +205,8 @@ fn preassigned_tasks_are_placed_by_priority() {
 fn spares_jobs_that_allow_concurrent_runs() {
     let mut world = preempting(1);
     world.create(service(1, |s| {
-        s.mode = ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 1,
-        };
-        s.options.schedule = Some(Schedule {
-            concurrency: Concurrency::Allow,
-            ..schedule()
-        });
+        s.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        s.options.schedule = Some(Schedule { concurrency: Concurrency::Allow, ..schedule() });
         reserve(s, 4 * CPU, 0);
     }));
     of_priority(&mut world, 2, 70, 4);
@@ -288,20 +273,15 @@ fn spares_tasks_that_never_restart() {
     let mut world = preempting(1);
     world.create(service(1, |s| {
         reserve(s, 4 * CPU, 0);
-        s.task.restart = Some(RestartPolicy {
-            condition: RestartCondition::None,
-            ..RestartPolicy::default()
-        });
+        s.task.restart =
+            Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     }));
     of_priority(&mut world, 2, 70, 4);
     running(&mut world, 1, 1);
     let urgent = world.pending(2, 1)[0];
     world.settle();
     assert!(displaced(&world).is_empty());
-    assert_eq!(
-        world.err(urgent),
-        "no suitable node (insufficient resources on 1 node)"
-    );
+    assert_eq!(world.err(urgent), "no suitable node (insufficient resources on 1 node)");
 }
 
 /// Changes the priority of a service as an update does, which replaces no task that runs.
@@ -366,14 +346,8 @@ fn does_not_preempt_if_task_would_still_not_fit() {
     running(&mut world, 2, 1);
     let urgent = world.pending(3, 1)[0];
     world.settle();
-    assert!(
-        displaced(&world).is_empty(),
-        "2 of 4 CPUs could be had, not 3"
-    );
-    assert_eq!(
-        world.err(urgent),
-        "no suitable node (insufficient resources on 1 node)"
-    );
+    assert!(displaced(&world).is_empty(), "2 of 4 CPUs could be had, not 3");
+    assert_eq!(world.err(urgent), "no suitable node (insufficient resources on 1 node)");
 }
 
 #[test]
@@ -383,9 +357,7 @@ fn one_victim_is_better_than_two_and_a_lower_priority_better_than_a_higher() {
         world.create(service(n, |s| {
             reserve(s, cpus * CPU, 0);
             s.options.priority = priority;
-            place(s, |p| {
-                p.constraints = vec![format!("node.hostname==host-{host}")]
-            });
+            place(s, |p| p.constraints = vec![format!("node.hostname==host-{host}")]);
         }));
     }
     running(&mut world, 1, 2);
@@ -463,8 +435,7 @@ fn new_leader_recovers_nomination_without_more_victims() {
     let plan = world.plan();
     assert!(plan.steps.is_empty(), "{:?}", plan.steps);
     let gone = displaced(&world);
-    gone.iter()
-        .for_each(|t| world.report(*t, TaskState::Shutdown));
+    gone.iter().for_each(|t| world.report(*t, TaskState::Shutdown));
     world.settle();
     assert!(world.node_of(urgent).is_some());
 }
@@ -493,16 +464,8 @@ fn drops_preemption_if_node_is_paused() {
     let plan = world.plan();
     world.edit_node(1, |n| n.spec.availability = Availability::Pause);
     let mut draft = Draft::new(&world.state, world.now);
-    let dropped: Vec<_> = plan
-        .steps
-        .into_iter()
-        .map(|s| draft.add(s).is_err())
-        .collect();
-    assert_eq!(
-        dropped,
-        [true, false],
-        "only the text of the urgent task is kept"
-    );
+    let dropped: Vec<_> = plan.steps.into_iter().map(|s| draft.add(s).is_err()).collect();
+    assert_eq!(dropped, [true, false], "only the text of the urgent task is kept");
     world.settle();
     assert!(displaced(&world).is_empty());
     world.edit_node(1, |n| n.spec.availability = Availability::Active);

@@ -150,11 +150,7 @@ fn occupants(world: &World) -> BTreeMap<types::NodeId, Vec<&Task>> {
 fn assert_nothing_is_overcommitted(world: &World) {
     for (node, tasks) in occupants(world) {
         let sum = |of: fn(&types::Resources) -> i64| -> i64 {
-            tasks
-                .iter()
-                .filter_map(|t| t.spec().reservations())
-                .map(of)
-                .sum()
+            tasks.iter().filter_map(|t| t.spec().reservations()).map(of).sum()
         };
         assert!(sum(|r| r.nano_cpus) <= 4 * CPU, "cpu of {node}");
         assert!(sum(|r| r.memory_bytes) <= 8 * GIB, "memory of {node}");

@@ -9,9 +9,7 @@ fn spread_over(spec: &mut ServiceSpec, labels: &[&str]) {
     place(spec, |p| {
         p.preferences = labels
             .iter()
-            .map(|label| PlacementPreference::Spread {
-                descriptor: (*label).into(),
-            })
+            .map(|label| PlacementPreference::Spread { descriptor: (*label).into() })
             .collect();
     });
 }
@@ -30,18 +28,10 @@ fn fewest_tasks_of_the_service_come_before_fewest_tasks() {
     assert_eq!(world.spread(&busy), [(2, 5)].into());
     let next = world.pending(1, 1);
     world.settle();
-    assert_eq!(
-        world.node_of(next[0]),
-        Some(2),
-        "node 1 has the service already"
-    );
+    assert_eq!(world.node_of(next[0]), Some(2), "node 1 has the service already");
     let last = world.pending(1, 1);
     world.settle();
-    assert_eq!(
-        world.node_of(last[0]),
-        Some(1),
-        "equal in the service, fewer in all"
-    );
+    assert_eq!(world.node_of(last[0]), Some(1), "equal in the service, fewer in all");
 }
 
 #[test]
@@ -54,11 +44,7 @@ fn tasks_told_to_stop_do_not_count_but_keep_their_resources() {
     world.desire(old[0], TaskState::Shutdown);
     let new = world.pending(1, 2);
     world.settle();
-    assert_eq!(
-        world.spread(&new),
-        [(2, 1)].into(),
-        "node 1 still has no CPU free"
-    );
+    assert_eq!(world.spread(&new), [(2, 1)].into(), "node 1 still has no CPU free");
     world.report(old[0], TaskState::Shutdown);
     world.settle();
     assert_eq!(world.spread(&new), [(1, 1), (2, 1)].into());
@@ -77,11 +63,7 @@ fn node_after_failures(failures: u64, age_secs: u64) -> Option<u64> {
     world.create(service(2, |_| {}));
     let other = world.pending(2, 1);
     world.settle();
-    assert_eq!(
-        world.node_of(other[0]),
-        Some(1),
-        "another service's failures count nothing"
-    );
+    assert_eq!(world.node_of(other[0]), Some(1), "another service's failures count nothing");
     world.report(other[0], TaskState::Complete);
     world.now = world.now.plus(std::time::Duration::from_secs(age_secs));
     let next = world.pending(1, 1)[0];
@@ -167,11 +149,7 @@ fn few_tasks_among_many_nodes_go_to_the_least_loaded() {
     let few = world.pending(2, 3);
     world.settle();
     let free: Vec<u64> = world.spread(&few).into_keys().collect();
-    assert!(
-        free.iter()
-            .all(|n| !world.spread(&service_tasks).contains_key(n)),
-        "{free:?}"
-    );
+    assert!(free.iter().all(|n| !world.spread(&service_tasks).contains_key(n)), "{free:?}");
     assert_eq!(free.len(), 3);
 }
 
@@ -182,20 +160,14 @@ fn preference_balances_branches_before_nodes() {
     world.create(service(1, |s| spread_over(s, &["node.labels.zone"])));
     let tasks = world.pending(1, 6);
     world.settle();
-    assert_eq!(
-        world.spread(&tasks),
-        [(1, 1), (2, 1), (3, 1), (4, 3)].into()
-    );
+    assert_eq!(world.spread(&tasks), [(1, 1), (2, 1), (3, 1), (4, 3)].into());
 }
 
 #[test]
 fn preferences_nest_and_what_a_full_branch_cannot_take_goes_to_the_others() {
     let at = |n, zone: &str, rack: &str, cpus: i64| {
         let mut node = labelled(n, "zone", zone);
-        node.spec
-            .annotations
-            .labels
-            .insert("rack".into(), rack.into());
+        node.spec.annotations.labels.insert("rack".into(), rack.into());
         let described = node.description.as_mut().unwrap();
         std::sync::Arc::make_mut(described).resources.nano_cpus = cpus * CPU;
         node
@@ -208,18 +180,12 @@ fn preferences_nest_and_what_a_full_branch_cannot_take_goes_to_the_others() {
     ];
     let mut world = World::with(nodes);
     world.create(service(1, |s| {
-        spread_over(
-            s,
-            &["Node.Labels.zone", "node.labels.rack", "node.hostname"],
-        );
+        spread_over(s, &["Node.Labels.zone", "node.labels.rack", "node.hostname"]);
         reserve(s, CPU, 0);
     }));
     let tasks = world.pending(1, 10);
     world.settle();
-    assert_eq!(
-        world.spread(&tasks),
-        [(1, 2), (2, 2), (3, 4), (4, 2)].into()
-    );
+    assert_eq!(world.spread(&tasks), [(1, 2), (2, 2), (3, 4), (4, 2)].into());
 }
 
 #[test]

@@ -15,11 +15,7 @@ use crate::rebalance::{
 };
 use crate::tests::fixtures::*;
 
-const ALL: Scope = Scope {
-    services: None,
-    overall: true,
-    moves_max: usize::MAX,
-};
+const ALL: Scope = Scope { services: None, overall: true, moves_max: usize::MAX };
 
 fn plan_all(world: &World) -> RebalancePlan {
     plan(&world.state, &ALL, world.now)
@@ -81,11 +77,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
     let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 3);
     assert!(moves.iter().all(|m| m.to == node_id(3)));
-    let first = MoveCause::Service {
-        from: 5,
-        to: 0,
-        all: 9,
-    };
+    let first = MoveCause::Service { from: 5, to: 0, all: 9 };
     assert_eq!(moves[0].cause, first);
     let later = world.now.plus(std::time::Duration::from_secs(125));
     assert_eq!(
@@ -115,10 +107,7 @@ fn avoids_penalized_node_after_failed_tasks_are_deleted() {
     let remembered = Failures::new(&world.state, world.now);
     assert_eq!(plan_all(&world), RebalancePlan::default());
     world.act(failed.into_iter().map(|id| Action::Remove(Key::Task(id))));
-    assert_eq!(
-        plan_with_failures(&world.state, &ALL, &remembered),
-        RebalancePlan::default()
-    );
+    assert_eq!(plan_with_failures(&world.state, &ALL, &remembered), RebalancePlan::default());
     let forgetful = plan_all(&world).moves;
     assert_eq!(forgetful[0].to, node_id(2));
     let id = replace(&mut world, &forgetful[0]);
@@ -142,14 +131,8 @@ fn balances_total_tasks_only_on_request() {
         run(&mut world, n, 1);
     }
     world.create(node(2));
-    let own = Scope {
-        overall: false,
-        ..ALL
-    };
-    assert_eq!(
-        plan(&world.state, &own, world.now),
-        RebalancePlan::default()
-    );
+    let own = Scope { overall: false, ..ALL };
+    assert_eq!(plan(&world.state, &own, world.now), RebalancePlan::default());
     let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 2);
     assert_eq!(moves[0].cause, MoveCause::Nodes { from: 4, to: 0 });
@@ -162,10 +145,7 @@ fn limits_moves_and_reports_truncation() {
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 8);
     world.create(node(2));
-    let few = Scope {
-        moves_max: 2,
-        ..ALL
-    };
+    let few = Scope { moves_max: 2, ..ALL };
     let found = plan(&world.state, &few, world.now);
     assert_eq!((found.moves.len(), found.more), (2, true));
     let found = plan_all(&world);
@@ -189,17 +169,10 @@ fn constraints_resources_ports_and_maxima_are_respected() {
         place(s, |p| p.constraints = vec!["node.hostname==host-2".into()]);
     }));
     run(&mut world, 4, 1);
-    let own = Scope {
-        overall: false,
-        ..ALL
-    };
+    let own = Scope { overall: false, ..ALL };
     let moves = plan(&world.state, &own, world.now).moves;
     let services: Vec<_> = moves.iter().map(|m| m.service).collect();
-    assert_eq!(
-        services,
-        [service_id(3)],
-        "only what fits on the other node moves"
-    );
+    assert_eq!(services, [service_id(3)], "only what fits on the other node moves");
 }
 
 /// The tasks are older than the constraint and stay, since their nodes fulfil it.
@@ -212,9 +185,7 @@ fn moves_respect_current_constraints() {
     assert!(!plan_all(&world).moves.is_empty());
     let mut service = Service::clone(world.state.services().get(service_id(1)).unwrap());
     let mut spec = ServiceSpec::clone(&service.spec);
-    place(&mut spec, |p| {
-        p.constraints = vec!["node.hostname!=host-3".into()]
-    });
+    place(&mut spec, |p| p.constraints = vec!["node.hostname!=host-3".into()]);
     service.spec = std::sync::Arc::new(spec);
     service.spec_version = service.meta.version;
     world.act([Action::Update(service.into())]);
@@ -241,23 +212,15 @@ fn balances_preferences_before_nodes() {
     let mut world = World::with([labelled(1, "zone", "a"), labelled(2, "zone", "a")]);
     world.create(replicated(1, |s| {
         place(s, |p| {
-            p.preferences = vec![PlacementPreference::Spread {
-                descriptor: "node.labels.zone".into(),
-            }];
+            p.preferences =
+                vec![PlacementPreference::Spread { descriptor: "node.labels.zone".into() }];
         });
     }));
     run(&mut world, 1, 4);
     world.create(labelled(3, "zone", "b"));
     let moves = plan_all(&world).moves;
-    assert_eq!(
-        moves.len(),
-        2,
-        "two in each zone, though one node then has two"
-    );
-    let cause = MoveCause::Branch {
-        from: ("a".into(), 4),
-        to: ("b".into(), 0),
-    };
+    assert_eq!(moves.len(), 2, "two in each zone, though one node then has two");
+    let cause = MoveCause::Branch { from: ("a".into(), 4), to: ("b".into(), 0) };
     assert_eq!(moves[0].cause, cause);
     for found in &moves {
         carry_out(&mut world, found);
@@ -268,14 +231,9 @@ fn balances_preferences_before_nodes() {
 #[test]
 fn services_that_are_not_spread_or_in_an_update_are_left_as_they_are() {
     let mut world = World::with([node(1)]);
-    world.create(replicated(1, |s| {
-        s.options.strategy = Some(Strategy::Binpack)
-    }));
+    world.create(replicated(1, |s| s.options.strategy = Some(Strategy::Binpack)));
     world.create(Service {
-        update_status: Some(UpdateStatus {
-            state: UpdateState::Paused,
-            ..UpdateStatus::default()
-        }),
+        update_status: Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }),
         ..replicated(2, |_| {})
     });
     world.create(service(3, |s| s.mode = ServiceMode::Global));
@@ -300,9 +258,7 @@ fn services_bound_by_affinities_are_left_as_they_are() {
     world.create(replicated(2, |s| {
         s.options.affinities = vec!["service==service-1".into()];
     }));
-    world.create(replicated(3, |s| {
-        s.options.affinities = vec!["image==~x".into()]
-    }));
+    world.create(replicated(3, |s| s.options.affinities = vec!["image==~x".into()]));
     for n in 1..=3 {
         run(&mut world, n, 4);
     }
@@ -323,10 +279,7 @@ fn moves_to_node_that_satisfies_more_soft_expressions() {
     world.create(labelled(2, "disk", "ssd"));
     let moves = plan_all(&world).moves;
     let cause = MoveCause::SoftExpressions { from: 1, to: 0 };
-    assert_eq!(
-        moves.iter().map(|m| &m.cause).collect::<Vec<_>>(),
-        [&cause, &cause]
-    );
+    assert_eq!(moves.iter().map(|m| &m.cause).collect::<Vec<_>>(), [&cause, &cause]);
     for found in &moves {
         carry_out(&mut world, found);
     }
@@ -341,11 +294,7 @@ fn a_task_that_waits_for_a_node_counts_where_it_will_go() {
     world.create(node(2));
     world.pending(1, 1);
     let moves = plan_all(&world).moves;
-    assert_eq!(
-        moves.len(),
-        1,
-        "the one that waits goes to the new node by itself"
-    );
+    assert_eq!(moves.len(), 1, "the one that waits goes to the new node by itself");
 }
 
 /// Runs the given services on two nodes, then adds `joined` more nodes.
@@ -359,9 +308,8 @@ fn crowded(counts: &[(u64, bool, bool)], zones: &[u8], joined: u64) -> World {
             }
             if *spread {
                 place(s, |p| {
-                    p.preferences = vec![PlacementPreference::Spread {
-                        descriptor: "node.labels.zone".into(),
-                    }];
+                    p.preferences =
+                        vec![PlacementPreference::Spread { descriptor: "node.labels.zone".into() }];
                 });
             }
         }));
@@ -382,9 +330,7 @@ fn crowded(counts: &[(u64, bool, bool)], zones: &[u8], joined: u64) -> World {
 
 fn running(world: &World) -> usize {
     let tasks = world.state.tasks().iter();
-    tasks
-        .filter(|t| t.status.state == TaskState::Running)
-        .count()
+    tasks.filter(|t| t.status.state == TaskState::Running).count()
 }
 
 proptest! {

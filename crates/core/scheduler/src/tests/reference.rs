@@ -36,12 +36,7 @@ fn some_of(texts: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static
 }
 
 fn reqs() -> impl Strategy<Value = ServiceParams> {
-    let amounts = (
-        0i64..3,
-        0i64..4,
-        prop::option::weighted(0.2, 80u32..82),
-        0u64..3,
-    );
+    let amounts = (0i64..3, 0i64..4, prop::option::weighted(0.2, 80u32..82), 0u64..3);
     let expressions = (
         some_of(&[
             "node.labels.zone!=c",
@@ -49,12 +44,7 @@ fn reqs() -> impl Strategy<Value = ServiceParams> {
             "node.hostname!=~*-2",
             "node.hostname==/[1-7]$/",
         ]),
-        some_of(&[
-            "service==~service-1",
-            "service!=service-2",
-            "service!=~*-3",
-            "image==~redis",
-        ]),
+        some_of(&["service==~service-1", "service!=service-2", "service!=~*-3", "image==~redis"]),
         some_of(&["node.labels.zone", "node.labels.rack"]),
     );
     let ranking = prop_oneof![2 => Just(Ranking::Spread), 1 => Just(Ranking::Binpack)];
@@ -81,9 +71,10 @@ fn declare(spec: &mut ServiceSpec, reqs: &ServiceParams) {
     place(spec, |p| {
         p.constraints = owned(&reqs.constraints);
         p.max_replicas = reqs.most;
-        let spread = reqs.spread.iter().map(|label| PlacementPreference::Spread {
-            descriptor: (*label).into(),
-        });
+        let spread = reqs
+            .spread
+            .iter()
+            .map(|label| PlacementPreference::Spread { descriptor: (*label).into() });
         p.preferences = spread.collect();
     });
     spec.options.affinities = owned(&reqs.affinities);
@@ -131,10 +122,7 @@ impl<'a> Assignments<'a> {
     }
 
     fn sum(&self, node: NodeId, of: fn(&types::Resources) -> i64) -> i64 {
-        self.on(node)
-            .filter_map(|t| t.spec().reservations())
-            .map(of)
-            .sum()
+        self.on(node).filter_map(|t| t.spec().reservations()).map(of).sum()
     }
 }
 
@@ -171,9 +159,7 @@ fn fits(state: &State, placed: &Assignments<'_>, task: &Task, node: &types::Node
         && hard.all(|a| holds(&a, state, placed, node))
         && placed.sum(node.id, |r| r.nano_cpus) + wants.nano_cpus <= has.nano_cpus
         && placed.sum(node.id, |r| r.memory_bytes) + wants.memory_bytes <= has.memory_bytes
-        && !placed
-            .on(node.id)
-            .any(|t| host_ports(t).iter().any(|p| ports.contains(p)))
+        && !placed.on(node.id).any(|t| host_ports(t).iter().any(|p| ports.contains(p)))
         && (placement.max_replicas == 0 || here < placement.max_replicas)
 }
 
@@ -185,21 +171,11 @@ fn affinities(task: &Task) -> Vec<affinity::Affinity> {
 type Rank = (usize, (Reverse<i64>, i64, i64), bool);
 
 fn rank(state: &State, placed: &Assignments<'_>, task: &Task, node: &types::Node) -> Rank {
-    let constraints = task
-        .spec()
-        .placement
-        .clone()
-        .unwrap_or_default()
-        .constraints;
+    let constraints = task.spec().placement.clone().unwrap_or_default().constraints;
     let constraints = constraints.iter().map(|c| constraint::parse(c).unwrap());
-    let missed = constraints
-        .filter(|c| !constraint::matches(c, node))
-        .count();
+    let missed = constraints.filter(|c| !constraint::matches(c, node)).count();
     let affinities = affinities(task).into_iter();
-    let missed = missed
-        + affinities
-            .filter(|a| !holds(a, state, placed, node))
-            .count();
+    let missed = missed + affinities.filter(|a| !holds(a, state, placed, node)).count();
     let all = placed.on(node.id).filter(|t| is_active(t)).count() as i64;
     let here = i64::from(placed.of_service(node.id, task));
     let order = match task.service_spec.options.strategy {
@@ -222,15 +198,8 @@ fn weight(placed: &Assignments<'_>, task: &Task, node: &types::Node) -> i64 {
         0 => 100,
         _ => (used + wanted) * 100 / has,
     };
-    score(
-        wants.nano_cpus,
-        placed.sum(node.id, |r| r.nano_cpus),
-        has.nano_cpus,
-    ) + score(
-        wants.memory_bytes,
-        placed.sum(node.id, |r| r.memory_bytes),
-        has.memory_bytes,
-    )
+    score(wants.nano_cpus, placed.sum(node.id, |r| r.nano_cpus), has.nano_cpus)
+        + score(wants.memory_bytes, placed.sum(node.id, |r| r.memory_bytes), has.memory_bytes)
 }
 
 /// Returns the service's task count and the label value for each branch that contains a node,
@@ -241,41 +210,27 @@ fn branches(
     task: &Task,
     node: &types::Node,
 ) -> Vec<(u64, String)> {
-    let preferences = task
-        .spec()
-        .placement
-        .clone()
-        .unwrap_or_default()
-        .preferences;
+    let preferences = task.spec().placement.clone().unwrap_or_default().preferences;
     let keys: Vec<String> = preferences
         .into_iter()
         .map(|PlacementPreference::Spread { descriptor }| descriptor["node.labels.".len()..].into())
         .collect();
     let path = |n: &types::Node| -> Vec<String> {
         let labels = &n.spec.annotations.labels;
-        keys.iter()
-            .map(|k| labels.get(k).cloned().unwrap_or_default())
-            .collect()
+        keys.iter().map(|k| labels.get(k).cloned().unwrap_or_default()).collect()
     };
     let own = path(node);
     let count = |depth: usize| -> u64 {
-        let same = state
-            .nodes()
-            .iter()
-            .filter(|n| path(n)[..depth] == own[..depth]);
+        let same = state.nodes().iter().filter(|n| path(n)[..depth] == own[..depth]);
         same.map(|n| u64::from(placed.of_service(n.id, task))).sum()
     };
-    (1..=own.len())
-        .map(|depth| (count(depth), own[depth - 1].clone()))
-        .collect()
+    (1..=own.len()).map(|depth| (count(depth), own[depth - 1].clone())).collect()
 }
 
 fn placed(state: &State) -> Assignments<'_> {
     let mut placed = Assignments::default();
     for task in state.tasks().iter().filter(|t| t.is_active()) {
-        placed
-            .tasks
-            .extend(task.node_id.map(|node| (node, task.as_ref())));
+        placed.tasks.extend(task.node_id.map(|node| (node, task.as_ref())));
     }
     placed
 }
@@ -287,16 +242,9 @@ fn naive(state: &State) -> BTreeMap<TaskId, NodeId> {
     waiting.sort_by_key(|t| (Reverse(t.service_spec.options.priority), t.service_id, t.id));
     let mut found = BTreeMap::new();
     for task in waiting {
-        let fitting = state
-            .nodes()
-            .iter()
-            .filter(|n| fits(state, &placed, task, n));
+        let fitting = state.nodes().iter().filter(|n| fits(state, &placed, task, n));
         let best = fitting.min_by_key(|n| {
-            (
-                branches(state, &placed, task, n),
-                rank(state, &placed, task, n),
-                n.id,
-            )
+            (branches(state, &placed, task, n), rank(state, &placed, task, n), n.id)
         });
         if let Some(node) = best {
             placed.tasks.push((node.id, task));
@@ -336,13 +284,8 @@ fn follow(
         world.step();
         check(&world, &before, &waiting)?;
         for end in ends {
-            let placed: Vec<TaskId> = world
-                .state
-                .tasks()
-                .iter()
-                .filter(|t| t.is_active())
-                .map(|t| t.id)
-                .collect();
+            let placed: Vec<TaskId> =
+                world.state.tasks().iter().filter(|t| t.is_active()).map(|t| t.id).collect();
             if let Some(at) = end.checked_rem(placed.len()) {
                 world.report(placed[at], TaskState::Complete);
             }
@@ -374,10 +317,8 @@ fn drew_among_the_best(
     waiting: &[TaskId],
 ) -> Result<(), TestCaseError> {
     let mut placed = placed(before);
-    let mut waiting: Vec<&Arc<Task>> = waiting
-        .iter()
-        .filter_map(|id| before.tasks().get(*id))
-        .collect();
+    let mut waiting: Vec<&Arc<Task>> =
+        waiting.iter().filter_map(|id| before.tasks().get(*id)).collect();
     waiting.sort_by_key(|t| (Reverse(t.service_spec.options.priority), t.service_id, t.id));
     for task in waiting {
         let fitting = before.nodes().iter();

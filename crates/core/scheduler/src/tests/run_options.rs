@@ -36,10 +36,7 @@ fn a_task_goes_only_where_its_options_are_understood_and_allowed() {
     world.create(service_with_option(4, "platform", "linux/arm64"));
     let tasks = [1, 2, 3, 4].map(|service| world.pending(service, 1)[0]);
     world.settle();
-    assert_eq!(
-        tasks.map(|task| world.node_of(task)),
-        [None, Some(2), Some(2), None]
-    );
+    assert_eq!(tasks.map(|task| world.node_of(task)), [None, Some(2), Some(2), None]);
     assert_eq!(
         world.err(tasks[0]),
         "no suitable node (run options not supported on 1 node; run options not permitted by \
@@ -58,12 +55,7 @@ fn no_gpu_is_given_to_two_tasks() {
         world.create(service_with_option(service, "gpus", request));
         let task = world.pending(service, 1)[0];
         world.settle();
-        let held = &world
-            .state
-            .tasks()
-            .get(task)
-            .unwrap()
-            .assigned_generic_resources;
+        let held = &world.state.tasks().get(task).unwrap().assigned_generic_resources;
         let names = held.iter().map(|gpu| match gpu {
             GenericResource::Named { value, .. } => value.as_str(),
             GenericResource::Discrete { .. } => "?",

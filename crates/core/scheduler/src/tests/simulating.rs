@@ -37,10 +37,7 @@ fn a_new_service_is_placed_as_the_scheduler_places_it_then() {
     assert_eq!(predicted, real);
     let waiting = simulation.outcomes.iter().find(|o| o.node.is_none());
     let waiting = waiting.expect("three nodes of 4 CPUs have room for six tasks of 2");
-    assert_eq!(
-        waiting.reason,
-        "no suitable node (insufficient resources on 3 nodes)"
-    );
+    assert_eq!(waiting.reason, "no suitable node (insufficient resources on 3 nodes)");
 }
 
 #[test]
@@ -80,10 +77,7 @@ fn updated_on_a_full_node(order: UpdateOrder) -> crate::Simulation {
     let mut world = World::with([node(1)]);
     let with_order = |s: &mut ServiceSpec| {
         reserve(s, 3 * CPU, 0);
-        s.update = Some(UpdateConfig {
-            order,
-            ..UpdateConfig::default()
-        });
+        s.update = Some(UpdateConfig { order, ..UpdateConfig::default() });
     };
     world.create(service(1, with_order));
     let old = world.pending(1, 1)[0];
@@ -201,11 +195,7 @@ fn after_a_new_image(cpus: i64) -> Vec<Option<types::NodeId>> {
         world.report(task, TaskState::Running);
     }
     world.create(node(2));
-    nodes_of(&simulate(
-        &world.state,
-        &version("web:2", cpus).spec,
-        world.now,
-    ))
+    nodes_of(&simulate(&world.state, &version("web:2", cpus).spec, world.now))
 }
 
 #[test]

@@ -37,9 +37,7 @@ fn binpack_weighs_cpu_and_memory_of_what_is_reserved() {
     for (n, cpus, gib) in [(1, 1, 1), (2, 0, 5)] {
         world.create(service(n, |s| {
             reserve(s, cpus * CPU, gib * GIB);
-            place(s, |p| {
-                p.constraints = vec![format!("node.hostname==host-{n}")]
-            });
+            place(s, |p| p.constraints = vec![format!("node.hostname==host-{n}")]);
         }));
         world.pending(n, 1);
     }
@@ -84,17 +82,13 @@ fn preferences_combine_with_every_strategy() {
             reserve(s, CPU, 0);
             strategy(s, chosen);
             place(s, |p| {
-                p.preferences = vec![PlacementPreference::Spread {
-                    descriptor: "node.labels.zone".into(),
-                }];
+                p.preferences =
+                    vec![PlacementPreference::Spread { descriptor: "node.labels.zone".into() }];
             });
         }));
         let tasks = world.pending(1, 8);
         world.settle();
-        let even = tasks
-            .iter()
-            .filter_map(|t| world.node_of(*t))
-            .filter(|n| n % 2 == 0);
+        let even = tasks.iter().filter_map(|t| world.node_of(*t)).filter(|n| n % 2 == 0);
         assert_eq!(even.count(), 4, "{chosen}");
         if chosen == Strategy::Binpack {
             assert_eq!(world.spread(&tasks).len(), 2, "each zone is packed");

@@ -25,9 +25,7 @@ fn drops_assignment_without_claims_if_feature_level_rises() {
     let plan = world.plan();
     assert_eq!(plan.steps.len(), 1);
 
-    world.act([Action::Raise {
-        level: VOLUME_CLAIMS,
-    }]);
+    world.act([Action::Raise { level: VOLUME_CLAIMS }]);
     let mut draft = Draft::new(&world.state, world.now);
     assert!(draft.add(plan.steps[0].clone()).is_err());
 

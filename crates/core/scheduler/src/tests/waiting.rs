@@ -18,14 +18,8 @@ fn a_reason_is_written_once_and_an_idle_cluster_proposes_nothing() {
         assert!(plan.steps.is_empty() && plan.wake_at.is_none(), "{plan:?}");
     }
     assert_eq!(world.task(tasks[2]).status.state, TaskState::Pending);
-    assert_eq!(
-        world.err(tasks[2]),
-        "no suitable node (insufficient resources on 1 node)"
-    );
-    assert_eq!(
-        &*world.task(tasks[2]).status.message,
-        "pending task scheduling"
-    );
+    assert_eq!(world.err(tasks[2]), "no suitable node (insufficient resources on 1 node)");
+    assert_eq!(&*world.task(tasks[2]).status.message, "pending task scheduling");
 }
 
 #[test]
@@ -56,11 +50,7 @@ fn reports_removed_node_even_if_its_position_is_reused() {
     world.act([Action::Remove(Key::Node(node_id(1)))]);
     world.create(node(2));
     world.settle();
-    assert!(
-        world.err(task).contains("does not exist"),
-        "{}",
-        world.err(task)
-    );
+    assert!(world.err(task).contains("does not exist"), "{}", world.err(task));
 }
 
 #[test]
@@ -73,10 +63,7 @@ fn a_changed_label_lets_a_waiting_task_in() {
     world.settle();
     assert_eq!(world.node_of(task), None);
     world.edit_node(1, |n| {
-        n.spec
-            .annotations
-            .labels
-            .insert("disk".into(), "ssd".into());
+        n.spec.annotations.labels.insert("disk".into(), "ssd".into());
     });
     world.settle();
     assert_eq!(world.node_of(task), Some(1));
@@ -144,10 +131,7 @@ fn preassigned_task_is_checked_on_its_node_only() {
     world.settle();
     assert_eq!(world.node_of(first), Some(1));
     assert_eq!(world.node_of(second), None);
-    assert_eq!(
-        world.err(second),
-        "no suitable node (insufficient resources on 1 node)"
-    );
+    assert_eq!(world.err(second), "no suitable node (insufficient resources on 1 node)");
     world.report(first, TaskState::Complete);
     world.settle();
     assert_eq!(world.node_of(second), Some(1));
@@ -161,10 +145,7 @@ fn preassigned_task_waits_for_drained_node() {
     let task = world.pending_on(1, Some(node_id(1)));
     let lost = world.pending_on(1, Some(node_id(9)));
     world.settle();
-    assert_eq!(
-        world.err(task),
-        "no suitable node (1 node not available for new tasks)"
-    );
+    assert_eq!(world.err(task), "no suitable node (1 node not available for new tasks)");
     assert!(world.err(lost).ends_with("does not exist)"));
     world.edit_node(1, |n| n.spec.availability = Availability::Active);
     world.create(node(9));
@@ -224,11 +205,7 @@ fn dropped_plan_reserves_no_capacity() {
     assert_eq!(lost.steps.len(), 2);
     world.desire(tasks[0], TaskState::Shutdown);
     world.settle();
-    assert_eq!(
-        world.node_of(tasks[1]),
-        Some(1),
-        "the dropped plan took nothing"
-    );
+    assert_eq!(world.node_of(tasks[1]), Some(1), "the dropped plan took nothing");
 }
 
 #[test]
@@ -242,24 +219,14 @@ fn a_reason_that_was_dropped_is_written_again() {
     world.desire(grouped[0], TaskState::Running);
     world.desire(bound, TaskState::Running);
     let mut draft = Draft::new(&world.state, world.now);
-    let added: Vec<bool> = plan
-        .steps
-        .into_iter()
-        .map(|s| draft.add(s).is_ok())
-        .collect();
+    let added: Vec<bool> = plan.steps.into_iter().map(|s| draft.add(s).is_ok()).collect();
     assert_eq!(added, [false, false, true]);
     let (_, commit, state) = draft.finish();
     world.state = state;
-    commit
-        .changes
-        .iter()
-        .for_each(|c| world.scheduler.observe(c));
+    commit.changes.iter().for_each(|c| world.scheduler.observe(c));
     world.settle();
     for task in grouped.into_iter().chain([bound]) {
-        assert!(
-            !world.err(task).is_empty(),
-            "{task} waits and does not say why"
-        );
+        assert!(!world.err(task).is_empty(), "{task} waits and does not say why");
     }
 }
 
@@ -273,10 +240,7 @@ fn a_step_is_dropped_when_its_node_changed() {
     let mut draft = Draft::new(&world.state, world.now);
     assert!(plan.steps.into_iter().all(|s| draft.add(s).is_err()));
     world.settle();
-    assert_eq!(
-        world.err(task),
-        "no suitable node (1 node not available for new tasks)"
-    );
+    assert_eq!(world.err(task), "no suitable node (1 node not available for new tasks)");
 }
 
 #[test]
@@ -288,17 +252,10 @@ fn a_removed_node_keeps_its_tasks_counted_until_they_are_gone() {
     world.act([Action::Remove(Key::Node(node_id(1)))]);
     let next = world.pending(1, 1)[0];
     world.settle();
-    assert_eq!(
-        world.err(next),
-        "no suitable node (the cluster has no nodes)"
-    );
+    assert_eq!(world.err(next), "no suitable node (the cluster has no nodes)");
     world.create(node(1));
     world.settle();
-    assert_eq!(
-        world.node_of(next),
-        None,
-        "the old task may still run there"
-    );
+    assert_eq!(world.node_of(next), None, "the old task may still run there");
     world.report(task, TaskState::Orphaned);
     world.settle();
     assert_eq!(world.node_of(next), Some(1));
@@ -328,14 +285,7 @@ fn current_spec_is_placed_before_outdated_spec() {
         }
         world.report(runs, TaskState::Shutdown);
         world.settle();
-        let (first, second) = if back {
-            (earlier, later)
-        } else {
-            (later, earlier)
-        };
-        assert_eq!(
-            (world.node_of(first), world.node_of(second)),
-            (Some(1), None)
-        );
+        let (first, second) = if back { (earlier, later) } else { (later, earlier) };
+        assert_eq!((world.node_of(first), world.node_of(second)), (Some(1), None));
     }
 }

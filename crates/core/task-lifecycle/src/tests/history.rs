@@ -85,10 +85,7 @@ fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, 
     }
     for (id, task) in &rig.tasks {
         let before = seen.insert(*id, task.status.state);
-        assert!(
-            before.is_none_or(|b| b <= task.status.state),
-            "{id} fell back"
-        );
+        assert!(before.is_none_or(|b| b <= task.status.state), "{id} fell back");
     }
 }
 
@@ -97,11 +94,7 @@ pub(super) fn check_end(rig: &Rig) {
     let known: Vec<_> = rig.worker.tasks().map(|(t, _)| t.id).collect();
     let wanted: Vec<_> = rig.tasks.keys().copied().collect();
     assert_eq!(known, wanted);
-    assert_eq!(
-        rig.worker.len(),
-        wanted.len(),
-        "nothing is left to be removed"
-    );
+    assert_eq!(rig.worker.len(), wanted.len(), "nothing is left to be removed");
     for id in rig.containers.keys() {
         assert!(rig.tasks.contains_key(id), "remains of {id}");
     }
@@ -109,11 +102,7 @@ pub(super) fn check_end(rig: &Rig) {
         let id = task.id;
         assert_eq!(rig.tasks[&id].status.state, status.state, "reported");
         let is_running = rig.containers.get(&id) == Some(&Container::Running);
-        assert_eq!(
-            is_running,
-            status.state == TaskState::Running,
-            "{id} {status:?}"
-        );
+        assert_eq!(is_running, status.state == TaskState::Running, "{id} {status:?}");
         match task.desired_state {
             TaskState::Ready => assert!(status.state >= TaskState::Ready),
             TaskState::Running => assert!(status.state >= TaskState::Running),

@@ -71,10 +71,7 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
     for (new, expected) in [
         (slot_task(NEW, 0, 1, &[]), &*slot),
         (slot_task(NEW, 1, 1, &[("data-1", Write)]), &volume),
-        (
-            slot_task(NEW, 1, 1, &[("data-{{.Task.Slot}}", Write)]),
-            &volume,
-        ),
+        (slot_task(NEW, 1, 1, &[("data-{{.Task.Slot}}", Write)]), &volume),
         (slot_task(NEW, 0, 2, &[("data-{{.Task.Slot}}", Write)]), ""),
         (slot_task(NEW, 1, 1, &[("data-1", Read)]), ""),
         (slot_task(NEW, 1, 1, &[("shared", Write), ("", Write)]), ""),
@@ -96,10 +93,7 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
 #[test]
 fn expands_host_name_in_volume_templates() {
     let mut rig = running(slot_task(OLD, 0, 1, &[("on-{{.Node.Hostname}}", Write)]));
-    rig.input(Input::Described {
-        hostname: "n1".into(),
-        platform: Default::default(),
-    });
+    rig.input(Input::Described { hostname: "n1".into(), platform: Default::default() });
     rig.remove(task_id(OLD));
     rig.assign(slot_task(NEW, 1, 1, &[("on-n1", Write)]));
     assert!(try_new(&mut rig).contains("volume \"on-n1\""));
@@ -254,11 +248,7 @@ impl Run {
             if task.desired_state == Running && status.state < Running {
                 let own = self.shapes[&task.id];
                 let blocks = |other| must_wait(own, self.shapes[other], false);
-                assert!(
-                    running.iter().any(blocks),
-                    "{} is stuck: {status:?}",
-                    task.id
-                );
+                assert!(running.iter().any(blocks), "{} is stuck: {status:?}", task.id);
                 assert!(status.err.contains("exclusive volume"), "{status:?}");
             }
         }

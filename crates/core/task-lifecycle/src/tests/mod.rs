@@ -22,11 +22,7 @@ fn task_advances_through_states_with_messages() {
     let mut rig = connected();
     rig.assign(task(task_id(1), &[]));
     let id = task_id(1);
-    let expected = [
-        (Preparing, "preparing"),
-        (Starting, "starting"),
-        (Running, "started"),
-    ];
+    let expected = [(Preparing, "preparing"), (Starting, "starting"), (Running, "started")];
     for (state, text) in expected {
         let status = rig.status(id);
         assert_eq!((status.state, status.message.as_ref()), (state, text));
@@ -35,10 +31,7 @@ fn task_advances_through_states_with_messages() {
     rig.exit(id, 0);
     rig.finish(id);
     let status = rig.status(id);
-    assert_eq!(
-        (status.state, status.message.as_ref()),
-        (Complete, "finished")
-    );
+    assert_eq!((status.state, status.message.as_ref()), (Complete, "finished"));
     let names: Vec<_> = rig.commands.iter().map(|(_, name)| *name).collect();
     assert_eq!(names, ["prepare", "start", "wait"]);
 }
@@ -69,11 +62,7 @@ fn a_fatal_error_rejects_before_starting_and_fails_from_then_on() {
         let status = rig.status(id);
         assert_eq!((status.state, &*status.err), (expected, "cannot"));
         rig.settle();
-        assert_ne!(
-            rig.containers.get(&id),
-            Some(&Container::Running),
-            "nothing is left running"
-        );
+        assert_ne!(rig.containers.get(&id), Some(&Container::Running), "nothing is left running");
     }
 }
 
@@ -309,12 +298,7 @@ fn after_a_reconnect_only_statuses_that_the_managers_lack_are_reported() {
     rig.exit(task_id(2), 0);
     rig.finish(task_id(2));
     rig.connect();
-    let reported: Vec<_> = rig
-        .reports
-        .iter()
-        .flat_map(|(_, s)| s)
-        .map(|s| s.0)
-        .collect();
+    let reported: Vec<_> = rig.reports.iter().flat_map(|(_, s)| s).map(|s| s.0).collect();
     assert_eq!(reported, [task_id(2)]);
 }
 
@@ -323,10 +307,7 @@ fn a_refused_report_is_sent_again_after_a_pause() {
     let mut rig = connected();
     rig.assign(task(task_id(1), &[]));
     let (report, _) = rig.reports.remove(0);
-    rig.input(Input::Reported {
-        report,
-        accepted: false,
-    });
+    rig.input(Input::Reported { report, accepted: false });
     assert!(rig.reports.is_empty());
     rig.pass(limits::REPORT_RETRY_PAUSE);
     assert_eq!(rig.reports.len(), 1);
@@ -399,18 +380,12 @@ fn missing_task_fails_only_if_this_agent_saw_it_run() {
 #[test]
 fn every_terminal_state_has_a_reason() {
     use types::TaskReason as Why;
-    let exit = |success| Ended {
-        success,
-        ..Ended::default()
-    };
+    let exit = |success| Ended { success, ..Ended::default() };
     for (outcome, reason) in [
         (CommandOutcome::Ended(exit(true)), Why::Finished),
         (CommandOutcome::Ended(exit(false)), Why::Failed),
         (CommandOutcome::Interrupted(exit(true)), Why::Interrupted),
-        (
-            CommandOutcome::Killed(Why::Unhealthy, exit(true)),
-            Why::Unhealthy,
-        ),
+        (CommandOutcome::Killed(Why::Unhealthy, exit(true)), Why::Unhealthy),
     ] {
         assert_eq!(reason_after(&outcome, |_| {}), Some(reason));
     }

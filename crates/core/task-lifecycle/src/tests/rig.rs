@@ -74,10 +74,7 @@ pub(super) fn secret(n: u128) -> Arc<Secret> {
 }
 
 pub(super) fn task(id: TaskId, secrets: &[u128]) -> Task {
-    let mut spec = TaskSpec {
-        runtime: Runtime::Container(Box::default()),
-        ..TaskSpec::default()
-    };
+    let mut spec = TaskSpec { runtime: Runtime::Container(Box::default()), ..TaskSpec::default() };
     let references = secrets.iter().map(|n| SecretReference {
         secret_id: secret_id(*n),
         secret_name: format!("s{n}"),
@@ -90,13 +87,7 @@ pub(super) fn task(id: TaskId, secrets: &[u128]) -> Task {
             message: message("scheduler assigned task to node"),
             ..TaskStatus::default()
         },
-        ..Task::new(
-            id,
-            ServiceSpec {
-                task: spec,
-                ..ServiceSpec::default()
-            },
-        )
+        ..Task::new(id, ServiceSpec { task: spec, ..ServiceSpec::default() })
     }
 }
 
@@ -148,10 +139,7 @@ impl Rig {
     }
 
     pub(super) fn running(&self) -> Vec<TaskId> {
-        let running = self
-            .containers
-            .iter()
-            .filter(|(_, t)| **t == Container::Running);
+        let running = self.containers.iter().filter(|(_, t)| **t == Container::Running);
         running.map(|(id, _)| *id).collect()
     }
 
@@ -170,11 +158,9 @@ impl Rig {
     pub(super) fn input(&mut self, input: Input) {
         for effect in self.worker.handle(input, self.now) {
             match effect {
-                Effect::Execute {
-                    task,
-                    attempt,
-                    command,
-                } => self.launch(task, InFlight { attempt, command }),
+                Effect::Execute { task, attempt, command } => {
+                    self.launch(task, InFlight { attempt, command })
+                }
                 Effect::Persist(write) => self.writes.push(write),
                 Effect::Report { report, statuses } => self.reports.push((report, statuses)),
                 Effect::Resync => {
@@ -261,11 +247,7 @@ impl Rig {
     }
 
     pub(super) fn answer(&mut self, task: TaskId, attempt: Attempt, outcome: CommandOutcome) {
-        self.input(Input::Done {
-            task,
-            attempt,
-            outcome,
-        });
+        self.input(Input::Done { task, attempt, outcome });
     }
 
     /// Simulates the exit of a running container.
@@ -303,12 +285,7 @@ impl Rig {
 
     pub(super) fn complete(&mut self) {
         let secrets = (0..4).map(|n| Change::UpdateSecret(secret(n)));
-        let tasks: Vec<_> = self
-            .tasks
-            .values()
-            .cloned()
-            .map(Change::UpdateTask)
-            .collect();
+        let tasks: Vec<_> = self.tasks.values().cloned().map(Change::UpdateTask).collect();
         // Tasks first: the worker must not depend on the order.
         let changes = tasks.into_iter().chain(secrets).collect();
         self.sequence = 1;
@@ -375,10 +352,7 @@ impl Rig {
             task.status = status;
             self.tasks.insert(id, Arc::new(task));
         }
-        self.input(Input::Reported {
-            report,
-            accepted: true,
-        });
+        self.input(Input::Reported { report, accepted: true });
         true
     }
 
@@ -413,11 +387,7 @@ impl Rig {
 
 fn started() -> CommandOutcome {
     CommandOutcome::Started(Started {
-        container: ContainerStatus {
-            container_id: "c".into(),
-            pid: 1,
-            exit_code: 0,
-        },
+        container: ContainerStatus { container_id: "c".into(), pid: 1, exit_code: 0 },
         ports: Vec::new(),
     })
 }
@@ -426,11 +396,7 @@ fn ended(code: i32) -> CommandOutcome {
     CommandOutcome::Ended(Ended {
         success: code == 0,
         reason: format!("task: non-zero exit ({code})"),
-        container: ContainerStatus {
-            container_id: "c".into(),
-            pid: 1,
-            exit_code: code,
-        },
+        container: ContainerStatus { container_id: "c".into(), pid: 1, exit_code: code },
     })
 }
 

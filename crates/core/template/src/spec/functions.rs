@@ -22,11 +22,7 @@ pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Valu
         ("not", [value]) => Bool(!scope.is_true(value)),
         ("eq", [first, rest @ ..]) if !rest.is_empty() => {
             let orders = rest.iter().map(|other| compare(first, other));
-            Bool(
-                orders
-                    .collect::<Result<Vec<_>>>()?
-                    .contains(&Ordering::Equal),
-            )
+            Bool(orders.collect::<Result<Vec<_>>>()?.contains(&Ordering::Equal))
         }
         ("ne", [a, b]) => Bool(compare(a, b)?.is_ne()),
         ("lt", [a, b]) => Bool(compare(a, b)?.is_lt()),
@@ -99,17 +95,11 @@ fn printf(scope: &Scope<'_>, format: &str, values: &[Value]) -> Result<String> {
     let mut values = values.iter();
     let filled = crate::printf(format, |verb, width| {
         let value = values.next()?;
-        Some(
-            scope
-                .charge(width)
-                .and_then(|()| format_argument(scope, verb, value)),
-        )
+        Some(scope.charge(width).and_then(|()| format_argument(scope, verb, value)))
     })?;
     match values.next() {
         None => Ok(filled),
-        Some(_) => Err("printf has more values than its text has places"
-            .to_owned()
-            .into()),
+        Some(_) => Err("printf has more values than its text has places".to_owned().into()),
     }
 }
 

@@ -41,10 +41,7 @@ fn fields_and_texts_expand() {
         ("{{.Service.Labels.tier}}{{.Service.Labels.a.b}}", "frontc"),
         (r#"{{index .Service.Labels "tier"}}"#, "front"),
         (r#"{{index .Service.Labels "none"}}"#, ""),
-        (
-            r#"{{join "-" .Service.Name .Node.Hostname "z"}}"#,
-            "web-n1-z",
-        ),
+        (r#"{{join "-" .Service.Name .Node.Hostname "z"}}"#, "web-n1-z"),
         (r#"{{"}}"}}{{"{{"}}{{"\r\"\\"}}"#, "}}{{\r\"\\"),
         ("{{`raw \\`}}", "raw \\"),
         ("{{.Node.Platform}}", "{x86_64 linux}"),
@@ -57,40 +54,16 @@ fn fields_and_texts_expand() {
 #[test]
 fn conditions_loops_variables_and_functions_expand() {
     for (template, expected) in [
-        (
-            r#"{{if eq .Task.Slot "1"}}a{{else if eq .Task.Slot "2" "3"}}b{{end}}"#,
-            "b",
-        ),
-        (
-            r#"{{printf "%s-%02s|%3d|%q" .Service.Name .Task.Slot 7 "a"}}"#,
-            r#"web-03|  7|"a""#,
-        ),
+        (r#"{{if eq .Task.Slot "1"}}a{{else if eq .Task.Slot "2" "3"}}b{{end}}"#, "b"),
+        (r#"{{printf "%s-%02s|%3d|%q" .Service.Name .Task.Slot 7 "a"}}"#, r#"web-03|  7|"a""#),
         (r#"{{.Task.Slot | printf "db%s" | len}}"#, "3"),
-        (
-            r#"{{print .Service.Name 1 2 "x"}}{{println "a" 1}}"#,
-            "web1 2xa 1\n",
-        ),
-        (
-            "{{slice .Service.Name 1}}{{slice .Service.Name 0 1}}",
-            "ebw",
-        ),
-        (
-            "{{range $k, $v := .Service.Labels}}{{$k}}={{.}},{{end}}",
-            "a.b=c,tier=front,",
-        ),
+        (r#"{{print .Service.Name 1 2 "x"}}{{println "a" 1}}"#, "web1 2xa 1\n"),
+        ("{{slice .Service.Name 1}}{{slice .Service.Name 0 1}}", "ebw"),
+        ("{{range $k, $v := .Service.Labels}}{{$k}}={{.}},{{end}}", "a.b=c,tier=front,"),
         ("{{with .Node}}{{.Hostname}}{{$.Task.Slot}}{{end}}", "n13"),
-        (
-            r#"{{$r := "a"}}{{if gt .Task.Slot "1"}}{{$r = "b"}}{{end}}{{$r}}"#,
-            "b",
-        ),
-        (
-            r#"{{or (index .Service.Labels "none") "x" .Service.Labels.none}}"#,
-            "x",
-        ),
-        (
-            "{{if not .Node.ID}}a{{else}}{{.Service.Labels.none}}{{end}}",
-            "a",
-        ),
+        (r#"{{$r := "a"}}{{if gt .Task.Slot "1"}}{{$r = "b"}}{{end}}{{$r}}"#, "b"),
+        (r#"{{or (index .Service.Labels "none") "x" .Service.Labels.none}}"#, "x"),
+        ("{{if not .Node.ID}}a{{else}}{{.Service.Labels.none}}{{end}}", "a"),
         ("{{(.Node).Hostname}}", "n1"),
     ] {
         assert_eq!(expand(template).unwrap(), expected, "{template}");
@@ -107,10 +80,7 @@ fn reports_errors_even_in_untaken_branches() {
     assert!(matches!(error("{{.Service.Labels.none}}"), Missing { .. }));
     assert_eq!(hidden("{{.Task.Nope}}"), UnknownField(".Task.Nope".into()));
     assert_eq!(hidden("{{.Task.Slot | upper}}"), Undefined("upper".into()));
-    assert_eq!(
-        hidden("{{ $labels.instance }}"),
-        Undefined("$labels".into())
-    );
+    assert_eq!(hidden("{{ $labels.instance }}"), Undefined("$labels".into()));
     for template in [
         "{{if .Task.Slot}}",
         "{{if 1}}{{else 1}}{{end}}",

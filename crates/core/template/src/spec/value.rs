@@ -97,8 +97,5 @@ impl Value {
 
 fn label(name: String, context: &TemplateContext) -> Result<Value> {
     let found = context.service_labels.get(&name).cloned().map(Value::Text);
-    found.ok_or(TemplateError::Missing {
-        kind: "the service label",
-        name,
-    })
+    found.ok_or(TemplateError::Missing { kind: "the service label", name })
 }

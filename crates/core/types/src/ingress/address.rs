@@ -27,9 +27,7 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
         IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_unspecified(),
     };
     match is_special || address.is_loopback() || address.is_multicast() {
-        true => Err(format!(
-            "{address} is a loopback, link-local, multicast or reserved address"
-        )),
+        true => Err(format!("{address} is a loopback, link-local, multicast or reserved address")),
         false => Ok(address),
     }
 }

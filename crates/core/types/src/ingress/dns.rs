@@ -38,9 +38,7 @@ impl FromStr for Provider {
             "rfc2136" => Ok(Self::Rfc2136),
             "cloudflare" => Ok(Self::Cloudflare),
             "hetzner" => Ok(Self::Hetzner),
-            _ => Err(format!(
-                "unknown DNS provider {text:?}; use cloudflare, hetzner or rfc2136"
-            )),
+            _ => Err(format!("unknown DNS provider {text:?}; use cloudflare, hetzner or rfc2136")),
         }
     }
 }

@@ -174,9 +174,7 @@ impl Route {
     /// above that of routes.
     pub fn level(&self) -> Option<(u32, &'static str)> {
         let name = "a route with middleware, a scheme, a rule or HTTPS to its tasks";
-        let challenge = self
-            .challenge
-            .map(|_| (level::DNS_ZONES, "a route with a challenge"));
+        let challenge = self.challenge.map(|_| (level::DNS_ZONES, "a route with a challenge"));
         let extended = self.is_extended().then_some((level::MIDDLEWARE, name));
         extended.or(challenge)
     }
@@ -219,9 +217,7 @@ impl Route {
             }
             "router" => self.router = Some(value.to_owned()),
             _ if MIDDLEWARES.contains(&middleware::kind(key))
-                && key
-                    .bytes()
-                    .all(|b| b.is_ascii_lowercase() || b".-".contains(&b)) =>
+                && key.bytes().all(|b| b.is_ascii_lowercase() || b".-".contains(&b)) =>
             {
                 self.middlewares.push((key.to_owned(), value.to_owned()));
             }
@@ -242,9 +238,7 @@ impl Route {
         match key {
             "host" if value == ANY_HOST => value.clone_into(&mut self.host),
             "host" => self.host = host(value)?,
-            "path" => path(value)?
-                .trim_end_matches('/')
-                .clone_into(&mut self.path),
+            "path" => path(value)?.trim_end_matches('/').clone_into(&mut self.path),
             "port" => {
                 let port = value.parse().ok().filter(|port| *port != 0);
                 self.port = port.ok_or_else(|| format!("{value:?} is not a port"))?;
@@ -275,9 +269,7 @@ impl Route {
         if text.contains("://") {
             return Err("write the host without a scheme, as in shop.example.com:8000".to_owned());
         }
-        let (address, port) = text
-            .rsplit_once(':')
-            .map_or((text, None), |(a, p)| (a, Some(p)));
+        let (address, port) = text.rsplit_once(':').map_or((text, None), |(a, p)| (a, Some(p)));
         let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         self.set("host", host)?;
         self.set("path", if path.is_empty() { "/" } else { path })?;
@@ -314,11 +306,7 @@ impl Route {
 
 /// Formats the name of a route. See [`Route::address`].
 pub fn address(scheme: Scheme, host: &str, path: &str, rule: Option<&str>) -> String {
-    let scheme = if scheme == Scheme::Http {
-        "http://"
-    } else {
-        ""
-    };
+    let scheme = if scheme == Scheme::Http { "http://" } else { "" };
     match rule {
         Some(rule) => format!("{scheme}{host}{path} {rule}"),
         None => format!("{scheme}{host}{path}"),
@@ -330,9 +318,7 @@ fn host(text: &str) -> Result<String, String> {
     let name = host.strip_prefix("*.").unwrap_or(&host);
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || b == b'-')
+            && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
             && label.trim_matches('-') == label
     };
     let last = name.rsplit('.').next().unwrap_or_default();
@@ -358,9 +344,7 @@ fn path(text: &str) -> Result<&str, String> {
 pub fn seconds(text: &str) -> Option<Duration> {
     let seconds = |part: &str| {
         let units = [('s', 1), ('m', 60), ('h', 3_600)];
-        let (number, unit) = units
-            .iter()
-            .find_map(|(c, n)| Some((part.strip_suffix(*c)?, n)))?;
+        let (number, unit) = units.iter().find_map(|(c, n)| Some((part.strip_suffix(*c)?, n)))?;
         Some(u64::from(number.parse::<u32>().ok()?) * unit)
     };
     let total: Option<u64> = text.split_inclusive(['s', 'm', 'h']).map(seconds).sum();
@@ -415,8 +399,7 @@ impl Route {
         let set = fields.into_iter();
         let set = set.filter_map(|(key, value)| Some((key, value?)));
         let middlewares = self.middlewares.iter();
-        set.chain(middlewares.map(|(key, value)| (key.as_str(), value.clone())))
-            .collect()
+        set.chain(middlewares.map(|(key, value)| (key.as_str(), value.clone()))).collect()
     }
 }
 

@@ -44,28 +44,16 @@ impl Name<'_> {
 /// Returns the reserved name that `key` is the escaped form of.
 pub fn original(carrier: Carrier, key: &str) -> Option<&str> {
     let (key, value) = (key.strip_prefix(PREFIX)?, "");
-    let name = Name {
-        carrier,
-        key,
-        value,
-    };
+    let name = Name { carrier, key, value };
     name.is_reserved().then_some(key)
 }
 
 fn of_labels(carrier: Carrier, labels: &Labels) -> impl Iterator<Item = Name<'_>> {
-    labels.iter().map(move |(key, value)| Name {
-        carrier,
-        key,
-        value,
-    })
+    labels.iter().map(move |(key, value)| Name { carrier, key, value })
 }
 
 fn of_port(port: &PortConfig) -> Name<'_> {
-    Name {
-        carrier: Carrier::PortName,
-        key: &port.name,
-        value: "",
-    }
+    Name { carrier: Carrier::PortName, key: &port.name, value: "" }
 }
 
 /// Returns all labels and port names of a spec. Service options are not among them.

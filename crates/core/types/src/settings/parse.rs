@@ -30,8 +30,7 @@ pub fn percent(text: &str) -> Result<u8, String> {
 }
 
 pub(super) fn count(text: &str) -> Result<u32, String> {
-    text.parse()
-        .map_err(|_| format!("{text:?} is not a whole number"))
+    text.parse().map_err(|_| format!("{text:?} is not a whole number"))
 }
 
 pub(super) fn switch(text: &str) -> Result<bool, String> {

@@ -17,10 +17,8 @@ use crate::{backup, claim, level, port_scope, route, seed, waiting_labels};
 /// The key prefix of the container labels that store run options.
 pub const RUN_OPTIONS_PREFIX: &str = "swarmd.run.";
 
-const SCALING: Level = Level::UnreadableBelow(
-    level::SCALING,
-    "a canary, a rollback on errors or autoscaling",
-);
+const SCALING: Level =
+    Level::UnreadableBelow(level::SCALING, "a canary, a rollback on errors or autoscaling");
 
 /// The role for cluster settings. The authorization layer already restricts all cluster updates to
 /// admins.
@@ -111,10 +109,7 @@ pub static SETTINGS: &[Setting] = &[
             parse: |o, text| parse::string(text).map(|v| o.time_zone = v),
             format: |o| unless_default(o.time_zone.as_str()),
             inspect: |o| {
-                (
-                    "TimeZone",
-                    Text(unless_default(o.time_zone.as_str()).or_else(|| always("UTC"))),
-                )
+                ("TimeZone", Text(unless_default(o.time_zone.as_str()).or_else(|| always("UTC"))))
             },
         }),
     },
@@ -381,12 +376,7 @@ pub static SETTINGS: &[Setting] = &[
         codec: Codec::Cluster(Field {
             parse: |o, text| parse::switch(text).map(|v| o.preemption = v),
             format: |o| optional(o.preemption.then_some("on")),
-            inspect: |o| {
-                (
-                    "Preemption",
-                    Text(always(if o.preemption { "on" } else { "off" })),
-                )
-            },
+            inspect: |o| ("Preemption", Text(always(if o.preemption { "on" } else { "off" }))),
         }),
     },
     Setting {
@@ -463,10 +453,7 @@ fn schedule_fields(schedule: &Schedule) -> InspectFields {
 }
 
 fn rebalancing_fields(request: Rebalancing) -> InspectFields {
-    vec![
-        ("MovesLeft", Number(request.moves_left)),
-        ("ServiceID", Text(optional(request.service))),
-    ]
+    vec![("MovesLeft", Number(request.moves_left)), ("ServiceID", Text(optional(request.service)))]
 }
 
 fn always(value: impl ToString) -> Option<String> {

@@ -9,9 +9,7 @@ use crate::service::{EndpointSpec, PortConfig};
 use crate::{ClusterOptions, Labels, ServiceId, ServiceOptions, ServiceSpec, Strategy, Timestamp};
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
-    let owned = pairs
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+    let owned = pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
     owned.collect()
 }
 
@@ -36,9 +34,7 @@ fn service_options_round_trip_and_preserve_user_labels() {
         canary: 2,
         error_margin: 5,
         autoscale: Some("min=0,max=8,cpu=0.25".parse().unwrap()),
-        stopped: Some(crate::options::Stopped {
-            grace_period: Some(Duration::from_secs(2)),
-        }),
+        stopped: Some(crate::options::Stopped { grace_period: Some(Duration::from_secs(2)) }),
     };
     let mut carried = labels(&[("tier", "front"), ("swarmed", "yes")]);
     options.put(&mut carried);
@@ -108,36 +104,16 @@ fn released_service_labels_keep_their_format_level_and_role() {
         ("swarm.route.a", "host=a.test,port=80", Some(3), None, false),
         ("swarm.schedule.deadline", "5ms", Some(3), Some(3), false),
         ("swarm.update.canary", "1", Some(3), Some(3), false),
-        (
-            "swarm.update.rollback-on-errors",
-            "5%",
-            Some(3),
-            Some(3),
-            false,
-        ),
-        (
-            "swarm.strategy.autoscale",
-            "min=0,max=1",
-            Some(3),
-            Some(3),
-            false,
-        ),
+        ("swarm.update.rollback-on-errors", "5%", Some(3), Some(3), false),
+        ("swarm.strategy.autoscale", "min=0,max=1", Some(3), Some(3), false),
     ] {
         let (spec, mut written) = (service(key, value), Labels::new());
         spec.options.put(&mut written);
         assert_eq!(written, labels(&[(key, value)]));
-        assert_eq!(
-            required_levels(&spec).map(|(level, _)| level).max(),
-            admitted,
-            "{key}"
-        );
+        assert_eq!(required_levels(&spec).map(|(level, _)| level).max(), admitted, "{key}");
         assert_eq!(storage_level(&spec), stored, "{key}");
         assert_eq!(admin_only(&spec).is_some(), is_admin_only, "{key}");
-        assert_eq!(
-            client_level(Carrier::ServiceLabel, key).is_some(),
-            admitted != stored,
-            "{key}"
-        );
+        assert_eq!(client_level(Carrier::ServiceLabel, key).is_some(), admitted != stored, "{key}");
     }
 }
 
@@ -150,21 +126,13 @@ fn zero_turns_a_setting_off() {
 
 #[test]
 fn run_options_and_port_scopes_require_their_levels() {
-    let port = |name: &str| PortConfig {
-        name: name.to_owned(),
-        ..PortConfig::default()
-    };
+    let port = |name: &str| PortConfig { name: name.to_owned(), ..PortConfig::default() };
     let mut spec = ServiceSpec::default();
     let mut levels = |key: &str, name: &str| {
         spec.task.container_mut().unwrap().labels = labels(&[(key, "1")]);
-        spec.endpoint = Some(EndpointSpec {
-            ports: vec![port(name)],
-            ..EndpointSpec::default()
-        });
+        spec.endpoint = Some(EndpointSpec { ports: vec![port(name)], ..EndpointSpec::default() });
         assert_eq!(storage_level(&spec), None);
-        required_levels(&spec)
-            .map(|(level, _)| level)
-            .collect::<Vec<_>>()
+        required_levels(&spec).map(|(level, _)| level).collect::<Vec<_>>()
     };
     assert_eq!(levels("swarmd.runner", "swarm.localhost2"), []);
     assert_eq!(levels("swarmd.run.gpus", "swarm.localhost"), [3, 2]);
@@ -180,11 +148,7 @@ fn deployers_may_not_set_internal_or_unknown_volume_labels() {
         ("swarm.volume.pinned", false),
         ("swarm.strategy", false),
     ] {
-        assert_eq!(
-            deployers_may_set(Carrier::VolumeLabel, key),
-            is_allowed,
-            "{key}"
-        );
+        assert_eq!(deployers_may_set(Carrier::VolumeLabel, key), is_allowed, "{key}");
     }
 }
 
@@ -192,14 +156,7 @@ fn deployers_may_not_set_internal_or_unknown_volume_labels() {
 fn rows_are_unique_and_consistent() {
     for setting in SETTINGS {
         let Setting { key, carrier, .. } = *setting;
-        assert_eq!(
-            carrier
-                .settings()
-                .filter(|other| other.matches(key))
-                .count(),
-            1,
-            "{key}"
-        );
+        assert_eq!(carrier.settings().filter(|other| other.matches(key)).count(), 1, "{key}");
         assert!(setting.level.number() <= crate::level::NEWEST, "{key}");
         let is_consistent = match setting.codec {
             Codec::Service(_) | Codec::Schedule(_) | Codec::Routes => {
@@ -211,10 +168,7 @@ fn rows_are_unique_and_consistent() {
         };
         assert!(is_consistent, "{key}: the codec does not fit the carrier");
         let is_checked = carrier != Carrier::ClusterLabel || setting.level.requirement().is_none();
-        assert!(
-            is_checked,
-            "{key}: only the levels of service specs are checked automatically"
-        );
+        assert!(is_checked, "{key}: only the levels of service specs are checked automatically");
     }
 }
 
@@ -229,9 +183,8 @@ fn label_reference_matches_the_table() {
     ] {
         let section = page.split("\n## ").find(|text| text.starts_with(heading));
         let rows = section.unwrap().lines();
-        let rows: Vec<_> = rows
-            .filter_map(|row| row.strip_prefix("| `")?.split_once('`'))
-            .collect();
+        let rows: Vec<_> =
+            rows.filter_map(|row| row.strip_prefix("| `")?.split_once('`')).collect();
         for setting in carrier.settings() {
             let role = match setting.role {
                 Access::Deployer => "deployer",
@@ -239,14 +192,9 @@ fn label_reference_matches_the_table() {
                 Access::Admin(_) => "admin",
             };
             let end = format!("| {} | {role} |", setting.level.number());
-            let is_listed = rows
-                .iter()
-                .any(|(key, rest)| setting.matches(key) && rest.ends_with(&end));
-            assert!(
-                is_listed,
-                "{heading}: {} needs a row that ends with {end}",
-                setting.key
-            );
+            let is_listed =
+                rows.iter().any(|(key, rest)| setting.matches(key) && rest.ends_with(&end));
+            assert!(is_listed, "{heading}: {} needs a row that ends with {end}", setting.key);
         }
         assert_eq!(rows.len(), carrier.settings().count(), "{heading}");
     }

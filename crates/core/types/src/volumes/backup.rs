@@ -29,9 +29,7 @@ pub mod label {
     /// How long the dump command may run.
     pub const TIMEOUT: &str = "swarm.volume.backup.timeout";
     /// All backup labels.
-    pub const ALL: [&str; 8] = [
-        TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE, TIMEOUT,
-    ];
+    pub const ALL: [&str; 8] = [TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE, TIMEOUT];
 }
 
 /// How long a snapshot may pause containers by default.

@@ -159,10 +159,7 @@ fn bind_options(label_value: &str) -> BindOptions {
 
 /// Returns the plugin that a node lists if it treats host paths as volumes.
 pub fn plugin() -> PluginDescription {
-    PluginDescription {
-        kind: PLUGIN_KIND.to_owned(),
-        name: PLUGIN_NAME.to_owned(),
-    }
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: PLUGIN_NAME.to_owned() }
 }
 
 /// Whether a node treats host paths as volumes. Stock engines and earlier releases do not.

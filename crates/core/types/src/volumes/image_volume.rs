@@ -68,17 +68,10 @@ pub fn name(service: &str, slot: impl std::fmt::Display, target: &str) -> String
 pub fn parse(name: &str) -> Option<Name<'_>> {
     let (owner, suffix) = name.split_once(INFIX)?;
     let (service, digits) = owner.split_once('.')?;
-    let slot = digits
-        .parse()
-        .ok()
-        .filter(|n: &u64| n.to_string() == digits)?;
+    let slot = digits.parse().ok().filter(|n: &u64| n.to_string() == digits)?;
     let (_, hash) = suffix.rsplit_once('-')?;
     let is_hash = hash.len() == 8 && hash.bytes().all(|b| b.is_ascii_hexdigit());
-    is_hash.then_some(Name {
-        service,
-        slot,
-        suffix,
-    })
+    is_hash.then_some(Name { service, slot, suffix })
 }
 
 /// A path in a container as the engine reads it: absolute, and without empty or dot components.
@@ -135,17 +128,7 @@ mod tests {
 
     #[test]
     fn every_path_gives_a_valid_name_of_its_own() {
-        let pieces = [
-            "/",
-            "a",
-            ".",
-            "-",
-            "é",
-            " ",
-            ".image.",
-            "{{",
-            &"x".repeat(90),
-        ];
+        let pieces = ["/", "a", ".", "-", "é", " ", ".image.", "{{", &"x".repeat(90)];
         let mut paths = std::collections::BTreeMap::new();
         for number in 0..pieces.len().pow(4) {
             let piece = |place| pieces[number / pieces.len().pow(place) % pieces.len()];

@@ -157,18 +157,12 @@ impl MirrorSpec {
 impl MirrorPhase {
     /// Whether the nodes are supposed to be connected.
     pub fn is_connected(self) -> bool {
-        !matches!(
-            self,
-            Self::Fencing | Self::Isolating | Self::Alone | Self::Deleting
-        )
+        !matches!(self, Self::Fencing | Self::Isolating | Self::Alone | Self::Deleting)
     }
 
     /// Whether the cluster cannot rely on the second copy.
     pub fn is_degraded(self) -> bool {
-        matches!(
-            self,
-            Self::Isolating | Self::Alone | Self::Syncing | Self::Confirming
-        )
+        matches!(self, Self::Isolating | Self::Alone | Self::Syncing | Self::Confirming)
     }
 
     /// The name for logs.

@@ -93,10 +93,7 @@ pub fn stored_plugin() -> PluginDescription {
 }
 
 fn feature(name: &str) -> PluginDescription {
-    PluginDescription {
-        kind: PLUGIN_KIND.to_owned(),
-        name: name.to_owned(),
-    }
+    PluginDescription { kind: PLUGIN_KIND.to_owned(), name: name.to_owned() }
 }
 
 /// The value of [`BLOB_LABEL`] for a blob.
@@ -136,10 +133,7 @@ impl Ticket {
     /// Reads the value of the secret.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (key, blob) = bytes.split_first_chunk()?;
-        Some(Self {
-            key: *key,
-            blob: parse_blob(str::from_utf8(blob).ok()?)?,
-        })
+        Some(Self { key: *key, blob: parse_blob(str::from_utf8(blob).ok()?)? })
     }
 }
 
@@ -156,11 +150,7 @@ pub struct Owner {
 
 impl Owner {
     /// What the engine gives a new volume.
-    pub const ROOT: Self = Self {
-        uid: 0,
-        gid: 0,
-        mode: 0o755,
-    };
+    pub const ROOT: Self = Self { uid: 0, gid: 0, mode: 0o755 };
 }
 
 impl fmt::Display for Owner {
@@ -193,10 +183,7 @@ mod tests {
 
     #[test]
     fn a_ticket_is_read_back_and_a_short_one_never_names_its_blob() {
-        let blob = Blob {
-            digest: Sha256([7; 32]),
-            size_bytes: 40 << 20,
-        };
+        let blob = Blob { digest: Sha256([7; 32]), size_bytes: 40 << 20 };
         let ticket = Ticket { key: [9; 32], blob };
         let bytes = ticket.to_bytes();
         assert!(Ticket::from_bytes(&bytes) == Some(ticket));

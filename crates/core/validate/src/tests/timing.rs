@@ -31,14 +31,8 @@ fn texts(result: Result<(), Invalid>) -> String {
 fn schedule_errors_have_a_path() {
     assert_eq!(service(&scheduled("*/5 * * * *", |_| {})), Ok(()));
     let cases = [
-        (
-            "every day",
-            "options.schedule.cron: \"every day\" is not a cron expression",
-        ),
-        (
-            "0 0 30 2 *",
-            "options.schedule.cron: \"0 0 30 2 *\" never fires",
-        ),
+        ("every day", "options.schedule.cron: \"every day\" is not a cron expression"),
+        ("0 0 30 2 *", "options.schedule.cron: \"0 0 30 2 *\" never fires"),
         ("0 0 31 4,6,9,11 *", "never fires: there is no such date"),
     ];
     for (cron, words) in cases {
@@ -50,11 +44,7 @@ fn schedule_errors_have_a_path() {
     let history = scheduled("@daily", |s| s.history = 1_001);
     refused(&history, "options.schedule.history");
     let both = scheduled("now", |s| s.time_zone = "here".into());
-    assert_eq!(
-        paths(service(&both)).len(),
-        2,
-        "each is told by its own path"
-    );
+    assert_eq!(paths(service(&both)).len(), 2, "each is told by its own path");
 }
 
 #[test]
@@ -63,10 +53,7 @@ fn only_jobs_have_schedules_and_jobs_have_no_progress_deadline() {
         let mut spec = scheduled("@hourly", |_| {});
         spec.mode = mode;
         let text = texts(service(&spec));
-        assert!(
-            text.contains("this is a") && text.contains("use mode replicated-job"),
-            "{text}"
-        );
+        assert!(text.contains("this is a") && text.contains("use mode replicated-job"), "{text}");
         refused(&spec, "options.schedule");
     }
     let mut spec = scheduled("@hourly", |_| {});
@@ -88,17 +75,8 @@ fn rejects_a_schedule_in_the_past() {
 
 #[test]
 fn dependency_errors_have_a_path() {
-    assert_eq!(
-        service(&depending("web", &["db", "migrate:completed"])),
-        Ok(())
-    );
-    for on in [
-        &["web"][..],
-        &["WEB"],
-        &["db", "DB:completed"],
-        &["no name"],
-        &["-"],
-    ] {
+    assert_eq!(service(&depending("web", &["db", "migrate:completed"])), Ok(()));
+    for on in [&["web"][..], &["WEB"], &["db", "DB:completed"], &["no name"], &["-"]] {
         let spec = depending("web", on);
         let at = on.len() - 1;
         refused(&spec, &format!("options.depends_on[{at}]"));
@@ -125,35 +103,21 @@ fn plain_service(spec: ServiceSpec) -> Service {
 
 fn state_from_actions(actions: Vec<Action>) -> State {
     let mut state = State::default();
-    let tx = Transaction {
-        digest: None,
-        version: 1,
-        at: Timestamp::from_secs(100),
-        actions,
-    };
+    let tx = Transaction { digest: None, version: 1, at: Timestamp::from_secs(100), actions };
     state.apply(&tx).unwrap();
     state
 }
 
 #[test]
 fn rejects_and_prints_dependency_cycles() {
-    let view = state_with_services(vec![
-        depending("db", &["cache"]),
-        depending("cache", &["x", "web"]),
-    ]);
+    let view =
+        state_with_services(vec![depending("db", &["cache"]), depending("cache", &["x", "web"])]);
     let found = service_refs(&view, None, &depending("web", &["other", "db"]));
     let text = texts(found.clone());
     assert_eq!(paths(found), ["options.depends_on[1]"]);
-    assert!(
-        text.contains("for ever: web -> db -> cache -> web"),
-        "{text}"
-    );
+    assert!(text.contains("for ever: web -> db -> cache -> web"), "{text}");
     let fine = depending("front", &["db", "cache"]);
-    assert_eq!(
-        service_refs(&view, None, &fine),
-        Ok(()),
-        "a diamond is no circle"
-    );
+    assert_eq!(service_refs(&view, None, &fine), Ok(()), "a diamond is no circle");
 }
 
 #[test]
@@ -165,21 +129,12 @@ fn allows_depending_on_a_cycle_of_other_services() {
 #[test]
 fn allows_missing_dependencies_but_rejects_impossible_conditions() {
     let view = state_with_services(vec![scheduled_as("migrate"), depending("db", &[])]);
-    assert_eq!(
-        service_refs(&view, None, &depending("web", &["unknown"])),
-        Ok(())
-    );
+    assert_eq!(service_refs(&view, None, &depending("web", &["unknown"])), Ok(()));
     let found = service_refs(&view, None, &depending("web", &["migrate", "db:completed"]));
     let text = texts(found.clone());
     assert_eq!(paths(found).len(), 2);
-    assert!(
-        text.contains("is a job and never healthy: write migrate:completed"),
-        "{text}"
-    );
-    assert!(
-        text.contains("is not a job and never completed: write db:healthy"),
-        "{text}"
-    );
+    assert!(text.contains("is a job and never healthy: write migrate:completed"), "{text}");
+    assert!(text.contains("is not a job and never completed: write db:healthy"), "{text}");
 }
 
 fn scheduled_as(name: &str) -> ServiceSpec {
@@ -195,16 +150,10 @@ fn cluster(memory_gib: &[i64], edit: impl Fn(usize, &mut Node)) -> State {
         let mut node = Node {
             description: Some(Arc::new(NodeDescription {
                 hostname: format!("m{at}"),
-                resources: Resources {
-                    memory_bytes: gib << 30,
-                    ..Resources::default()
-                },
+                resources: Resources { memory_bytes: gib << 30, ..Resources::default() },
                 ..NodeDescription::default()
             })),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
             ..Node::new(NodeId::random(&mut entropy), NodeSpec::default())
         };
         edit(at, &mut node);
@@ -216,10 +165,7 @@ fn cluster(memory_gib: &[i64], edit: impl Fn(usize, &mut Node)) -> State {
 fn start_first(replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
     let mut spec = good();
     spec.mode = ServiceMode::Replicated { replicas };
-    spec.update = Some(UpdateConfig {
-        order: UpdateOrder::StartFirst,
-        ..UpdateConfig::default()
-    });
+    spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
     edit(&mut spec);
     spec
 }
@@ -238,11 +184,7 @@ fn start_first_is_refused_where_every_node_has_the_fixed_port_already() {
     let view = cluster(&[1, 1, 1], |_, _| {});
     for (replicas, fits) in [(0, true), (1, true), (2, true), (3, false), (9, false)] {
         let spec = start_first(replicas, host_port);
-        assert_eq!(
-            impossible_paths(&view, &spec).is_empty(),
-            fits,
-            "{replicas}"
-        );
+        assert_eq!(impossible_paths(&view, &spec).is_empty(), fits, "{replicas}");
     }
     let text = unsatisfiable_policies(&view, None, &start_first(3, host_port))[0].to_string();
     assert_eq!(
@@ -278,23 +220,14 @@ fn capacity_includes_down_nodes_but_not_ineligible_nodes() {
     };
     assert!(impossible_paths(&labelled(3), &spec).is_empty());
     assert_eq!(impossible_paths(&labelled(2), &spec), ["update.order"]);
-    assert!(
-        impossible_paths(&labelled(0), &spec).is_empty(),
-        "there may be one yet"
-    );
-    assert_eq!(
-        capacity_warnings(&labelled(0), None, &spec)[0].path,
-        "task.placement"
-    );
+    assert!(impossible_paths(&labelled(0), &spec).is_empty(), "there may be one yet");
+    assert_eq!(capacity_warnings(&labelled(0), None, &spec)[0].path, "task.placement");
     let drained = cluster(&[1, 1, 1], |at, node| {
         if at == 0 {
             node.spec.availability = Availability::Drain;
         }
     });
-    assert_eq!(
-        impossible_paths(&drained, &start_first(2, host_port)),
-        ["update.order"]
-    );
+    assert_eq!(impossible_paths(&drained, &start_first(2, host_port)), ["update.order"]);
 }
 
 #[test]
@@ -308,10 +241,7 @@ fn port_of_another_service_excludes_its_node() {
         spec_version: Some(0),
         service_id: Some(other),
         node_id: view.nodes().iter().next().map(|n| n.id),
-        status: types::TaskStatus {
-            state: TaskState::Running,
-            ..types::TaskStatus::default()
-        },
+        status: types::TaskStatus { state: TaskState::Running, ..types::TaskStatus::default() },
         ..Task::new(TaskId::MIN, spec.clone())
     };
     let tx = Transaction {
@@ -323,15 +253,8 @@ fn port_of_another_service_excludes_its_node() {
     view.apply(&tx).unwrap();
     let web = start_first(2, host_port);
     let found = unsatisfiable_policies(&view, None, &web);
-    assert!(
-        found[0].text.contains("belongs to service squid"),
-        "{}",
-        found[0]
-    );
-    assert!(
-        unsatisfiable_policies(&view, Some(other), &web).is_empty(),
-        "its own do not count"
-    );
+    assert!(found[0].text.contains("belongs to service squid"), "{}", found[0]);
+    assert!(unsatisfiable_policies(&view, Some(other), &web).is_empty(), "its own do not count");
     let udp = start_first(2, |s| {
         host_port(s);
         s.endpoint.as_mut().unwrap().ports[0].protocol = Protocol::Udp;
@@ -344,37 +267,23 @@ fn resources_and_max_replicas_limit_capacity() {
     let view = cluster(&[4, 2], |_, _| {});
     let reserve = |gib: i64| {
         move |s: &mut ServiceSpec| {
-            s.task.resources.reservations = Some(Resources {
-                memory_bytes: gib << 30,
-                ..Resources::default()
-            });
+            s.task.resources.reservations =
+                Some(Resources { memory_bytes: gib << 30, ..Resources::default() });
         }
     };
     let limit = |s: &mut ServiceSpec| s.task.placement.get_or_insert_default().max_replicas = 2;
     assert!(impossible_paths(&view, &start_first(5, reserve(1))).is_empty());
-    assert_eq!(
-        impossible_paths(&view, &start_first(6, reserve(1))),
-        ["update.order"]
-    );
+    assert_eq!(impossible_paths(&view, &start_first(6, reserve(1))), ["update.order"]);
     assert!(impossible_paths(&view, &start_first(3, limit)).is_empty());
-    assert_eq!(
-        impossible_paths(&view, &start_first(4, limit)),
-        ["update.order"]
-    );
+    assert_eq!(impossible_paths(&view, &start_first(4, limit)), ["update.order"]);
     let mut gpu = start_first(1, |_| {});
     gpu.task.resources = resources(0, 0, vec![discrete("gpu", 1)]).task.resources;
     let text = unsatisfiable_policies(&view, None, &gpu)[0].to_string();
-    assert!(
-        text.contains("take 0 at most (each task reserves gpu)"),
-        "{text}"
-    );
+    assert!(text.contains("take 0 at most (each task reserves gpu)"), "{text}");
     let mut global = start_first(0, reserve(2));
     global.mode = ServiceMode::Global;
     let text = unsatisfiable_policies(&view, None, &global)[0].to_string();
-    assert!(
-        text.contains("node m1 has none (each task reserves memory)"),
-        "{text}"
-    );
+    assert!(text.contains("node m1 has none (each task reserves memory)"), "{text}");
 }
 
 #[test]
@@ -400,18 +309,11 @@ fn warns_if_stop_grace_period_can_exhaust_progress_deadline() {
     let mut spec = good();
     for (secs, warned) in [(0, false), (10, true), (11, false)] {
         spec.options.progress_deadline = Some(Duration::from_secs(secs));
-        assert_eq!(
-            !capacity_warnings(&view, None, &spec).is_empty(),
-            warned,
-            "{secs}"
-        );
+        assert_eq!(!capacity_warnings(&view, None, &spec).is_empty(), warned, "{secs}");
     }
     spec.options.progress_deadline = Some(Duration::from_secs(5));
     spec.update = start_first(1, |_| {}).update;
-    assert!(
-        capacity_warnings(&view, None, &spec).is_empty(),
-        "the new one starts first"
-    );
+    assert!(capacity_warnings(&view, None, &spec).is_empty(), "the new one starts first");
 }
 
 #[test]
@@ -427,20 +329,14 @@ fn a_global_service_with_a_fixed_port_never_starts_first() {
 fn existing_unsatisfiable_policy_does_not_block_other_changes() {
     let view = cluster(&[1, 1], |_, _| {});
     let spec = start_first(2, host_port);
-    assert_eq!(
-        paths(service_policies(&view, None, &spec)),
-        ["update.order"]
-    );
+    assert_eq!(paths(service_policies(&view, None, &spec)), ["update.order"]);
     let old = plain_service(spec.clone());
     let mut labelled = spec.clone();
     labelled.annotations.labels.insert("a".into(), "b".into());
     assert_eq!(service_policies(&view, Some(&old), &labelled), Ok(()));
     let mut image = spec.clone();
     image.task.force_update += 1;
-    assert_eq!(
-        paths(service_policies(&view, Some(&old), &image)),
-        ["update.order"]
-    );
+    assert_eq!(paths(service_policies(&view, Some(&old), &image)), ["update.order"]);
     let mut fewer = spec;
     fewer.mode = ServiceMode::Replicated { replicas: 1 };
     assert_eq!(service_policies(&view, Some(&old), &fewer), Ok(()));

@@ -43,10 +43,7 @@ enum Decision {
 impl GenerationKeeper {
     /// Creates the stage with all claims marked for reconciliation.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
-        Self {
-            is_all_stale: true,
-            ..Self::default()
-        }
+        Self { is_all_stale: true, ..Self::default() }
     }
 
     /// Marks the claims that a change affects.
@@ -111,12 +108,7 @@ impl GenerationKeeper {
 }
 
 fn decide(view: &State, claim: &Claim) -> Decision {
-    let with = |generation| {
-        Decision::Update(Claim {
-            generation,
-            ..claim.clone()
-        })
-    };
+    let with = |generation| Decision::Update(Claim { generation, ..claim.clone() });
     match newer_copy(view, claim) {
         Some(newer) if may_follow(view, claim, newer) => Decision::Update(follow(claim, newer)),
         Some(_) if is_protected(view, claim) => Decision::Wait,
@@ -125,10 +117,7 @@ fn decide(view: &State, claim: &Claim) -> Decision {
         None if claim.generation.epoch == view.epoch() => Decision::Settled,
         None if awaited_node(view, claim).is_some() => Decision::Wait,
         None if claim.generation.number == 0 => with(next_generation(view, claim, Data::Same)),
-        None => with(Generation {
-            epoch: view.epoch(),
-            ..claim.generation.clone()
-        }),
+        None => with(Generation { epoch: view.epoch(), ..claim.generation.clone() }),
     }
 }
 

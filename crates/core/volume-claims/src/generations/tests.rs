@@ -42,10 +42,8 @@ impl World {
         };
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
         (cluster.feature_level, cluster.volume_policy) = (COPY_GENERATIONS, VolumePolicy::Pin);
-        let mut spec = ServiceSpec {
-            mode: ServiceMode::Replicated { replicas: 1 },
-            ..ServiceSpec::default()
-        };
+        let mut spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..ServiceSpec::default() };
         let container = ContainerSpec {
             mounts: vec![Mount {
                 kind: MountKind::Volume,
@@ -130,12 +128,7 @@ impl World {
                 generations: ReportedGenerations {
                     epoch: self.state.epoch(),
                     records: disk.cloned().unwrap_or_default(),
-                    in_use: self
-                        .busy
-                        .get(&id)
-                        .iter()
-                        .map(|_| "data".to_owned())
-                        .collect(),
+                    in_use: self.busy.get(&id).iter().map(|_| "data".to_owned()).collect(),
                 },
             };
             self.write([match known {
@@ -150,11 +143,7 @@ impl World {
     }
 
     fn bind(&mut self, id: u128, generation: Generation) {
-        let claim = Claim {
-            node: node(id),
-            generation,
-            ..self.claim()
-        };
+        let claim = Claim { node: node(id), generation, ..self.claim() };
         self.disks.entry(node(id)).or_default();
         self.write([Action::Update(claim.into())]);
     }
@@ -201,11 +190,7 @@ impl World {
 }
 
 fn first_claim(id: u128) -> Claim {
-    Claim {
-        pinned: true,
-        created: true,
-        ..Claim::new(ClaimId::MIN, "data", 1, node(id))
-    }
+    Claim { pinned: true, created: true, ..Claim::new(ClaimId::MIN, "data", 1, node(id)) }
 }
 
 #[test]
@@ -273,10 +258,7 @@ fn a_machine_that_has_reported_under_a_new_id_is_not_awaited() {
     assert_eq!(world.obstacle(), Some(Obstacle::Unconfirmed(node(3))));
     let mut old = Node::clone(world.state.nodes().get(node(3)).unwrap());
     old.status.addr = "10.0.0.3".to_owned();
-    let new = Node {
-        id: node(4),
-        ..old.clone()
-    };
+    let new = Node { id: node(4), ..old.clone() };
     world.write([Action::Update(old.into()), Action::Create(new.into())]);
     world.report(&[4]);
     assert_eq!((world.claim().node, world.obstacle()), (node(2), None));
@@ -402,21 +384,12 @@ fn level_3_stores_no_generation() {
     };
     let mut draft = Draft::new(&State::default(), Timestamp::from_secs(1));
     let objects = [cluster.into(), first_claim(1).into()];
-    draft
-        .add(Step::together(objects.map(Action::Create)))
-        .unwrap();
+    draft.add(Step::together(objects.map(Action::Create))).unwrap();
     let state = draft.state().clone();
     let plan = GenerationKeeper::new(&state, state.time()).plan(&state, state.time());
     assert_eq!(plan.steps, []);
     let mut claim = Claim::clone(state.claim("data", 1).unwrap());
-    assert_eq!(
-        pinned_generation(&state, &claim, node(2), true),
-        Generation::default()
-    );
+    assert_eq!(pinned_generation(&state, &claim, node(2), true), Generation::default());
     claim.generation.number = 1;
-    assert!(
-        draft
-            .add(Step::unguarded(Action::Update(claim.into())))
-            .is_err()
-    );
+    assert!(draft.add(Step::unguarded(Action::Update(claim.into()))).is_err());
 }

@@ -47,10 +47,7 @@ fn a_global_service_is_never_pinned() {
 
 #[test]
 fn a_volume_that_is_mounted_twice_follows_the_stricter_mount() {
-    for mounts in [
-        ["v,pin=true", "v,copies=one"],
-        ["v,copies=one", "v,pin=false"],
-    ] {
+    for mounts in [["v,pin=true", "v,copies=one"], ["v,copies=one", "v,pin=false"]] {
         let mut world = World::new();
         let service = world.service("s", 2, &mounts);
         let task = world.task(service, 2);
@@ -132,11 +129,7 @@ fn a_task_returns_to_its_unpinned_path_but_does_not_wait_for_it() {
     world.place(db, 1, 2, TaskState::Rejected);
     let binding = world.binding(db, 1).unwrap();
     assert_eq!((binding.required, binding.preferred), (None, vec![node(3)]));
-    for text in [
-        "/srv/db,ro",
-        "/var/run/docker.sock",
-        "/srv/db,copies=shared",
-    ] {
+    for text in ["/srv/db,ro", "/var/run/docker.sock", "/srv/db,copies=shared"] {
         assert!(!follows_data(&spec("s", 1, &[text])), "{text}");
     }
 }

@@ -26,10 +26,7 @@ struct Load {
 
 impl Load {
     fn of<'a>(claims: usize, tasks: impl Iterator<Item = &'a Task>) -> Self {
-        let start = Self {
-            claims,
-            ..Self::default()
-        };
+        let start = Self { claims, ..Self::default() };
         let reservations = tasks.filter_map(|task| task.spec().reservations());
         reservations.fold(start, |sum, reserved| {
             sum.plus(Self {
@@ -78,11 +75,7 @@ impl<'a> Destinations<'a> {
             let tasks = view.tasks().on_node(node).filter(|t| t.is_runnable());
             Load::of(claims, tasks.map(|task| &**task))
         };
-        Self {
-            view,
-            lost,
-            loads: others.map(|node| (node.id, load(node.id))).collect(),
-        }
+        Self { view, lost, loads: others.map(|node| (node.id, load(node.id))).collect() }
     }
 
     /// Chooses the destination of a group, and adds the group to its load.
@@ -93,11 +86,7 @@ impl<'a> Destinations<'a> {
         requested: Option<NodeId>,
     ) -> Result<GroupState, Obstacle> {
         let tasks: Vec<_> = tasks_using(self.view, claims).collect();
-        let demand = Demand {
-            load: Load::of(claims.len(), tasks.iter()),
-            volumes,
-            tasks,
-        };
+        let demand = Demand { load: Load::of(claims.len(), tasks.iter()), volumes, tasks };
         let only = match (self.anchor(claims, volumes), requested) {
             (Some((volume, node)), Some(to)) if node != to => {
                 return Err(Obstacle::Elsewhere { volume, node });
@@ -170,9 +159,7 @@ impl<'a> Destinations<'a> {
             let mut there = view.claims_of(&copy.volume).filter(|c| c.node == node.id);
             if there.next().is_some() && !matches!(source, Source::Restored(_)) {
                 let volume = &copy.volume;
-                return refuse(format!(
-                    "node {name} holds another replica's copy of {volume:?}"
-                ));
+                return refuse(format!("node {name} holds another replica's copy of {volume:?}"));
             }
         }
         for task in &demand.tasks {
@@ -195,9 +182,7 @@ impl<'a> Destinations<'a> {
         let rejection = demand.tasks.iter().find_map(|task| {
             let why = scheduler::explain::rejection_reason(self.view, task, node)?;
             let service = &task.service_annotations().name;
-            Some(format!(
-                "node {name} cannot run service {service} now: {why}"
-            ))
+            Some(format!("node {name} cannot run service {service} now: {why}"))
         });
         let is_full = !load.plus(demand.load).fits(node);
         let full = || format!("node {name} has no room for all reservations of these services");

@@ -34,10 +34,7 @@ impl World {
         };
         self.reports(operation.id, &[Phase::Running]);
         self.wait(SECOND);
-        let outcome = OperationOutcome {
-            integrity,
-            ..<_>::default()
-        };
+        let outcome = OperationOutcome { integrity, ..<_>::default() };
         self.reports_outcome(operation.id, phase, outcome);
         operation.clone()
     }
@@ -76,10 +73,7 @@ fn damage_starts_a_backup_and_is_a_problem_until_a_check_finds_none() {
     let backup = world.ends(Phase::Done, Integrity::Damaged);
     assert_eq!(backup.work.name(), "backup");
     world.wait(20 * MINUTE);
-    assert_eq!(
-        (world.active(), world.problems()),
-        (vec![], vec!["damaged"])
-    );
+    assert_eq!((world.active(), world.problems()), (vec![], vec!["damaged"]));
     world.ask(RequestKind::Backup(None)).unwrap();
     world.ends(Phase::Done, Integrity::Repaired);
     assert_eq!(world.problems(), ["repaired"]);
@@ -110,10 +104,8 @@ fn a_check_yields_to_a_restore() {
 
 #[test]
 fn a_read_only_target_and_one_without_checks_are_left_alone() {
-    let edits: [fn(&mut Target); 2] = [
-        |target| target.is_read_only = true,
-        |target| target.check_cron = "off".to_owned(),
-    ];
+    let edits: [fn(&mut Target); 2] =
+        [|target| target.is_read_only = true, |target| target.check_cron = "off".to_owned()];
     for edit in edits {
         let mut world = World::checked();
         world.edit_target(edit);

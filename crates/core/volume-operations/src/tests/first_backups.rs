@@ -80,10 +80,7 @@ fn a_running_backup_says_what_it_waits_for() {
     let mut world = World::new(&[("to", "offsite")], false);
     let id = world.active()[0].id;
     for text in ["", "waiting for backup 1", ""] {
-        let outcome = OperationOutcome {
-            message: text.to_owned(),
-            ..<_>::default()
-        };
+        let outcome = OperationOutcome { message: text.to_owned(), ..<_>::default() };
         world.reports_outcome(id, Phase::Running, outcome);
         assert_eq!(world.get(id).outcome.message, text);
     }

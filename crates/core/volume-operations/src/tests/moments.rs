@@ -5,10 +5,7 @@ use super::*;
 const DAILY: [(&str, &str); 1] = [("to", "offsite")];
 
 fn named(volume: &str, labels: &[(&str, &str)]) -> Mount {
-    Mount {
-        source: volume.to_owned(),
-        ..mount(labels)
-    }
+    Mount { source: volume.to_owned(), ..mount(labels) }
 }
 
 impl World {
@@ -33,10 +30,7 @@ impl World {
 
 #[test]
 fn the_snapshots_of_the_volumes_that_a_task_writes_share_a_pause() {
-    let read = Mount {
-        readonly: true,
-        ..named("read", &DAILY)
-    };
+    let read = Mount { readonly: true, ..named("read", &DAILY) };
     let live = named("live", &[("to", "offsite"), ("how", "live")]);
     let mut world = World::with(vec![named("a", &DAILY), named("b", &DAILY), read, live]);
     for _day in 0..2 {

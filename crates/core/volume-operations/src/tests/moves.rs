@@ -31,12 +31,7 @@ impl World {
 
     fn source_reports(&mut self, id: OperationId, phase: Phase) {
         let (operation, progress) = (self.get(id).clone(), (phase, OperationOutcome::default()));
-        let actions = report(
-            &self.state,
-            (&operation, node(2)),
-            progress,
-            &mut self.entropy,
-        );
+        let actions = report(&self.state, (&operation, node(2)), progress, &mut self.entropy);
         self.write(actions);
     }
 
@@ -48,10 +43,7 @@ impl World {
 
     pub(super) fn add_second_volume(&mut self) {
         let source = "wal".to_owned();
-        let second = Mount {
-            source,
-            ..mount(&[])
-        };
+        let second = Mount { source, ..mount(&[]) };
         self.edit_service(|spec| spec.task.container_mut().unwrap().mounts.push(second));
         let claim = Claim::new(ClaimId::MAX, "wal", 1, node(2));
         self.write(vec![Action::Create(claim.into())]);
@@ -71,10 +63,7 @@ fn the_volumes_of_a_task_move_in_one_commit_that_only_the_destination_can_ask_fo
     let mut world = World::new(&[], false);
     world.add_second_volume();
     let id = world.move_to(None).unwrap();
-    assert!(
-        world.ask(RequestKind::Backup(None)).is_err(),
-        "one at a time"
-    );
+    assert!(world.ask(RequestKind::Backup(None)).is_err(), "one at a time");
     world.reports(id, &[Phase::Running, Phase::Stopping, Phase::Done]);
     assert!(world.task().is_runnable(), "the source has not copied yet");
     world.advance_to(id, Phase::Swapping);
@@ -98,12 +87,7 @@ fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
         |world, id| world.reports(id, &[Phase::Failed]),
         |world, id| world.write(vec![cancel(&world.state, world.get(id)).unwrap()]),
     ];
-    for phase in [
-        Phase::Assigned,
-        Phase::Running,
-        Phase::Stopping,
-        Phase::Swapping,
-    ] {
+    for phase in [Phase::Assigned, Phase::Running, Phase::Stopping, Phase::Swapping] {
         for (number, fault) in faults.iter().enumerate() {
             let mut world = World::new(&[], false);
             let id = world.move_to(Some(3)).unwrap();
@@ -122,19 +106,9 @@ fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
 #[test]
 fn neither_a_move_nor_a_restore_goes_to_a_node_that_the_constraints_exclude() {
     let mut world = World::new(&[], false);
-    assert!(
-        world
-            .move_to(Some(2))
-            .unwrap_err()
-            .cause
-            .contains("already")
-    );
+    assert!(world.move_to(Some(2)).unwrap_err().cause.contains("already"));
     world.forbid_node_3();
-    for refused in [
-        world.move_to(Some(3)),
-        world.move_to(None),
-        world.restore(3, None),
-    ] {
+    for refused in [world.move_to(Some(3)), world.move_to(None), world.restore(3, None)] {
         let cause = refused.unwrap_err().cause;
         assert!(cause.contains("does not satisfy constraint"), "{cause}");
     }

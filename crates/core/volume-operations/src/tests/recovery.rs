@@ -3,11 +3,7 @@
 use super::*;
 
 fn onto_3() -> Recovery {
-    Recovery {
-        node: node(2),
-        to: Some(node(3)),
-        allow_empty: false,
-    }
+    Recovery { node: node(2), to: Some(node(3)), allow_empty: false }
 }
 
 impl World {
@@ -61,12 +57,7 @@ impl World {
 }
 
 fn request(volume: &str, kind: RequestKind) -> OperationRequest {
-    OperationRequest {
-        volume: volume.to_owned(),
-        slot: None,
-        target: None,
-        kind,
-    }
+    OperationRequest { volume: volume.to_owned(), slot: None, target: None, kind }
 }
 
 #[test]
@@ -142,10 +133,7 @@ fn a_group_that_was_split_by_a_failed_swap_continues_on_the_same_node() {
         recovery.plan(&world.state, copies).remove(0).state
     };
     assert!(matches!(state_for(None), GroupState::Ready { to, .. } if to == node(3)));
-    assert!(matches!(
-        state_for(Some(node(1))),
-        GroupState::Blocked(Obstacle::Elsewhere { .. })
-    ));
+    assert!(matches!(state_for(Some(node(1))), GroupState::Blocked(Obstacle::Elsewhere { .. })));
 }
 
 #[test]
@@ -162,10 +150,7 @@ fn only_a_restore_that_leaves_a_volume_on_a_live_node_separates_a_group() {
     assert_eq!(separates(&healthy, 3, None).as_deref(), Some("wal"));
     assert_eq!(separates(&healthy, 2, None), None);
     assert_eq!(separates(&healthy, 3, Some("drill")), None);
-    assert_eq!(
-        separates(&World::after_loss(NodeState::Down), 3, None),
-        None
-    );
+    assert_eq!(separates(&World::after_loss(NodeState::Down), 3, None), None);
     assert_eq!(separates(&World::new(&[], false), 3, None), None);
 }
 

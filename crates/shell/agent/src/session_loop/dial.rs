@@ -84,10 +84,7 @@ mod tests {
 
     /// Returns the manager that was reached, and the elapsed milliseconds.
     async fn round(addrs: &[&str]) -> (Result<String, SessionError>, u128) {
-        let peer = |addr: &&str| Peer {
-            node: None,
-            addr: (*addr).to_owned(),
-        };
+        let peer = |addr: &&str| Peer { node: None, addr: (*addr).to_owned() };
         let start = Instant::now();
         let reached = any(&FakeManagers, addrs.iter().map(peer).collect(), |_| {}).await;
         let took = start.elapsed().as_millis();

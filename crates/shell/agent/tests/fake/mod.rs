@@ -79,10 +79,7 @@ impl Manager {
     }
 
     pub(crate) fn peer(&self) -> Peer {
-        Peer {
-            node: Some(self.node),
-            addr: self.addr.to_string(),
-        }
+        Peer { node: Some(self.node), addr: self.addr.to_string() }
     }
 
     /// Changes or reads the state, and wakes those who wait for it.
@@ -148,10 +145,7 @@ impl Manager {
     }
 
     pub(crate) async fn subscribe(&self, message: api::SubscriptionMessage) {
-        self.until("the node listens for subscriptions", |s| {
-            s.subscriptions.is_some()
-        })
-        .await;
+        self.until("the node listens for subscriptions", |s| s.subscriptions.is_some()).await;
         let sender = self.with(|s| s.subscriptions.clone());
         sender.unwrap().send(Ok(message)).await.unwrap();
     }
@@ -162,10 +156,7 @@ pub(crate) fn update(task: &Task) -> api::AssignmentChange {
 }
 
 pub(crate) fn remove(id: TaskId) -> api::AssignmentChange {
-    let task = api::Task {
-        id: id.to_string(),
-        ..api::Task::default()
-    };
+    let task = api::Task { id: id.to_string(), ..api::Task::default() };
     change(Item::Task(task), AssignmentAction::Remove)
 }
 
@@ -200,21 +191,12 @@ impl Dispatcher for Manager {
             s.news = Some(sender.clone());
             s.sessions
         });
-        let node = api::Node {
-            id: self.node.to_string(),
-            ..api::Node::default()
-        };
-        let peer = api::Peer {
-            node_id: self.node.to_string(),
-            addr: self.addr.to_string(),
-        };
+        let node = api::Node { id: self.node.to_string(), ..api::Node::default() };
+        let peer = api::Peer { node_id: self.node.to_string(), addr: self.addr.to_string() };
         let message = api::SessionMessage {
             session_id: format!("session-{number}"),
             node: Some(node),
-            managers: vec![api::WeightedPeer {
-                peer: Some(peer),
-                weight: 10,
-            }],
+            managers: vec![api::WeightedPeer { peer: Some(peer), weight: 10 }],
             network_bootstrap_keys: Vec::new(),
             root_ca: b"root".to_vec(),
         };
@@ -247,10 +229,7 @@ impl Dispatcher for Manager {
                 let id: TaskId = update.task_id.parse().unwrap();
                 let status = TaskStatus::try_from(update.status.unwrap()).unwrap();
                 let before = s.statuses.insert(id, status.clone());
-                assert!(
-                    before.is_none_or(|b| b.state <= status.state),
-                    "{id} fell back"
-                );
+                assert!(before.is_none_or(|b| b.state <= status.state), "{id} fell back");
                 if let Some(task) = s.tasks.get_mut(&id) {
                     task.status = status;
                 }

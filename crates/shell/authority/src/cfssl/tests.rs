@@ -27,38 +27,26 @@ fn acceptor(root: &RootCa) -> TlsAcceptor {
     let chain = vec![params.signed_by(&key, &issuer).unwrap().der().clone()];
     let config =
         ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let config = config
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth();
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     Arc::new(config.with_single_cert(chain, key.into()).unwrap()).into()
 }
 
 /// Starts a CA that answers one request with `body`. With `None`, it never answers.
 async fn authority(root: &RootCa, body: Option<Value>) -> ExternalCa {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, acceptor) = (
-        format!("https://{}/sign", listener.local_addr().unwrap()),
-        acceptor(root),
-    );
+    let (url, acceptor) =
+        (format!("https://{}/sign", listener.local_addr().unwrap()), acceptor(root));
     tokio::spawn(async move {
         let Some(body) = body.map(|body| body.to_string()) else {
             return std::future::pending().await;
         };
         let mut tls = acceptor.accept(listener.accept().await?.0).await?;
         while tls.read_u8().await? != b'}' {}
-        let answer = format!(
-            "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         tls.write_all(answer.as_bytes()).await?;
         tls.shutdown().await
     });
-    ExternalCa {
-        url,
-        ca_cert: root.certificate_pem().to_vec(),
-        ..ExternalCa::default()
-    }
+    ExternalCa { url, ca_cert: root.certificate_pem().to_vec(), ..ExternalCa::default() }
 }
 
 fn csr() -> CheckedCsr {
@@ -92,30 +80,13 @@ async fn rejects_responses_that_do_not_match_the_request() {
     let (order, role) = (order(&csr), NodeRole::Manager);
     for (body, why) in [
         (answer(&root(), &order), "not issued by this cluster's root"),
-        (
-            answer(&ours, &CertificateOrder { role, ..order }),
-            "another node, role",
-        ),
-        (
-            answer(
-                &ours,
-                &CertificateOrder {
-                    csr: &other_key,
-                    ..order
-                },
-            ),
-            "another key",
-        ),
-        (
-            Some(json!({"errors": [{"message": "no\nway"}]})),
-            r#"it says "no\nway""#,
-        ),
+        (answer(&ours, &CertificateOrder { role, ..order }), "another node, role"),
+        (answer(&ours, &CertificateOrder { csr: &other_key, ..order }), "another key"),
+        (Some(json!({"errors": [{"message": "no\nway"}]})), r#"it says "no\nway""#),
         (Some(json!("<html>")), "holds no certificate"),
         (Some(json!("x".repeat(RESPONSE_BYTES_MAX))), "length limit"),
     ] {
-        let error = signed(&[&authority(&ours, body).await], &order)
-            .await
-            .unwrap_err();
+        let error = signed(&[&authority(&ours, body).await], &order).await.unwrap_err();
         assert!(error.contains(why), "{error}");
     }
     let mut untrusted = authority(&root(), answer(&ours, &order)).await;
@@ -131,8 +102,5 @@ async fn unresponsive_ca_is_reported_and_does_not_block_the_next() {
     let good = authority(&ours, answer(&ours, &order(&csr))).await;
     signed(&[&silent, &good], &order(&csr)).await.unwrap();
     let error = signed(&[&silent], &order(&csr)).await.unwrap_err();
-    assert!(
-        error.contains(&format!("{} did not answer", silent.url)),
-        "{error}"
-    );
+    assert!(error.contains(&format!("{} did not answer", silent.url)), "{error}");
 }

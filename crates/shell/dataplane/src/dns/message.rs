@@ -56,15 +56,9 @@ fn answer(
     let packet = Packet::parse(query).ok()?;
     let question = packet.questions.first()?;
     let (name, kind) = (question.qname.to_string(), question.qtype);
-    let size = packet
-        .opt()
-        .map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
+    let size = packet.opt().map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
     // Values below 512 count as 512 (RFC 6891, 6.2.3).
-    let size_max = if is_datagram {
-        size.max(DATAGRAM_BYTES)
-    } else {
-        u16::MAX.into()
-    };
+    let size_max = if is_datagram { size.max(DATAGRAM_BYTES) } else { u16::MAX.into() };
     if kind == QTYPE::TYPE(TYPE::PTR) {
         let address = reversed(&name).or_else(|| attached.ipv4_of(reversed_ipv6(&name)?))?;
         let found = attached.name_of(network, client, address)?;
@@ -103,11 +97,8 @@ pub(crate) fn servfail(query: &[u8]) -> Vec<u8> {
 
 /// Starts a response. It uses EDNS if the query does (RFC 6891, 6.1.1).
 fn empty_reply(query: Packet<'_>) -> Packet<'_> {
-    let opt = query.opt().map(|_| OPT {
-        opt_codes: Vec::new(),
-        udp_packet_size: EDNS_BYTES,
-        version: 0,
-    });
+    let opt =
+        query.opt().map(|_| OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES, version: 0 });
     let wants_recursion = query.has_flags(PacketFlag::RECURSION_DESIRED);
     let mut packet = query.into_reply();
     *packet.opt_mut() = opt;
@@ -178,11 +169,8 @@ mod tests {
         client: (NetworkId, Ipv4Addr),
         is_datagram: bool,
     ) -> Verdict {
-        let search = Search {
-            empty: &Mutex::default(),
-            now: Instant::now(),
-            resolv_conf: String::new,
-        };
+        let search =
+            Search { empty: &Mutex::default(), now: Instant::now(), resolv_conf: String::new };
         super::verdict(query, attached, client, is_datagram, &search)
     }
 
@@ -233,10 +221,7 @@ mod tests {
             entries: web.chain([(ip(200), entry(200, "own"))]).collect(),
             gone: Vec::new(),
         };
-        attached.apply(NetworkUpdate::Joined {
-            network,
-            vxlan_port: 4789,
-        });
+        attached.apply(NetworkUpdate::Joined { network, vxlan_port: 4789 });
         attached.apply(changed);
         attached
     }
@@ -244,9 +229,7 @@ mod tests {
     fn ask(id: u16, name: &str, kind: TYPE) -> Vec<u8> {
         let mut packet = Packet::new_query(id);
         let name = Name::new(name).unwrap();
-        packet
-            .questions
-            .push(Question::new(name, kind.into(), CLASS::IN.into(), false));
+        packet.questions.push(Question::new(name, kind.into(), CLASS::IN.into(), false));
         packet.build_bytes_vec().unwrap()
     }
 
@@ -256,13 +239,10 @@ mod tests {
             panic!("it is passed on");
         };
         let packet = Packet::parse(&bytes).unwrap();
-        let addresses = packet
-            .answers
-            .iter()
-            .filter_map(|record| match &record.rdata {
-                RData::A(a) => Some(Ipv4Addr::from_bits(a.address)),
-                _ => None,
-            });
+        let addresses = packet.answers.iter().filter_map(|record| match &record.rdata {
+            RData::A(a) => Some(Ipv4Addr::from_bits(a.address)),
+            _ => None,
+        });
         let is_cut = packet.has_flags(PacketFlag::TRUNCATION);
         (packet.rcode(), addresses.collect(), is_cut)
     }
@@ -319,10 +299,7 @@ mod tests {
             panic!("the engine would not ask the next server");
         };
         assert_eq!(Packet::parse(&bytes).unwrap().rcode(), RCODE::ServerFailure);
-        assert_eq!(
-            verdict(b"?", &attached(1), (network(), ip(2)), true),
-            Verdict::Forward
-        );
+        assert_eq!(verdict(b"?", &attached(1), (network(), ip(2)), true), Verdict::Forward);
     }
 
     #[test]
@@ -364,21 +341,14 @@ mod tests {
         for (announced, limit) in [(0, 512), (100, 512), (1_232, 1_232)] {
             let plain = ask(0, "tasks.web", TYPE::A);
             let mut query = Packet::parse(&plain).unwrap();
-            *query.opt_mut() = Some(OPT {
-                opt_codes: Vec::new(),
-                udp_packet_size: announced,
-                version: 0,
-            });
+            *query.opt_mut() =
+                Some(OPT { opt_codes: Vec::new(), udp_packet_size: announced, version: 0 });
             let query = query.build_bytes_vec().unwrap();
             let result = verdict(&query, &attached(100), (network(), ip(2)), true);
             let Verdict::Reply(bytes) = result else {
                 panic!("it is passed on");
             };
-            assert!(
-                (limit - 15..=limit).contains(&bytes.len()),
-                "{}",
-                bytes.len()
-            );
+            assert!((limit - 15..=limit).contains(&bytes.len()), "{}", bytes.len());
             for reply in [bytes, servfail(&query)] {
                 assert!(Packet::parse(&reply).unwrap().opt().is_some());
             }

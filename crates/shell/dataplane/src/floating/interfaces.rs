@@ -69,11 +69,7 @@ pub struct Interface {
 impl Interface {
     fn read(link: &Value) -> Option<Self> {
         let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
-        let has = |flag: &str| {
-            link["flags"]
-                .as_array()
-                .is_some_and(|f| f.contains(&flag.into()))
-        };
+        let has = |flag: &str| link["flags"].as_array().is_some_and(|f| f.contains(&flag.into()));
         let address = |info: &Value| {
             Some(Address {
                 ip: info["local"].as_str()?.parse().ok()?,

@@ -88,8 +88,7 @@ impl NeighborSocket {
             IpAddr::V4(ip) => self.socket.send(&packet::arp_request(self.mac, ip, ip)),
             IpAddr::V6(ip) => {
                 let to = SocketAddrV6::new(ALL_NODES, 0, 0, self.index);
-                self.socket
-                    .send_to(&packet::advertisement(self.mac, ip), to)
+                self.socket.send_to(&packet::advertisement(self.mac, ip), to)
             }
         };
         sent.map(drop)
@@ -119,10 +118,8 @@ impl NeighborSocket {
         let mut buffer = [0; 256];
         let packets = (0..PACKETS_MAX).map_while(|_| self.receive_one(&mut buffer).ok());
         let foreign = packets.flatten().filter(|(mac, _)| !own.has_mac(*mac));
-        let heard = foreign.map(|(mac, is_announcement)| Heard {
-            mac: mac.to_string(),
-            is_announcement,
-        });
+        let heard =
+            foreign.map(|(mac, is_announcement)| Heard { mac: mac.to_string(), is_announcement });
         heard.collect()
     }
 

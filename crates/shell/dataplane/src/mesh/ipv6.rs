@@ -24,9 +24,7 @@ impl Tunnels {
             None => self.initialize().map(|()| BTreeSet::new())?,
         };
         let gone = had.difference(&self.peers);
-        let gone: String = gone
-            .map(|peer| tunnel::close_ipv6(self.own, *peer))
-            .collect();
+        let gone: String = gone.map(|peer| tunnel::close_ipv6(self.own, *peer)).collect();
         Tool::Ip6.try_script(&gone);
         let new = self.peers.difference(&had);
         let new: String = new.map(|peer| tunnel::open_ipv6(self.own, *peer)).collect();
@@ -42,10 +40,7 @@ impl Tunnels {
 
     /// Whether all routing rules still exist.
     pub(super) fn are_intact(&self) -> bool {
-        let (rules, ours) = (
-            Tool::Ip6.run(&["rule", "show"]),
-            format!("{RULE_PRIORITY}:"),
-        );
+        let (rules, ours) = (Tool::Ip6.run(&["rule", "show"]), format!("{RULE_PRIORITY}:"));
         let count = |rules: String| rules.lines().filter(|l| l.starts_with(&ours)).count();
         rules.map_or(0, count) >= self.peers.len()
     }

@@ -25,10 +25,7 @@ pub(crate) fn rules(
 ) -> String {
     let family = table.family;
     let mut text = no_rules(family);
-    line(
-        &mut text,
-        format_args!("table {} swarmd_mesh {{", family.nft()),
-    );
+    line(&mut text, format_args!("table {} swarmd_mesh {{", family.nft()));
     guard_chains(&mut text);
     mss_chains(&mut text, family, desired.path_mtu);
     if desired.underlay.is_encrypted() {
@@ -79,10 +76,7 @@ fn targets(text: &mut String, table: &PortTargets) {
         let (name, protocol) = (target_chain(protocol, (address, port)), protocol.name());
         let port = u16::try_from(port).unwrap_or_default();
         let to = SocketAddr::new(table.family.address(address), port);
-        line(
-            text,
-            format_args!("chain {name} {{ meta l4proto {protocol} dnat to {to}; }}"),
-        );
+        line(text, format_args!("chain {name} {{ meta l4proto {protocol} dnat to {to}; }}"));
     }
 }
 
@@ -94,12 +88,8 @@ fn balancing_chains(
 ) -> String {
     let port = |((protocol, port), targets): (&Port, &Vec<Target>)| {
         let name = format!("{whose}_{}_{port}", protocol.name());
-        let targets = targets
-            .iter()
-            .map(|target| target_chain(*protocol, *target));
-        let targets = targets
-            .enumerate()
-            .map(|(n, chain)| format!("{n} : goto {chain}"));
+        let targets = targets.iter().map(|target| target_chain(*protocol, *target));
+        let targets = targets.enumerate().map(|(n, chain)| format!("{n} : goto {chain}"));
         let (count, targets) = (targets.len(), list(targets));
         let choice = format_args!("numgen random mod {count} vmap {{ {targets} }};");
         line(text, format_args!("chain {name} {{ {first}{choice} }}"));
@@ -127,11 +117,7 @@ fn unbound(table: &PortTargets, unlike: impl Fn(&Bind) -> Option<String>) -> Str
         }
     }
     let rule = |(test, ports): (String, Vec<String>)| {
-        set_rule(
-            &format!("{test} meta l4proto . th dport"),
-            ports.iter(),
-            "accept",
-        )
+        set_rule(&format!("{test} meta l4proto . th dport"), ports.iter(), "accept")
     };
     ports.into_iter().map(rule).collect()
 }
@@ -169,10 +155,9 @@ fn entry_chains(text: &mut String, table: &PortTargets) {
     let clients = balancing_chains(text, ("client", &set_mark), &table.clients);
     // Connections from peers keep the mark of their tunnel.
     let peers = balancing_chains(text, ("peer", ""), &table.peers);
-    for (name, first, ports) in [
-        ("from_clients", other_addresses(table), clients),
-        ("from_peers", String::new(), peers),
-    ] {
+    for (name, first, ports) in
+        [("from_clients", other_addresses(table), clients), ("from_peers", String::new(), peers)]
+    {
         let ports = [ports].into_iter().filter(|ports| !ports.is_empty());
         let table = set_rule("meta l4proto . th dport vmap", ports, "");
         line(text, format_args!("chain {name} {{ {first}{table}}}"));
@@ -252,11 +237,7 @@ fn marking_chains<'a>(
 
 /// The addresses of the other machines.
 fn machines(desired: &DesiredMesh<'_>, family: Family) -> BTreeSet<IpAddr> {
-    let others = desired
-        .mesh
-        .nodes
-        .iter()
-        .filter(|(node, _)| **node != desired.node);
+    let others = desired.mesh.nodes.iter().filter(|(node, _)| **node != desired.node);
     let addresses = others.flat_map(|(_, mesh_node)| {
         let ipv6 = mesh_node.ipv6_addresses.iter().copied().map(IpAddr::V6);
         ipv6.chain(mesh_node.host)
@@ -279,10 +260,7 @@ fn snat_chain(text: &mut String, family: Family, desired: &DesiredMesh<'_>, loca
     // its replies to the overlay network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {} {of_mesh} {ip} saddr", towards_tasks(family));
-    let subnets = desired
-        .subnets
-        .iter()
-        .filter(|s| Family::of(s.base()) == family);
+    let subnets = desired.subnets.iter().filter(|s| Family::of(s.base()) == family);
     let look_alike = set_rule(&look_alike, subnets, "masquerade");
     let (first, last) = match family {
         Family::V4 => (of_loopback(&as_own), between_containers(local)),

@@ -45,10 +45,7 @@ pub(crate) struct PortTargets {
 fn scopes(mesh: &Mesh, node: NodeId) -> BTreeMap<Port, Option<Bind>> {
     let mut scopes = BTreeMap::new();
     for backend in mesh.backends.values() {
-        for port in backend
-            .ports()
-            .filter(|p| p.is_scoped() || p.is_on_localhost())
-        {
+        for port in backend.ports().filter(|p| p.is_scoped() || p.is_on_localhost()) {
             let known = scopes.entry(key(port)).or_insert(Some(Bind::Any));
             match backend.bind(port, node) {
                 Some(bind) if *known == Some(Bind::Any) => *known = Some(bind),
@@ -67,12 +64,7 @@ fn key(port: &PortConfig) -> Port {
 impl PortTargets {
     /// Returns a table without any open ports.
     pub(crate) fn none(family: Family) -> Self {
-        Self {
-            family,
-            clients: BTreeMap::new(),
-            peers: BTreeMap::new(),
-            bound: BTreeMap::new(),
-        }
+        Self { family, clients: BTreeMap::new(), peers: BTreeMap::new(), bound: BTreeMap::new() }
     }
 
     pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local, family: Family) -> Self {
@@ -97,9 +89,7 @@ impl PortTargets {
                 if let Some((_, stage)) = here {
                     let targets = match backend.serves {
                         true => table.peers.entry(key(port)).or_default(),
-                        false => fallback
-                            .entry((rank(*stage), key(port)))
-                            .or_insert_with(Vec::new),
+                        false => fallback.entry((rank(*stage), key(port))).or_insert_with(Vec::new),
                     };
                     targets.push(target);
                 }
@@ -135,10 +125,7 @@ impl PortTargets {
 
     /// Whether a flow has a target that a new flow would not get. `own` are the host's addresses.
     pub(crate) fn is_stale(&self, flow: &Flow, own: &[IpAddr]) -> bool {
-        let (address, port) = (
-            flow.original.ip(),
-            (Protocol::Udp, flow.original.port().into()),
-        );
+        let (address, port) = (flow.original.ip(), (Protocol::Udp, flow.original.port().into()));
         if flow.mark & MARK_MASK != MARK {
             // The flow began while the port had no target.
             let is_spared = matches!(address, IpAddr::V4(at) if is_local_resolver(at, port.1));
@@ -189,10 +176,7 @@ impl PortTargets {
 
 /// The address by which a node sends connections to another; `None` if it has no tunnel there.
 fn address_for(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
-    let other = mesh
-        .nodes
-        .get(&other)
-        .filter(|mesh_node| mesh_node.host.is_some())?;
+    let other = mesh.nodes.get(&other).filter(|mesh_node| mesh_node.host.is_some())?;
     Some(far_end(mesh.nodes.get(&node)?.address, other.address))
 }
 

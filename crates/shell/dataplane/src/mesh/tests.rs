@@ -35,15 +35,8 @@ fn mesh_node(n: u8) -> MeshNode {
 
 /// Nodes 1 and 2; task 10 serves port 8080 on node 1, task 20 on node 2, task 30 is about to.
 fn mesh() -> Mesh {
-    let port = PortConfig {
-        target_port: 80,
-        published_port: 8080,
-        ..PortConfig::default()
-    };
-    let endpoint = Arc::new(Endpoint {
-        ports: vec![port],
-        ..Endpoint::default()
-    });
+    let port = PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() };
+    let endpoint = Arc::new(Endpoint { ports: vec![port], ..Endpoint::default() });
     let backend = |on, serves| {
         Some(Backend {
             node: node(on),
@@ -56,19 +49,13 @@ fn mesh() -> Mesh {
     let network = Arc::new(Network {
         id: NetworkId::from_u128(1).unwrap(),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            ingress: true,
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { ingress: true, ..NetworkSpec::default() },
         driver_state: None,
         ipam: None,
         pending_delete: false,
     });
     let mut attached = NodeNetworks::new(node(1));
-    attached.apply(NetworkUpdate::Joined {
-        network,
-        vxlan_port: 4789,
-    });
+    attached.apply(NetworkUpdate::Joined { network, vxlan_port: 4789 });
     attached.apply(NetworkUpdate::Mesh(MeshUpdate {
         nodes: vec![(node(1), Some(mesh_node(1))), (node(2), Some(mesh_node(2)))],
         backends: vec![
@@ -103,10 +90,7 @@ fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
         let idle = mesh.backends.get_mut(&task(30)).unwrap();
         Arc::make_mut(&mut idle.endpoint).ports[0].name = name.to_owned();
         let table = PortTargets::find(&mesh, node(1), &Local::new(), family);
-        let bind = table
-            .bound
-            .get(&port)
-            .map_or("*".to_owned(), ToString::to_string);
+        let bind = table.bound.get(&port).map_or("*".to_owned(), ToString::to_string);
         table.clients.contains_key(&port).then_some(bind)
     };
     for (name, ipv4, ipv6) in [
@@ -129,9 +113,7 @@ fn clients_reach_all_serving_tasks_and_peers_only_local_ones() {
         (task(20), Ipv4Addr::new(172, 17, 0, 3)),
         (task(30), Ipv4Addr::new(172, 17, 0, 4)),
     ];
-    let local = local
-        .map(|(task, at)| (task, (at, ProcessStage::Starting)))
-        .into();
+    let local = local.map(|(task, at)| (task, (at, ProcessStage::Starting))).into();
     let port = (Protocol::Tcp, 8080);
     let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
     let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
@@ -139,18 +121,12 @@ fn clients_reach_all_serving_tasks_and_peers_only_local_ones() {
     assert_eq!(table.clients, [(port, vec![here, there])].into());
     assert_eq!(table.peers, [(port, vec![here])].into());
     let table = PortTargets::find(&mesh(), node(2), &local, Family::V4);
-    assert_eq!(
-        table.peers,
-        [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into()
-    );
+    assert_eq!(table.peers, [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into());
     // Other nodes may learn before this one that a local task serves.
     let mut stale = mesh();
     stale.backends.remove(&task(20));
     let table = PortTargets::find(&stale, node(2), &local, Family::V4);
-    assert_eq!(
-        table.peers,
-        [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
-    );
+    assert_eq!(table.peers, [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into());
     assert_eq!(table.clients, [(port, vec![there])].into());
 }
 
@@ -160,10 +136,7 @@ fn stale_peers_fall_back_to_listening_task() {
     mesh.backends.get_mut(&task(20)).unwrap().serves = false;
     let at = |n| Ipv4Addr::new(172, 17, 0, n);
     for (old, expected) in [(ProcessStage::Listening, 3), (ProcessStage::Stopping, 4)] {
-        let local = [
-            (task(20), (at(3), old)),
-            (task(30), (at(4), ProcessStage::Starting)),
-        ];
+        let local = [(task(20), (at(3), old)), (task(30), (at(4), ProcessStage::Starting))];
         let table = PortTargets::find(&mesh, node(2), &local.into(), Family::V4);
         assert_eq!(table.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
     }
@@ -191,20 +164,13 @@ fn a_mesh_without_ports_lets_nothing_through_its_tunnels() {
 fn replies_return_through_the_same_tunnel() {
     let text = rules(&mesh());
     let mark = 0x5377_0000 + 64 * 256 + 2;
-    assert!(
-        text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),
-        "{text}"
-    );
-    let tunnel = open(
-        mesh_node(1).address,
-        mesh_node(2).address,
-        mesh_node(2).host.unwrap(),
-    );
+    assert!(text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")), "{text}");
+    let tunnel = open(mesh_node(1).address, mesh_node(2).address, mesh_node(2).host.unwrap());
     let back = format!("default via 169.254.64.2 dev vxmesh onlink table {mark}\n");
     assert!(tunnel.ip.contains(&back), "{}", tunnel.ip);
-    assert!(tunnel.ip.contains(&format!(
-        "fwmark {mark} iif docker0 lookup {mark} protocol kernel\n"
-    )));
+    assert!(
+        tunnel.ip.contains(&format!("fwmark {mark} iif docker0 lookup {mark} protocol kernel\n"))
+    );
 }
 
 #[test]
@@ -222,11 +188,7 @@ fn only_flows_with_outdated_targets_are_stale() {
         ("192.0.2.1:54", "172.17.0.3:5", 0, false),
     ] {
         let (original, target) = (original.parse().unwrap(), target.parse().unwrap());
-        let flow = Flow {
-            original,
-            target,
-            mark,
-        };
+        let flow = Flow { original, target, mark };
         let own = [Ipv4Addr::new(192, 0, 2, 1).into()];
         assert_eq!(table.is_stale(&flow, &own), is_stale, "{flow:?}");
     }

@@ -49,9 +49,7 @@ pub(crate) fn far_end(own: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
 /// The tunnels of a node.
 pub(crate) fn tunnels(mesh: &Mesh, node: NodeId) -> Tunnels {
     let others = mesh.nodes.iter().filter(|(other, _)| **other != node);
-    others
-        .filter_map(|(_, mesh_node)| Some((mesh_node.address, mesh_node.host?)))
-        .collect()
+    others.filter_map(|(_, mesh_node)| Some((mesh_node.address, mesh_node.host?))).collect()
 }
 
 /// Returns the rules that route replies through a tunnel. They use `protocol kernel`, because
@@ -60,10 +58,7 @@ fn return_rules(verb: &str, peer: Ipv4Addr) -> String {
     let (mut text, mark) = (String::new(), mark(peer));
     for bridge in BRIDGES {
         let rule = format_args!("fwmark {mark} iif {bridge} lookup {mark} protocol kernel");
-        line(
-            &mut text,
-            format_args!("rule {verb} pref {RULE_PRIORITY} {rule}"),
-        );
+        line(&mut text, format_args!("rule {verb} pref {RULE_PRIORITY} {rule}"));
     }
     text
 }
@@ -99,12 +94,9 @@ pub(crate) fn clear(peer: Ipv4Addr) -> String {
 
 /// Removes the return rules of all tunnels, given the output of `ip rule show`.
 pub(crate) fn clear_all(rules: &str) -> String {
-    let tables = rules
-        .lines()
-        .filter_map(|line| word_after(line, "lookup")?.parse::<u32>().ok());
+    let tables = rules.lines().filter_map(|line| word_after(line, "lookup")?.parse::<u32>().ok());
     let ours = tables.filter(|table| table & MARK_MASK == MARK);
-    ours.map(|table| format!("rule del pref {RULE_PRIORITY} lookup {table}\n"))
-        .collect()
+    ours.map(|table| format!("rule del pref {RULE_PRIORITY} lookup {table}\n")).collect()
 }
 
 /// Creates a tunnel, or changes its destination.

@@ -145,12 +145,9 @@ fn changes(
     replace: impl Fn(&str, &str) -> String,
 ) -> String {
     let gone = had.keys().filter(|key| !wanted.contains_key(**key));
-    let new = wanted
-        .iter()
-        .filter(|(key, value)| had.get(key.as_str()) != Some(&value.as_str()));
+    let new = wanted.iter().filter(|(key, value)| had.get(key.as_str()) != Some(&value.as_str()));
     let gone = gone.map(|key| remove(key));
-    gone.chain(new.map(|(key, value)| replace(key, value)))
-        .collect()
+    gone.chain(new.map(|(key, value)| replace(key, value))).collect()
 }
 
 /// Removes the device and its rules.
@@ -173,10 +170,7 @@ mod tests {
 
     #[test]
     fn without_routes_from_the_managers_only_former_peers_are_removed() {
-        let ends = Ends {
-            own: node(1),
-            peers: [node(2), node(4)].into(),
-        };
+        let ends = Ends { own: node(1), peers: [node(2), node(4)].into() };
         let routes = present_routes(&ends, FORWARDING);
         assert_eq!(
             forwarding_changes(FORWARDING, &routes),

@@ -76,9 +76,7 @@ mod tests {
     #[test]
     fn only_a_chain_that_may_drop_packets_gets_a_rule() {
         assert!(is_open("-P INPUT ACCEPT\n"));
-        assert!(is_open(
-            "-P INPUT DROP\n-A INPUT -i swarmd-mirror -j ACCEPT\n"
-        ));
+        assert!(is_open("-P INPUT DROP\n-A INPUT -i swarmd-mirror -j ACCEPT\n"));
         assert!(!is_open("-P INPUT DROP\n"));
         assert!(!is_open("-P INPUT ACCEPT\n-A INPUT -j REJECT\n"));
     }

@@ -57,12 +57,7 @@ impl Machine {
         let mut holder = Process(unshare.spawn().unwrap());
         let mut ready = BufReader::new(holder.0.stdout.as_mut().unwrap());
         assert_eq!(ready.read_line(&mut String::new()).unwrap(), 1);
-        Self {
-            number,
-            daemon: None,
-            wireguard: None,
-            holder,
-        }
+        Self { number, daemon: None, wireguard: None, holder }
     }
 
     pub(super) fn pid(&self) -> i32 {
@@ -96,10 +91,8 @@ impl Machine {
         wireguard.stdout(Stdio::null()).stderr(Stdio::null());
         self.wireguard = Some(Process(wireguard.spawn().unwrap()));
         eventually("wireguard-go", || self.try_sh("wg show swarmd-wg").ok());
-        self.sh(
-            "ip netns add swarmd-wg; ip link set swarmd-wg netns swarmd-wg
-             wg genkey | wg set swarmd-wg listen-port 4790 private-key /dev/stdin",
-        );
+        self.sh("ip netns add swarmd-wg; ip link set swarmd-wg netns swarmd-wg
+             wg genkey | wg set swarmd-wg listen-port 4790 private-key /dev/stdin");
     }
 
     /// Starts or restarts the data plane, by running the current test again.
@@ -127,9 +120,7 @@ impl Machine {
     /// Waits until a field of the status is set, and returns it.
     pub(super) fn status(&mut self, field: &str) -> Value {
         let is_set = |value: &Value| !value.is_null() && value != false;
-        eventually(field, || {
-            Some(self.ask(&json!({}))[field].clone()).filter(is_set)
-        })
+        eventually(field, || Some(self.ask(&json!({}))[field].clone()).filter(is_set))
     }
 }
 
@@ -174,10 +165,7 @@ fn encryption(keys: &[Value], is_key_due: bool) -> Encryption {
         (node(number), peer)
     });
     Encryption {
-        settings: EncryptionSettings {
-            mode: TrafficEncryption::Off,
-            port: 4_790,
-        },
+        settings: EncryptionSettings { mode: TrafficEncryption::Off, port: 4_790 },
         peers: peers.collect(),
     }
 }

@@ -188,9 +188,7 @@ fn only_peers_reach_the_ports_and_nothing_leaves_in_cleartext() {
     eventually("the stranger's tunnel", || third.try_sh(tunnel).ok());
     connect(third, address).unwrap_err();
     let ip = *address.ip();
-    third.sh(&format!(
-        "ip neigh add {ip} lladdr 02:00:00:00:00:01 dev eth0"
-    ));
+    third.sh(&format!("ip neigh add {ip} lladdr 02:00:00:00:00:01 dev eth0"));
     let eth0 = third.sh("ip -o link show eth0 | cut -d: -f1");
     let direct = SocketAddrV6::new(ip, address.port(), 0, eth0.trim().parse().unwrap());
     connect(third, direct).unwrap_err();

@@ -108,10 +108,7 @@ fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
     let is_here = host::mtu_of(NAME).is_some();
     let public = keys::parse(public).filter(|_| is_here && listens.parse() == Ok(port));
     Ok(public.map(|public| DeviceConfig {
-        key: KeyPair {
-            private: private.to_owned(),
-            public,
-        },
+        key: KeyPair { private: private.to_owned(), public },
         peers: peers::read(lines),
     }))
 }
@@ -174,9 +171,7 @@ fn set_peers(changes: &str) -> Result<(), CommandError> {
 
 /// Applies what [`peers::changes`] returns.
 pub(super) async fn set(changes: String) -> Result<(), CommandError> {
-    wireguard_namespace()
-        .within(move || set_peers(&changes))
-        .await
+    wireguard_namespace().within(move || set_peers(&changes)).await
 }
 
 /// Replaces the key, which ends all sessions, and starts new ones.

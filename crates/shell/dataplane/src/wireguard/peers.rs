@@ -85,15 +85,12 @@ pub(super) fn changes(had: &Configured, named: &Endpoints, wanted: &[Peer], port
 pub(super) fn handshakes(peers: &[Peer]) -> [String; 2] {
     [0, KEEPALIVE].map(|seconds| {
         let keys = peers.iter().map(|peer| keys::text(peer.key));
-        keys.map(|key| format!("peer {key} persistent-keepalive {seconds}\n"))
-            .collect()
+        keys.map(|key| format!("peer {key} persistent-keepalive {seconds}\n")).collect()
     })
 }
 
 pub(super) fn latest_handshakes(had: &Configured) -> Handshakes {
-    let latest = had
-        .iter()
-        .map(|(key, entry)| (*key, entry.latest_handshake));
+    let latest = had.iter().map(|(key, entry)| (*key, entry.latest_handshake));
     latest.collect()
 }
 
@@ -130,10 +127,7 @@ mod tests {
     fn configured(peers: &[Peer]) -> Configured {
         let line = |peer: &Peer| {
             let (key, ip) = (keys::text(peer.key), peer.endpoint.unwrap());
-            format!(
-                "{key}\t(none)\t{ip}:999\t{}/32\t1\t2\t3\t25\n",
-                peer.address
-            )
+            format!("{key}\t(none)\t{ip}:999\t{}/32\t1\t2\t3\t25\n", peer.address)
         };
         read(peers.iter().map(line).collect::<String>().lines())
     }
@@ -149,10 +143,7 @@ mod tests {
             assert!(added.contains("endpoint 192.0.2.101:4790 allowed-ips 100.64.0.101/32"));
         }
         let removed = changes(&configured(&all), &endpoints(&all), fewer, 4790);
-        assert_eq!(
-            removed,
-            format!("peer {} remove\n", keys::text(all[100].key))
-        );
+        assert_eq!(removed, format!("peer {} remove\n", keys::text(all[100].key)));
     }
 
     #[test]
@@ -163,13 +154,7 @@ mod tests {
         let rotated = change(Peer { key, ..peer(1) });
         assert!(rotated.contains(" remove\n") && rotated.contains("endpoint 192.0.2.1:999 "));
         let endpoint = "fd00::1".parse().ok();
-        assert!(
-            change(Peer {
-                endpoint,
-                ..peer(1)
-            })
-            .contains("endpoint [fd00::1]:4790 ")
-        );
+        assert!(change(Peer { endpoint, ..peer(1) }).contains("endpoint [fd00::1]:4790 "));
     }
 
     #[test]

@@ -10,10 +10,7 @@ use super::*;
 use crate::{DiskBudget, EngineLog, EngineLogConfig, LogBatch, LogStore, SnapshotStore};
 
 fn protection(key: Option<&Key>, version: u64) -> KeyProtection {
-    KeyProtection {
-        unlock_key: key.cloned(),
-        version,
-    }
+    KeyProtection { unlock_key: key.cloned(), version }
 }
 
 #[test]
@@ -37,43 +34,18 @@ fn a_locked_file_opens_only_with_its_key_and_holds_no_data_key_in_clear() {
 
 #[test]
 fn only_a_leader_applies_an_older_unlock_key() {
-    let (dir, old, new) = (
-        tempfile::tempdir().unwrap(),
-        Key::generate(),
-        Key::generate(),
-    );
+    let (dir, old, new) = (tempfile::tempdir().unwrap(), Key::generate(), Key::generate());
     let key_store = KeyStore::open(dir.path()).unwrap();
     key_store.adopt(&protection(Some(&new), 30)).unwrap();
-    for passing in [
-        (None, 10),
-        (Some(&old), 20),
-        (Some(&new), 25),
-        (Some(&new), 40),
-    ] {
-        assert!(
-            !key_store
-                .reconcile(&protection(passing.0, passing.1), false)
-                .unwrap()
-        );
+    for passing in [(None, 10), (Some(&old), 20), (Some(&new), 25), (Some(&new), 40)] {
+        assert!(!key_store.reconcile(&protection(passing.0, passing.1), false).unwrap());
     }
-    assert!(
-        key_store
-            .reconcile(&protection(Some(&new), 25), true)
-            .unwrap()
-    );
+    assert!(key_store.reconcile(&protection(Some(&new), 25), true).unwrap());
     assert!(key_store.reconcile(&protection(None, 26), false).unwrap());
-    assert!(
-        key_store
-            .reconcile(&protection(Some(&old), 20), true)
-            .unwrap()
-    );
+    assert!(key_store.reconcile(&protection(Some(&old), 20), true).unwrap());
     assert_eq!(key_store.unlock_key(), Some(old));
     key_store.remove().unwrap();
-    assert!(
-        !key_store
-            .reconcile(&protection(Some(&new), 50), true)
-            .unwrap()
-    );
+    assert!(!key_store.reconcile(&protection(Some(&new), 50), true).unwrap());
 }
 
 #[test]
@@ -92,11 +64,7 @@ fn a_log_replay_does_not_reenable_autolock() {
 fn a_superseded_resealing_retires_no_key() {
     let dir = tempfile::tempdir().unwrap();
     let key_store = KeyStore::open(dir.path()).unwrap();
-    let rotate = || {
-        key_store
-            .adopt(&protection(Some(&Key::generate()), 1))
-            .unwrap()
-    };
+    let rotate = || key_store.adopt(&protection(Some(&Key::generate()), 1)).unwrap();
     rotate();
     assert_eq!(key_store.resealing(), None, "there was no data");
     rotate();
@@ -105,10 +73,7 @@ fn a_superseded_resealing_retires_no_key() {
     key_store.resealed(&overtaken).unwrap();
     assert_eq!(key_store.keys().all().len(), 3);
     key_store.resealed(&key_store.resealing().unwrap()).unwrap();
-    assert_eq!(
-        (key_store.keys().all().len(), key_store.resealing()),
-        (1, None)
-    );
+    assert_eq!((key_store.keys().all().len(), key_store.resealing()), (1, None));
 }
 
 /// A disk operation of a manager.
@@ -133,9 +98,7 @@ impl Disk {
     /// Simulates one process: opens the disk, verifies its data and performs `steps`.
     fn run(&mut self, steps: &[Step]) -> Result<(), Box<dyn std::error::Error>> {
         let key_store = KeyStore::open(self.dir.path())?;
-        self.unlock_key
-            .iter()
-            .try_for_each(|key| key_store.unlock(key))?;
+        self.unlock_key.iter().try_for_each(|key| key_store.unlock(key))?;
         let raft = self.dir.path().join("raft");
         let (mut log, loaded) = EngineLog::open(EngineLogConfig {
             budget: DiskBudget::NONE,
@@ -159,10 +122,9 @@ impl Disk {
                 }
                 Step::Snapshots => assert!(snapshots.reseal()?),
                 Step::Log => log.reseal()?,
-                Step::RetireKeys => key_store
-                    .resealing()
-                    .iter()
-                    .try_for_each(|k| key_store.resealed(k))?,
+                Step::RetireKeys => {
+                    key_store.resealing().iter().try_for_each(|k| key_store.resealed(k))?
+                }
             }
         }
         Ok(())
@@ -171,22 +133,10 @@ impl Disk {
     fn write(&mut self, log: &mut EngineLog, snapshots: &SnapshotStore) -> io::Result<()> {
         self.written += 1;
         let (index, term) = (self.written, 1);
-        let entry = Entry {
-            term,
-            index,
-            kind: EntryKind::Normal,
-            data: "data".into(),
-        };
-        let batch = LogBatch {
-            entries: &[entry],
-            ..LogBatch::default()
-        };
+        let entry = Entry { term, index, kind: EntryKind::Normal, data: "data".into() };
+        let batch = LogBatch { entries: &[entry], ..LogBatch::default() };
         log.append(batch).unwrap();
-        let meta = SnapshotMeta {
-            index,
-            term,
-            membership: Default::default(),
-        };
+        let meta = SnapshotMeta { index, term, membership: Default::default() };
         let mut writer = snapshots.create(meta).unwrap();
         write!(writer, "{index}")?;
         writer.finish().map(drop).map_err(io::Error::other)
@@ -197,11 +147,7 @@ impl Disk {
 fn survives(steps: &[Step]) -> bool {
     (0..=steps.len()).all(|crash| {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-        let mut disk = Disk {
-            dir: dir.unwrap(),
-            unlock_key: None,
-            written: 0,
-        };
+        let mut disk = Disk { dir: dir.unwrap(), unlock_key: None, written: 0 };
         let (before, after) = steps.split_at(crash);
         [before, after, &[]].iter().all(|s| disk.run(s).is_ok())
     })
@@ -211,12 +157,8 @@ fn survives(steps: &[Step]) -> bool {
 fn a_restart_between_any_two_steps_of_changing_keys_loses_nothing() {
     use Step::*;
     let sealed = [Write, Unlock, Write, Snapshots, Log, RetireKeys];
-    let rotated_twice = [
-        Lock, Write, Snapshots, Lock, Write, Snapshots, Write, Log, RetireKeys,
-    ];
-    assert!(survives(
-        &[&sealed[..], &rotated_twice, &[Unlock, Write]].concat()
-    ));
+    let rotated_twice = [Lock, Write, Snapshots, Lock, Write, Snapshots, Write, Log, RetireKeys];
+    assert!(survives(&[&sealed[..], &rotated_twice, &[Unlock, Write]].concat()));
     // Negative controls: each sequence retires a key too early.
     assert!(!survives(&[Lock, Write, Lock, Snapshots, RetireKeys]));
     assert!(!survives(&[Lock, Write, Lock, Log, RetireKeys]));

@@ -112,12 +112,7 @@ pub(super) fn decode_entry(
     };
     let kind = decode_kind(fields[9]).ok_or(BadRecord::Newer)?;
     let term = be_u64(&fields[10..18]);
-    Ok(Entry {
-        term,
-        index,
-        kind,
-        data,
-    })
+    Ok(Entry { term, index, kind, data })
 }
 
 fn entry_checksum(fields: &[u8], data: &[u8]) -> u32 {
@@ -167,15 +162,8 @@ impl StateRecord {
             log_id: field(0),
             batch: field(1),
             last_index: field(2),
-            hard_state: HardState {
-                term: field(3),
-                vote: RaftId::new(field(4)),
-                commit: field(5),
-            },
-            snapshot: SnapshotMark {
-                index: field(6),
-                term: field(7),
-            },
+            hard_state: HardState { term: field(3), vote: RaftId::new(field(4)), commit: field(5) },
+            snapshot: SnapshotMark { index: field(6), term: field(7) },
         })
     }
 }
@@ -199,10 +187,7 @@ pub(super) fn find_state_records(bytes: &[u8]) -> Vec<(usize, StateRecord)> {
 
 /// Finds the end of the state record that follows `before`, even if it is slightly damaged.
 pub(super) fn find_next_state(bytes: &[u8], before: &StateRecord) -> Option<usize> {
-    let next = StateRecord {
-        batch: before.batch + 1,
-        ..before.clone()
-    };
+    let next = StateRecord { batch: before.batch + 1, ..before.clone() };
     let next = next.encode();
     // The log ID is unknown until a batch has been read.
     let counts = |n: &usize| before.batch > 0 || !LOG_ID.contains(n);

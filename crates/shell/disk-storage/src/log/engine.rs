@@ -53,18 +53,12 @@ pub struct DiskBudget {
 
 impl DiskBudget {
     /// Reserves nothing. This is for tests, whose disks may be small.
-    pub const NONE: Self = Self {
-        reserve_bytes: 0,
-        floor_bytes: 0,
-    };
+    pub const NONE: Self = Self { reserve_bytes: 0, floor_bytes: 0 };
 }
 
 impl Default for DiskBudget {
     fn default() -> Self {
-        Self {
-            reserve_bytes: 64 << 20,
-            floor_bytes: 8 << 20,
-        }
+        Self { reserve_bytes: 64 << 20, floor_bytes: 8 << 20 }
     }
 }
 
@@ -149,19 +143,14 @@ impl MessageExt for Record {
 impl EngineLog {
     /// Opens the log, reads all of it and checks it.
     pub fn open(config: EngineLogConfig) -> Result<(Self, LoadedLog), OpenLogError> {
-        reseal::recover_replacement(&config.dir).map_err(|source| OpenLogError::Io {
-            path: config.dir.clone(),
-            source,
-        })?;
+        reseal::recover_replacement(&config.dir)
+            .map_err(|source| OpenLogError::Io { path: config.dir.clone(), source })?;
         Self::open_recovered(config)
     }
 
     fn open_recovered(config: EngineLogConfig) -> Result<(Self, LoadedLog), OpenLogError> {
         let dir = config.dir.clone();
-        let io_error = |source| OpenLogError::Io {
-            path: dir.clone(),
-            source,
-        };
+        let io_error = |source| OpenLogError::Io { path: dir.clone(), source };
         fs::create_dir_all(&dir).map_err(io_error)?;
         if let Some(file) = tail::find_bad_header(&dir).map_err(io_error)? {
             let name = file.file_name().unwrap_or_default().display();
@@ -183,10 +172,7 @@ impl EngineLog {
                 return Err(refusal);
             }
         };
-        let first_index = loaded
-            .entries
-            .first()
-            .map_or(state.last_index + 1, |e| e.index);
+        let first_index = loaded.entries.first().map_or(state.last_index + 1, |e| e.index);
         let failed = fs.sync_failed();
         Ok((
             Self {
@@ -224,21 +210,13 @@ impl EngineLog {
 
     /// Checks that `keep` bytes stay free after writing `bytes`.
     fn check_space(&self, bytes: u64, keep: u64) -> Result<(), AppendError> {
-        let needed = bytes
-            .saturating_add(BATCH_OVERHEAD_BYTES)
-            .saturating_add(keep);
-        if self.free_bytes() < needed {
-            Err(AppendError::Full)
-        } else {
-            Ok(())
-        }
+        let needed = bytes.saturating_add(BATCH_OVERHEAD_BYTES).saturating_add(keep);
+        if self.free_bytes() < needed { Err(AppendError::Full) } else { Ok(()) }
     }
 
     fn check_usable(&self) -> Result<(), AppendError> {
         if self.fs.sync_failed() {
-            return Err(AppendError::SyncFailed {
-                path: self.config.dir.clone(),
-            });
+            return Err(AppendError::SyncFailed { path: self.config.dir.clone() });
         }
         if self.failed {
             return Err(self.failure("an earlier write failed"));
@@ -247,10 +225,7 @@ impl EngineLog {
     }
 
     fn failure(&self, detail: &str) -> AppendError {
-        AppendError::Failed {
-            path: self.config.dir.clone(),
-            detail: detail.to_owned(),
-        }
+        AppendError::Failed { path: self.config.dir.clone(), detail: detail.to_owned() }
     }
 
     /// Encodes entries, encrypting them with the current key.
@@ -333,12 +308,7 @@ impl LogStore for EngineLog {
         let mut first_index = self.first_index;
         let mut records = EngineBatch::default();
         if let Some(mark) = batch.installed {
-            records.add_command(
-                GROUP,
-                Command::Compact {
-                    index: next.last_index + 1,
-                },
-            );
+            records.add_command(GROUP, Command::Compact { index: next.last_index + 1 });
             next.snapshot = mark;
             next.last_index = mark.index;
             first_index = mark.index + 1;
@@ -377,8 +347,7 @@ impl LogStore for EngineLog {
 
     fn has_space(&self, bytes: u64) -> bool {
         let bytes = bytes.saturating_add(ALLOCATE_BYTES);
-        self.check_space(bytes, self.config.budget.reserve_bytes)
-            .is_ok()
+        self.check_space(bytes, self.config.budget.reserve_bytes).is_ok()
     }
 
     fn first_index(&self) -> u64 {
@@ -420,10 +389,7 @@ fn is_full(error: &raft_engine::Error) -> bool {
     match error {
         raft_engine::Error::TryAgain(_) => true,
         raft_engine::Error::Io(e) => {
-            matches!(
-                e.kind(),
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-            )
+            matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         }
         _ => false,
     }
@@ -444,9 +410,7 @@ fn open_engine(dir: &Path, fs: &GuardedFs) -> Result<Engine<GuardedFs>, OpenLogE
         ..Config::default()
     };
     let fs = std::sync::Arc::new(fs.clone());
-    let opened = catch_unwind(AssertUnwindSafe(|| {
-        Engine::open_with_file_system(config, fs)
-    }));
+    let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, fs)));
     let path = dir.to_owned();
     match opened {
         Ok(Ok(engine)) => Ok(engine),
@@ -454,10 +418,7 @@ fn open_engine(dir: &Path, fs: &GuardedFs) -> Result<Engine<GuardedFs>, OpenLogE
         Ok(Err(raft_engine::Error::Other(e))) if e.to_string().contains("Failed to lock file") => {
             Err(OpenLogError::Locked { path })
         }
-        Ok(Err(e)) => Err(OpenLogError::Damaged {
-            path,
-            detail: e.to_string(),
-        }),
+        Ok(Err(e)) => Err(OpenLogError::Damaged { path, detail: e.to_string() }),
         Err(_) => Err(damaged(dir, "the log engine panicked while reading it")),
     }
 }
@@ -482,9 +443,7 @@ fn read_all(
     let (dir, opener) = (&config.dir, Opener::new(config.keys.all()));
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| read_all_here(engine, dir, opener));
-        reader
-            .join()
-            .unwrap_or_else(|_| Err(damaged(dir, "the log engine panicked")))
+        reader.join().unwrap_or_else(|_| Err(damaged(dir, "the log engine panicked")))
     })
 }
 
@@ -512,11 +471,7 @@ fn read_all_here(
             entries.push(entry);
         }
     }
-    let loaded = LoadedLog {
-        hard_state: state.hard_state,
-        snapshot: state.snapshot,
-        entries,
-    };
+    let loaded = LoadedLog { hard_state: state.hard_state, snapshot: state.snapshot, entries };
     Ok((state, loaded))
 }
 
@@ -555,30 +510,16 @@ fn check_end(
 }
 
 fn check_loaded(dir: &Path, state: &StateRecord, loaded: &LoadedLog) -> Result<(), OpenLogError> {
-    let first = loaded
-        .entries
-        .first()
-        .map_or(state.last_index + 1, |e| e.index);
-    let last = loaded
-        .entries
-        .last()
-        .map_or(state.snapshot.index, |e| e.index);
-    let SnapshotMark {
-        index: snapshot, ..
-    } = state.snapshot;
+    let first = loaded.entries.first().map_or(state.last_index + 1, |e| e.index);
+    let last = loaded.entries.last().map_or(state.snapshot.index, |e| e.index);
+    let SnapshotMark { index: snapshot, .. } = state.snapshot;
     if last.max(snapshot) != state.last_index {
         let wanted = state.last_index;
-        return Err(damaged(
-            dir,
-            &format!("it ends at entry {last} and should end at {wanted}"),
-        ));
+        return Err(damaged(dir, &format!("it ends at entry {last} and should end at {wanted}")));
     }
     if state.last_index < state.hard_state.commit {
         let commit = state.hard_state.commit;
-        return Err(damaged(
-            dir,
-            &format!("entry {commit} is committed and missing"),
-        ));
+        return Err(damaged(dir, &format!("entry {commit} is committed and missing")));
     }
     if first > snapshot + 1 {
         return Err(damaged(
@@ -596,18 +537,11 @@ fn check_loaded(dir: &Path, state: &StateRecord, loaded: &LoadedLog) -> Result<(
 fn bad_record(dir: &Path, what: &str, bad: BadRecord) -> OpenLogError {
     match bad {
         BadRecord::Damaged => damaged(dir, &format!("{what} fails its check")),
-        BadRecord::NoKey => OpenLogError::NoKey {
-            path: dir.to_owned(),
-        },
-        BadRecord::Newer => OpenLogError::Newer {
-            path: dir.to_owned(),
-        },
+        BadRecord::NoKey => OpenLogError::NoKey { path: dir.to_owned() },
+        BadRecord::Newer => OpenLogError::Newer { path: dir.to_owned() },
     }
 }
 
 fn damaged(dir: &Path, detail: &str) -> OpenLogError {
-    OpenLogError::Damaged {
-        path: dir.to_owned(),
-        detail: detail.to_owned(),
-    }
+    OpenLogError::Damaged { path: dir.to_owned(), detail: detail.to_owned() }
 }

@@ -59,10 +59,7 @@ pub(super) struct GuardedFs {
 
 impl GuardedFs {
     pub(super) fn new(faults: DiskFaults) -> Self {
-        Self {
-            faults,
-            sync_failed: Arc::default(),
-        }
+        Self { faults, sync_failed: Arc::default() }
     }
 
     /// Whether any sync has failed since the log was opened.
@@ -71,10 +68,7 @@ impl GuardedFs {
     }
 
     fn handle(&self, inner: InnerHandle) -> GuardedHandle {
-        GuardedHandle {
-            inner: Arc::new(inner),
-            fs: self.clone(),
-        }
+        GuardedHandle { inner: Arc::new(inner), fs: self.clone() }
     }
 }
 
@@ -92,9 +86,7 @@ pub(super) struct GuardedWriter {
 pub(super) const NO_DESCRIPTOR: [i32; 2] = [Errno::EMFILE as i32, Errno::ENFILE as i32];
 
 pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
-    error
-        .raw_os_error()
-        .is_some_and(|code| NO_DESCRIPTOR.contains(&code))
+    error.raw_os_error().is_some_and(|code| NO_DESCRIPTOR.contains(&code))
 }
 
 // The engine recognises a full disk by this text in the error.
@@ -113,17 +105,13 @@ impl FileSystem for GuardedFs {
         let _spare = std::fs::File::open(crate::disk::parent(path.as_ref()))?;
         let created = DefaultFileSystem.create(path).map_err(|error| {
             // The engine's error lacks the errno.
-            Some(io::Error::last_os_error())
-                .filter(lacks_descriptors)
-                .unwrap_or(error)
+            Some(io::Error::last_os_error()).filter(lacks_descriptors).unwrap_or(error)
         });
         created.map(|inner| self.handle(inner))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        DefaultFileSystem
-            .open(path, permission)
-            .map(|inner| self.handle(inner))
+        DefaultFileSystem.open(path, permission).map(|inner| self.handle(inner))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
@@ -140,10 +128,7 @@ impl FileSystem for GuardedFs {
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
         let inner = DefaultFileSystem.new_writer(handle.inner.clone())?;
-        Ok(GuardedWriter {
-            inner,
-            faults: self.faults.clone(),
-        })
+        Ok(GuardedWriter { inner, faults: self.faults.clone() })
     }
 }
 

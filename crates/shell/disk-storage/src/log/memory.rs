@@ -56,27 +56,12 @@ impl MemoryLog {
     /// Opens the log that the disk holds.
     pub fn open(disk: &MemoryDisk) -> Result<(Self, LoadedLog), OpenLogError> {
         let loaded = disk.content();
-        let last = loaded
-            .entries
-            .last()
-            .map_or(loaded.snapshot.index, |e| e.index);
+        let last = loaded.entries.last().map_or(loaded.snapshot.index, |e| e.index);
         if last < loaded.hard_state.commit {
-            let detail = format!(
-                "entry {} is committed and missing",
-                loaded.hard_state.commit
-            );
-            return Err(OpenLogError::Damaged {
-                path: path(),
-                detail,
-            });
+            let detail = format!("entry {} is committed and missing", loaded.hard_state.commit);
+            return Err(OpenLogError::Damaged { path: path(), detail });
         }
-        Ok((
-            Self {
-                disk: disk.clone(),
-                crashed: false,
-            },
-            loaded,
-        ))
+        Ok((Self { disk: disk.clone(), crashed: false }, loaded))
     }
 
     fn check_usable(&self, has_entries: bool) -> Result<(), AppendError> {
@@ -84,11 +69,7 @@ impl MemoryLog {
             return Err(AppendError::SyncFailed { path: path() });
         }
         // As on a real disk that is nearly full, hard state fits where entries no longer do.
-        if has_entries && self.disk.faults.is_full() {
-            Err(AppendError::Full)
-        } else {
-            Ok(())
-        }
+        if has_entries && self.disk.faults.is_full() { Err(AppendError::Full) } else { Ok(()) }
     }
 }
 
@@ -144,18 +125,12 @@ impl LogStore for MemoryLog {
 
     fn first_index(&self) -> u64 {
         let content = lock(&self.disk.content);
-        content
-            .entries
-            .first()
-            .map_or(content.snapshot.index + 1, |e| e.index)
+        content.entries.first().map_or(content.snapshot.index + 1, |e| e.index)
     }
 
     fn last_index(&self) -> u64 {
         let content = lock(&self.disk.content);
-        content
-            .entries
-            .last()
-            .map_or(content.snapshot.index, |e| e.index)
+        content.entries.last().map_or(content.snapshot.index, |e| e.index)
     }
 
     fn reseal(&mut self) -> std::io::Result<()> {

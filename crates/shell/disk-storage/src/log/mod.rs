@@ -184,19 +184,11 @@ fn check_order(batch: &LogBatch<'_>, first: u64, last: u64) -> Result<(), Append
         return Ok(());
     };
     if start < first || start > last + 1 {
-        return Err(AppendError::OutOfOrder {
-            index: start,
-            first,
-            last,
-        });
+        return Err(AppendError::OutOfOrder { index: start, first, last });
     }
     for (expected, entry) in (start..).zip(batch.entries) {
         if entry.index != expected {
-            return Err(AppendError::OutOfOrder {
-                index: entry.index,
-                first,
-                last,
-            });
+            return Err(AppendError::OutOfOrder { index: entry.index, first, last });
         }
     }
     Ok(())

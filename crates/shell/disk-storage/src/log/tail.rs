@@ -67,11 +67,7 @@ impl NewestFile {
         let bytes = fs::read(&path)?;
         let states = codec::find_state_records(&bytes);
         let path = Some(path);
-        Ok(Self {
-            path,
-            bytes,
-            states,
-        })
+        Ok(Self { path, bytes, states })
     }
 
     /// Undoes the engine's truncation of a rejected log. Otherwise, the next start would find a
@@ -116,9 +112,7 @@ impl NewestFile {
         if !whole {
             return Tail::Torn;
         }
-        Tail::Damaged(format!(
-            "batch {next} fails its check although it is all there"
-        ))
+        Tail::Damaged(format!("batch {next} fails its check although it is all there"))
     }
 
     /// Returns whether every sector in the range has a non-zero byte.
@@ -147,10 +141,7 @@ fn first_nonzero(start: usize, end: usize) -> usize {
 fn numbered(dir: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
     let paths: io::Result<Vec<PathBuf>> = fs::read_dir(dir)?.map(|e| Ok(e?.path())).collect();
     let mut files = paths?;
-    files.retain(|path| {
-        path.extension()
-            .is_some_and(|e| extensions.iter().any(|x| e == *x))
-    });
+    files.retain(|path| path.extension().is_some_and(|e| extensions.iter().any(|x| e == *x)));
     files.sort();
     Ok(files)
 }
@@ -173,8 +164,7 @@ pub(super) fn find_bad_header(dir: &Path) -> io::Result<Option<PathBuf>> {
     for path in numbered(dir, &[APPENDED, REWRITTEN])? {
         let mut header = Vec::with_capacity(FILE_HEADER_BYTES);
         let file = fs::File::open(&path)?;
-        file.take(FILE_HEADER_BYTES as u64)
-            .read_to_end(&mut header)?;
+        file.take(FILE_HEADER_BYTES as u64).read_to_end(&mut header)?;
         header.truncate(header_bytes(&header));
         let alignment = header.get(ALIGNMENT_AT..).unwrap_or_default();
         let magic = &header[..header.len().min(FILE_MAGIC.len())];

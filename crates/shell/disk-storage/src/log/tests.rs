@@ -18,36 +18,20 @@ mod sealed;
 /// Creates a temporary directory, in memory where possible, because these tests open thousands of
 /// logs.
 fn scratch() -> TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 fn entry(index: u64, term: u64, bytes: usize) -> Entry {
-    let data: Vec<u8> = (0..bytes)
-        .map(|n| (n as u64 * 31 + index * 7 + term) as u8 | 1)
-        .collect();
-    Entry {
-        term,
-        index,
-        kind: EntryKind::Normal,
-        data: Bytes::from(data),
-    }
+    let data: Vec<u8> = (0..bytes).map(|n| (n as u64 * 31 + index * 7 + term) as u8 | 1).collect();
+    Entry { term, index, kind: EntryKind::Normal, data: Bytes::from(data) }
 }
 
 fn hard_state(term: u64, commit: u64) -> HardState {
-    HardState {
-        term,
-        vote: RaftId::new(3),
-        commit,
-    }
+    HardState { term, vote: RaftId::new(3), commit }
 }
 
 fn config(dir: &Path) -> EngineLogConfig {
-    EngineLogConfig {
-        budget: DiskBudget::NONE,
-        ..EngineLogConfig::new(dir)
-    }
+    EngineLogConfig { budget: DiskBudget::NONE, ..EngineLogConfig::new(dir) }
 }
 
 fn open(dir: &Path) -> (EngineLog, LoadedLog) {
@@ -55,20 +39,13 @@ fn open(dir: &Path) -> (EngineLog, LoadedLog) {
 }
 
 fn batch<'a>(entries: &'a [Entry], hard_state: HardState) -> LogBatch<'a> {
-    LogBatch {
-        entries,
-        hard_state: Some(hard_state),
-        ..LogBatch::default()
-    }
+    LogBatch { entries, hard_state: Some(hard_state), ..LogBatch::default() }
 }
 
 fn only_file(dir: &Path) -> PathBuf {
     let is_log = |p: &PathBuf| p.extension().is_some_and(|e| e == "raftlog");
-    let mut files: Vec<_> = fs::read_dir(dir)
-        .unwrap()
-        .map(|e| e.unwrap().path())
-        .filter(is_log)
-        .collect();
+    let mut files: Vec<_> =
+        fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).filter(is_log).collect();
     assert_eq!(files.len(), 1);
     files.remove(0)
 }
@@ -110,10 +87,8 @@ fn write_log(batches: impl Iterator<Item = Vec<usize>>) -> SmallLog {
     let mut expected = empty;
     for (term, sizes) in (1..).zip(batches) {
         let first = log.last_index() + 1;
-        let entries: Vec<_> = (first..)
-            .zip(sizes)
-            .map(|(i, bytes)| entry(i, term, bytes))
-            .collect();
+        let entries: Vec<_> =
+            (first..).zip(sizes).map(|(i, bytes)| entry(i, term, bytes)).collect();
         let state = hard_state(term, first - 1);
         log.append(batch(&entries, state)).unwrap();
         expected.entries.extend(entries);
@@ -124,12 +99,7 @@ fn write_log(batches: impl Iterator<Item = Vec<usize>>) -> SmallLog {
     }
     drop(log);
     let bytes = fs::read(only_file(&path)).unwrap();
-    SmallLog {
-        _dir: dir,
-        path,
-        bytes,
-        states,
-    }
+    SmallLog { _dir: dir, path, bytes, states }
 }
 
 fn load_changed(log: &SmallLog, bytes: &[u8]) -> Result<LoadedLog, OpenLogError> {
@@ -170,10 +140,7 @@ fn a_lost_tail_that_reads_as_zeros_keeps_every_batch_before_it() {
         bytes[cut..].fill(0);
         match load_changed(&log, &bytes) {
             Ok(loaded) => {
-                assert!(
-                    loaded.entries.len() >= expected_at(&log, cut).entries.len(),
-                    "at {cut}"
-                );
+                assert!(loaded.entries.len() >= expected_at(&log, cut).entries.len(), "at {cut}");
             }
             // Zeros that replace less than a sector cannot come from a torn write.
             Err(e) => assert!(matches!(e, OpenLogError::Damaged { .. }), "at {cut}: {e}"),
@@ -278,8 +245,7 @@ fn missing_sector_counts_as_a_torn_write_only_in_the_last_batch() {
     let dir = scratch();
     let path = dir.path().join("log");
     let (mut log, _) = open(&path);
-    log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
-        .unwrap();
+    log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0))).unwrap();
     let (first, second) = ([entry(2, 1, 3000)], [entry(3, 1, 100)]);
     log.append(batch(&first, hard_state(1, 1))).unwrap();
     drop(log);
@@ -323,20 +289,9 @@ fn a_conflicting_suffix_is_overwritten() {
 fn a_gap_is_refused_and_the_log_stays_as_it_was() {
     let dir = scratch();
     let (mut log, _) = open(dir.path());
-    log.append(batch(&[entry(1, 1, 1)], hard_state(1, 0)))
-        .unwrap();
-    let error = log
-        .append(batch(&[entry(3, 1, 1)], hard_state(1, 0)))
-        .unwrap_err();
-    assert!(matches!(
-        error,
-        AppendError::OutOfOrder {
-            index: 3,
-            first: 1,
-            last: 1,
-            ..
-        }
-    ));
+    log.append(batch(&[entry(1, 1, 1)], hard_state(1, 0))).unwrap();
+    let error = log.append(batch(&[entry(3, 1, 1)], hard_state(1, 0))).unwrap_err();
+    assert!(matches!(error, AppendError::OutOfOrder { index: 3, first: 1, last: 1, .. }));
     let holed = [entry(2, 1, 1), entry(4, 1, 1)];
     assert!(log.append(batch(&holed, hard_state(1, 0))).is_err());
     assert_eq!(log.last_index(), 1);
@@ -348,26 +303,17 @@ fn truncation_and_an_installed_snapshot_survive_reopening() {
     let (mut log, _) = open(dir.path());
     let entries: Vec<_> = (1..=10).map(|i| entry(i, 1, 20)).collect();
     log.append(batch(&entries, hard_state(1, 8))).unwrap();
-    log.truncate_prefix(SnapshotMark { index: 8, term: 1 }, 6)
-        .unwrap();
+    log.truncate_prefix(SnapshotMark { index: 8, term: 1 }, 6).unwrap();
     assert_eq!((log.first_index(), log.last_index()), (6, 10));
     drop(log);
     let (mut log, loaded) = open(dir.path());
     assert_eq!(loaded.snapshot, SnapshotMark { index: 8, term: 1 });
     assert_eq!(loaded.entries, entries[5..]);
 
-    let installed = Some(SnapshotMark {
-        index: 100,
-        term: 4,
-    });
+    let installed = Some(SnapshotMark { index: 100, term: 4 });
     let after = [entry(101, 4, 5)];
     let state = Some(hard_state(4, 100));
-    log.append(LogBatch {
-        installed,
-        entries: &after,
-        hard_state: state,
-    })
-    .unwrap();
+    log.append(LogBatch { installed, entries: &after, hard_state: state }).unwrap();
     assert_eq!((log.first_index(), log.last_index()), (101, 101));
     drop(log);
     let (log, loaded) = open(dir.path());
@@ -404,18 +350,12 @@ fn a_snapshot_without_entries_behind_it_reopens_empty() {
     let (mut log, _) = open(dir.path());
     let installed = Some(SnapshotMark { index: 7, term: 2 });
     let state = Some(hard_state(2, 7));
-    log.append(LogBatch {
-        installed,
-        entries: &[],
-        hard_state: state,
-    })
-    .unwrap();
+    log.append(LogBatch { installed, entries: &[], hard_state: state }).unwrap();
     drop(log);
     let (mut log, loaded) = open(dir.path());
     assert_eq!((log.first_index(), log.last_index()), (8, 7));
     assert!(loaded.entries.is_empty());
-    log.append(batch(&[entry(8, 2, 1)], hard_state(2, 7)))
-        .unwrap();
+    log.append(batch(&[entry(8, 2, 1)], hard_state(2, 7))).unwrap();
 }
 
 #[test]
@@ -429,19 +369,8 @@ fn space_of_dropped_entries_is_given_back() {
         next += 8;
     }
     let before = log.size_bytes();
-    log.truncate_prefix(
-        SnapshotMark {
-            index: next - 1,
-            term: 1,
-        },
-        next - 3,
-    )
-    .unwrap();
-    assert!(
-        log.size_bytes() < before / 2,
-        "{before} -> {}",
-        log.size_bytes()
-    );
+    log.truncate_prefix(SnapshotMark { index: next - 1, term: 1 }, next - 3).unwrap();
+    assert!(log.size_bytes() < before / 2, "{before} -> {}", log.size_bytes());
     drop(log);
     let (_, loaded) = open(dir.path());
     assert_eq!(loaded.entries.first().unwrap().index, next - 3);
@@ -454,19 +383,15 @@ fn reports_a_full_disk_and_recovers() {
     let config = config(dir.path());
     let faults = config.faults.clone();
     let (mut log, _) = EngineLog::open(config).unwrap();
-    log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
-        .unwrap();
+    log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0))).unwrap();
     faults.set_full(true);
     assert!(!log.has_space(1));
     for _ in 0..3 {
-        let error = log
-            .append(batch(&[entry(2, 1, 100)], hard_state(1, 1)))
-            .unwrap_err();
+        let error = log.append(batch(&[entry(2, 1, 100)], hard_state(1, 1))).unwrap_err();
         assert!(matches!(error, AppendError::Full), "{error}");
     }
     faults.set_full(false);
-    log.append(batch(&[entry(2, 1, 100)], hard_state(1, 1)))
-        .unwrap();
+    log.append(batch(&[entry(2, 1, 100)], hard_state(1, 1))).unwrap();
     drop(log);
     let (_, loaded) = open(dir.path());
     assert_eq!(loaded.entries, [entry(1, 1, 100), entry(2, 1, 100)]);
@@ -476,23 +401,14 @@ fn reports_a_full_disk_and_recovers() {
 fn accepted_entries_may_use_the_reserve_but_not_the_floor() {
     let append = |budget| {
         let dir = scratch();
-        let config = EngineLogConfig {
-            budget,
-            ..config(dir.path())
-        };
+        let config = EngineLogConfig { budget, ..config(dir.path()) };
         let (mut log, _) = EngineLog::open(config).unwrap();
         assert!(!log.has_space(1));
         log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
     };
-    let in_reserve = DiskBudget {
-        reserve_bytes: u64::MAX,
-        floor_bytes: 0,
-    };
+    let in_reserve = DiskBudget { reserve_bytes: u64::MAX, floor_bytes: 0 };
     append(in_reserve).unwrap();
-    let below_floor = DiskBudget {
-        floor_bytes: u64::MAX,
-        ..in_reserve
-    };
+    let below_floor = DiskBudget { floor_bytes: u64::MAX, ..in_reserve };
     let error = append(below_floor).unwrap_err();
     assert!(matches!(error, AppendError::Full), "{error}");
 }
@@ -505,9 +421,7 @@ fn a_failed_sync_is_final() {
     let (mut log, _) = EngineLog::open(config).unwrap();
     faults.fail_syncs();
     for _ in 0..2 {
-        let error = log
-            .append(batch(&[entry(1, 1, 1)], hard_state(1, 0)))
-            .unwrap_err();
+        let error = log.append(batch(&[entry(1, 1, 1)], hard_state(1, 0))).unwrap_err();
         assert!(matches!(error, AppendError::SyncFailed { .. }), "{error}");
         assert!(!matches!(error, AppendError::Full));
     }
@@ -525,16 +439,10 @@ fn a_log_in_use_is_refused() {
 fn a_commit_beyond_the_last_entry_is_refused() {
     let dir = scratch();
     let (mut log, _) = open(dir.path());
-    log.append(batch(&[entry(1, 1, 1)], hard_state(1, 5)))
-        .unwrap();
+    log.append(batch(&[entry(1, 1, 1)], hard_state(1, 5))).unwrap();
     drop(log);
     let error = EngineLog::open(config(dir.path())).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("entry 5 is committed and missing"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("entry 5 is committed and missing"), "{error}");
 }
 
 #[test]
@@ -542,17 +450,10 @@ fn a_crash_in_an_append_to_memory_keeps_or_drops_the_whole_batch() {
     for survives in [false, true] {
         let disk = MemoryDisk::default();
         let (mut log, _) = MemoryLog::open(&disk).unwrap();
-        log.append(batch(&[entry(1, 1, 1)], hard_state(1, 0)))
-            .unwrap();
+        log.append(batch(&[entry(1, 1, 1)], hard_state(1, 0))).unwrap();
         disk.crash_in_next_append(survives);
-        assert!(
-            log.append(batch(&[entry(2, 1, 1)], hard_state(2, 1)))
-                .is_err()
-        );
-        assert!(
-            log.append(batch(&[entry(2, 1, 1)], hard_state(2, 1)))
-                .is_err()
-        );
+        assert!(log.append(batch(&[entry(2, 1, 1)], hard_state(2, 1))).is_err());
+        assert!(log.append(batch(&[entry(2, 1, 1)], hard_state(2, 1))).is_err());
         let (_, loaded) = MemoryLog::open(&disk).unwrap();
         assert_eq!(loaded.entries.len(), if survives { 2 } else { 1 });
         assert_eq!(loaded.hard_state.term, if survives { 2 } else { 1 });
@@ -584,9 +485,7 @@ fn apply_step(log: &mut dyn LogStore, step: &Step, term: u64, covered: u64) {
     let applied = match *step {
         Step::Append { back, count, bytes } => {
             let start = (last + 1 - back.min(last)).max(covered + 1);
-            let entries: Vec<_> = (start..start + count)
-                .map(|i| entry(i, term, bytes))
-                .collect();
+            let entries: Vec<_> = (start..start + count).map(|i| entry(i, term, bytes)).collect();
             log.append(batch(&entries, hard_state(term, start - 1)))
         }
         Step::Compact { keep } => {
@@ -594,16 +493,9 @@ fn apply_step(log: &mut dyn LogStore, step: &Step, term: u64, covered: u64) {
             log.truncate_prefix(mark, last.saturating_sub(keep).max(first))
         }
         Step::Install { ahead } => {
-            let installed = Some(SnapshotMark {
-                index: last + ahead,
-                term,
-            });
+            let installed = Some(SnapshotMark { index: last + ahead, term });
             let state = Some(hard_state(term, last + ahead));
-            log.append(LogBatch {
-                installed,
-                entries: &[],
-                hard_state: state,
-            })
+            log.append(LogBatch { installed, entries: &[], hard_state: state })
         }
         Step::Reopen => Ok(()),
     };

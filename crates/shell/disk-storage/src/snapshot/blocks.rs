@@ -90,16 +90,10 @@ impl Source {
         let id = rest.get(..KEY_ID_BYTES).filter(|id| header(id) == found);
         let id = id.ok_or_else(|| damaged(path, "its header fails its check"))?;
         let key = known.into_iter().find(|key| key.id() == id);
-        let key = key.ok_or_else(|| SnapshotError::NoKey {
-            path: path.to_owned(),
-        })?;
+        let key = key.ok_or_else(|| SnapshotError::NoKey { path: path.to_owned() })?;
         let sealed = len.saturating_sub(HEADER_BYTES as u64);
         let last = (sealed % SEALED_BLOCK_BYTES).saturating_sub(OVERHEAD_BYTES as u64);
-        Ok(Self {
-            file,
-            key: Some(key),
-            len: sealed / SEALED_BLOCK_BYTES * BLOCK_BYTES + last,
-        })
+        Ok(Self { file, key: Some(key), len: sealed / SEALED_BLOCK_BYTES * BLOCK_BYTES + last })
     }
 
     /// Returns the length of the plaintext.
@@ -127,11 +121,7 @@ impl Source {
     }
 
     pub(super) fn into_reader(self) -> Reader {
-        Reader {
-            source: self,
-            next: 0,
-            block: Cursor::default(),
-        }
+        Reader { source: self, next: 0, block: Cursor::default() }
     }
 
     /// Returns a block's plaintext, which is empty past the end.

@@ -88,9 +88,7 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     if file_bytes < fixed {
         return Err(damaged(path, "it is too short"));
     }
-    let foot = source
-        .read_at(file_bytes - FOOT_BYTES, FOOT_BYTES)
-        .map_err(read)?;
+    let foot = source.read_at(file_bytes - FOOT_BYTES, FOOT_BYTES).map_err(read)?;
     let trailer_bytes = u64::from(be_u32(&foot[4..8]));
     if foot[8..] != FOOT_MAGIC
         || trailer_bytes > TRAILER_BYTES_MAX
@@ -99,9 +97,8 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     {
         return Err(damaged(path, "its end is missing"));
     }
-    let trailer = source
-        .read_at(file_bytes - FOOT_BYTES - trailer_bytes, trailer_bytes)
-        .map_err(read)?;
+    let trailer =
+        source.read_at(file_bytes - FOOT_BYTES - trailer_bytes, trailer_bytes).map_err(read)?;
     if crc32c::crc32c(&trailer) != be_u32(&foot[..4]) {
         return Err(damaged(path, "its trailer fails its check"));
     }
@@ -183,12 +180,7 @@ impl SnapshotPayload {
 
     fn check_totals(&mut self) -> io::Result<()> {
         self.ended = true;
-        let Trailer {
-            payload_bytes,
-            chunks,
-            checksum,
-            ..
-        } = self.trailer;
+        let Trailer { payload_bytes, chunks, checksum, .. } = self.trailer;
         if (self.payload_bytes, self.number, self.checksum) != (payload_bytes, chunks, checksum) {
             return Err(self.invalid("the whole does not match its trailer"));
         }

@@ -44,12 +44,7 @@ struct MemberRecord {
 }
 
 pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Vec<u8> {
-    let Membership {
-        voters,
-        learners: _,
-        members,
-        removed,
-    } = &meta.membership;
+    let Membership { voters, learners: _, members, removed } = &meta.membership;
     let member_record = |member: &Member| MemberRecord {
         raft_id: member.raft_id.get(),
         node_id: member.node_id.clone(),
@@ -75,35 +70,16 @@ pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeM
     let mut membership = Membership::default();
     for member in record.members {
         let raft_id = raft_id(member.raft_id)?;
-        let kind = if member.voter {
-            &mut membership.voters
-        } else {
-            &mut membership.learners
-        };
+        let kind = if member.voter { &mut membership.voters } else { &mut membership.learners };
         kind.insert(raft_id);
         let MemberRecord { node_id, addr, .. } = member;
-        let known = membership.members.insert(
-            raft_id,
-            Member {
-                raft_id,
-                node_id,
-                addr,
-            },
-        );
+        let known = membership.members.insert(raft_id, Member { raft_id, node_id, addr });
         if known.is_some() {
             return Err(DecodeMetaError::BadMember);
         }
     }
-    membership.removed = record
-        .removed
-        .into_iter()
-        .map(raft_id)
-        .collect::<Result<_, _>>()?;
-    Ok(SnapshotMeta {
-        index: record.index,
-        term: record.term,
-        membership,
-    })
+    membership.removed = record.removed.into_iter().map(raft_id).collect::<Result<_, _>>()?;
+    Ok(SnapshotMeta { index: record.index, term: record.term, membership })
 }
 
 fn raft_id(id: u64) -> Result<RaftId, DecodeMetaError> {
@@ -136,23 +112,10 @@ mod tests {
         };
         let bytes = encode_snapshot_meta(&meta);
         assert_eq!(decode_snapshot_meta(&bytes).unwrap(), meta);
-        assert!(matches!(
-            decode_snapshot_meta(&[2]),
-            Err(DecodeMetaError::Newer)
-        ));
-        assert!(matches!(
-            decode_snapshot_meta(&[1, 0xff]),
-            Err(DecodeMetaError::Malformed(_))
-        ));
-        let empty = SnapshotMeta {
-            index: 0,
-            term: 0,
-            membership: Membership::default(),
-        };
+        assert!(matches!(decode_snapshot_meta(&[2]), Err(DecodeMetaError::Newer)));
+        assert!(matches!(decode_snapshot_meta(&[1, 0xff]), Err(DecodeMetaError::Malformed(_))));
+        let empty = SnapshotMeta { index: 0, term: 0, membership: Membership::default() };
         assert_eq!(empty.membership.members, BTreeMap::new());
-        assert_eq!(
-            decode_snapshot_meta(&encode_snapshot_meta(&empty)).unwrap(),
-            empty
-        );
+        assert_eq!(decode_snapshot_meta(&encode_snapshot_meta(&empty)).unwrap(), empty);
     }
 }

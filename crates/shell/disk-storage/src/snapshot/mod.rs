@@ -166,10 +166,7 @@ impl SnapshotStore {
     /// Sets the disk space that a received snapshot must leave free. A local snapshot lets the log
     /// shrink, so it may use half of that.
     pub fn with_reserve(self, reserve_bytes: u64) -> Self {
-        Self {
-            reserve_bytes,
-            ..self
-        }
+        Self { reserve_bytes, ..self }
     }
 
     /// Sets the keys that encrypt and decrypt the files.
@@ -267,10 +264,7 @@ impl SnapshotStore {
     /// Opens a file for sending.
     pub fn file(&self, info: &SnapshotInfo) -> Result<SnapshotFile, SnapshotError> {
         let source = Source::open(&info.path, &self.keys)?;
-        Ok(SnapshotFile {
-            source,
-            id: info.id,
-        })
+        Ok(SnapshotFile { source, id: info.id })
     }
 
     /// Removes all but the newest `keep` valid snapshots (at least one) up to `index_max`, and
@@ -351,10 +345,7 @@ fn parse_name(name: &str) -> Option<(u64, u64)> {
     if term.len() != 16 || index.len() != 16 {
         return None;
     }
-    Some((
-        u64::from_str_radix(term, 16).ok()?,
-        u64::from_str_radix(index, 16).ok()?,
-    ))
+    Some((u64::from_str_radix(term, 16).ok()?, u64::from_str_radix(index, 16).ok()?))
 }
 
 /// Term and index in the name of a finished file.
@@ -374,47 +365,25 @@ fn file_names(dir: &Path) -> io::Result<Vec<String>> {
 
 /// Reads the trailer and compares it with the name.
 fn inspect(path: &Path, source: &Source) -> Result<SnapshotInfo, SnapshotError> {
-    let Trailer {
-        meta,
-        checksum,
-        file_bytes,
-        ..
-    } = read_trailer(path, source)?;
+    let Trailer { meta, checksum, file_bytes, .. } = read_trailer(path, source)?;
     if named(path).is_some_and(|named| named != (meta.term, meta.index)) {
         return Err(damaged(path, "its name belongs to another snapshot"));
     }
-    let id = SnapshotId {
-        term: meta.term,
-        index: meta.index,
-        file_bytes,
-        checksum,
-    };
-    Ok(SnapshotInfo {
-        id,
-        meta,
-        path: path.to_owned(),
-    })
+    let id = SnapshotId { term: meta.term, index: meta.index, file_bytes, checksum };
+    Ok(SnapshotInfo { id, meta, path: path.to_owned() })
 }
 
 fn damaged(path: &Path, detail: &str) -> SnapshotError {
-    SnapshotError::Damaged {
-        path: path.to_owned(),
-        detail: detail.to_owned(),
-    }
+    SnapshotError::Damaged { path: path.to_owned(), detail: detail.to_owned() }
 }
 
 fn io_error(action: &'static str, path: &Path, source: io::Error) -> SnapshotError {
     match source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => SnapshotError::Full {
-            path: path.to_owned(),
-            missing_bytes: 0,
-        },
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            SnapshotError::Full { path: path.to_owned(), missing_bytes: 0 }
+        }
         io::ErrorKind::InvalidData => damaged(path, &source.to_string()),
-        _ => SnapshotError::Io {
-            action,
-            path: path.to_owned(),
-            source,
-        },
+        _ => SnapshotError::Io { action, path: path.to_owned(), source },
     }
 }
 

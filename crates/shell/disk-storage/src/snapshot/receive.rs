@@ -39,17 +39,9 @@ impl SnapshotReceiver {
         let missing_bytes = store.missing_bytes(to_come, store.reserve_bytes);
         if missing_bytes > 0 {
             fs::remove_file(&path).map_err(|e| io_error("remove", &path, e))?;
-            return Err(SnapshotError::Full {
-                path,
-                missing_bytes,
-            });
+            return Err(SnapshotError::Full { path, missing_bytes });
         }
-        Ok(Self {
-            store: store.clone(),
-            path,
-            file,
-            id,
-        })
+        Ok(Self { store: store.clone(), path, file, id })
     }
 
     /// Identity of the snapshot being received.
@@ -74,13 +66,9 @@ impl SnapshotReceiver {
         if offset > expected || end > self.id.file_bytes {
             return Err(SnapshotError::WrongOffset { offset, expected });
         }
-        let known = usize::try_from(expected - offset)
-            .unwrap_or(usize::MAX)
-            .min(bytes.len());
+        let known = usize::try_from(expected - offset).unwrap_or(usize::MAX).min(bytes.len());
         let written = self.file.write_all(&bytes[known..]);
-        written
-            .and_then(|()| self.file.flush())
-            .map_err(|e| io_error("receive", &self.path, e))
+        written.and_then(|()| self.file.flush()).map_err(|e| io_error("receive", &self.path, e))
     }
 
     /// Checks the whole file and makes it visible. A file that fails is removed: the transfer has
@@ -145,12 +133,7 @@ fn good_bytes(mut reader: impl Read) -> u64 {
 }
 
 fn partial_name(id: &SnapshotId) -> String {
-    let SnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    } = id;
+    let SnapshotId { term, index, file_bytes, checksum } = id;
     format!("{PARTIAL_PREFIX}{term:016x}-{index:016x}-{file_bytes:016x}-{checksum:08x}")
 }
 
@@ -159,12 +142,7 @@ fn parse_partial(name: &str) -> Option<SnapshotId> {
     let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
     let (term, index, file_bytes) = (next()?, next()?, next()?);
     let checksum = u32::try_from(next()?).ok()?;
-    Some(SnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    })
+    Some(SnapshotId { term, index, file_bytes, checksum })
 }
 
 pub(super) fn drop_partials(

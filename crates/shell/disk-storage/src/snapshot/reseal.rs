@@ -63,10 +63,7 @@ impl SnapshotStore {
     fn copy(&self, source: Source, path: &Path) -> Result<(), SnapshotError> {
         let missing_bytes = self.missing_for_local(source.len());
         if missing_bytes > 0 {
-            return Err(SnapshotError::Full {
-                path: path.to_owned(),
-                missing_bytes,
-            });
+            return Err(SnapshotError::Full { path: path.to_owned(), missing_bytes });
         }
         let number = COPIES.fetch_add(1, Ordering::Relaxed);
         let temporary = self.dir.join(format!("{TEMPORARY_PREFIX}copy-{number}"));

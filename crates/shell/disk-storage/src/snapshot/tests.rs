@@ -10,11 +10,7 @@ use super::*;
 mod sealed;
 
 fn meta(index: u64, term: u64) -> SnapshotMeta {
-    SnapshotMeta {
-        index,
-        term,
-        membership: Membership::default(),
-    }
+    SnapshotMeta { index, term, membership: Membership::default() }
 }
 
 fn store() -> (TempDir, SnapshotStore) {
@@ -24,9 +20,7 @@ fn store() -> (TempDir, SnapshotStore) {
 }
 
 fn content(bytes: usize, seed: u8) -> Vec<u8> {
-    (0..bytes)
-        .map(|n| (n as u8).wrapping_mul(31).wrapping_add(seed) | 1)
-        .collect()
+    (0..bytes).map(|n| (n as u8).wrapping_mul(31).wrapping_add(seed) | 1).collect()
 }
 
 fn write(store: &SnapshotStore, index: u64, payload: &[u8]) -> SnapshotInfo {
@@ -53,10 +47,7 @@ fn the_newest_snapshot_reads_back_and_old_ones_are_pruned() {
     let (newest, damaged) = store.newest_valid(u64::MAX).unwrap();
     let newest = newest.unwrap();
     assert_eq!((newest.meta.clone(), damaged.len()), (meta(300, 1), 0));
-    assert_eq!(
-        read(&store, &newest).unwrap(),
-        content(700_000, 300u64 as u8)
-    );
+    assert_eq!(read(&store, &newest).unwrap(), content(700_000, 300u64 as u8));
     assert_eq!(store.newest_valid(299).unwrap().0.unwrap().id.index, 70);
     store.prune(u64::MAX, 2).unwrap();
     let left: Vec<_> = store.list().unwrap().iter().map(|i| i.id.index).collect();
@@ -157,10 +148,7 @@ fn a_transfer_resumes_where_it_broke_off() {
             break;
         }
     }
-    assert!(
-        resumed.len() > 2 && resumed[1] > 0 && resumed.is_sorted(),
-        "{resumed:?}"
-    );
+    assert!(resumed.len() > 2 && resumed[1] > 0 && resumed.is_sorted(), "{resumed:?}");
     let (got, _) = to.newest_valid(u64::MAX).unwrap();
     assert_eq!(read(&to, &got.unwrap()).unwrap(), content(900_000, 5));
 }
@@ -172,22 +160,13 @@ fn a_transfer_refuses_gaps_overlong_and_changed_bytes() {
     let info = write(&from, 40, &content(1000, 5));
     let bytes = from.file(&info).unwrap().read_at(0, usize::MAX).unwrap();
     let mut receiver = to.receive(info.id).unwrap();
-    assert!(matches!(
-        receiver.write_at(1, b"x"),
-        Err(SnapshotError::WrongOffset { .. })
-    ));
+    assert!(matches!(receiver.write_at(1, b"x"), Err(SnapshotError::WrongOffset { .. })));
     let overlong = vec![0; bytes.len() + 1];
-    assert!(matches!(
-        receiver.write_at(0, &overlong),
-        Err(SnapshotError::WrongOffset { .. })
-    ));
+    assert!(matches!(receiver.write_at(0, &overlong), Err(SnapshotError::WrongOffset { .. })));
     let mut changed = bytes.clone();
     changed[100] ^= 4;
     receiver.write_at(0, &changed).unwrap();
-    assert!(matches!(
-        receiver.finish(),
-        Err(SnapshotError::Damaged { .. })
-    ));
+    assert!(matches!(receiver.finish(), Err(SnapshotError::Damaged { .. })));
     assert_eq!(to.list().unwrap(), []);
 
     let mut receiver = to.receive(info.id).unwrap();
@@ -201,12 +180,7 @@ fn a_transfer_refuses_gaps_overlong_and_changed_bytes() {
 #[test]
 fn a_newer_transfer_replaces_an_older_unfinished_one() {
     let (_dir, store) = store();
-    let id = |index| SnapshotId {
-        term: 1,
-        index,
-        file_bytes: 100,
-        checksum: 1,
-    };
+    let id = |index| SnapshotId { term: 1, index, file_bytes: 100, checksum: 1 };
     store.receive(id(1)).unwrap().write_at(0, b"abc").unwrap();
     let _second = store.receive(id(2)).unwrap();
     assert_eq!(fs::read_dir(store.dir()).unwrap().count(), 1);
@@ -218,12 +192,7 @@ fn a_newer_transfer_replaces_an_older_unfinished_one() {
 #[test]
 fn rejects_and_removes_a_transfer_that_would_use_the_reserve() {
     let (_dir, store) = store();
-    let id = SnapshotId {
-        term: 1,
-        index: 1,
-        file_bytes: 100,
-        checksum: 1,
-    };
+    let id = SnapshotId { term: 1, index: 1, file_bytes: 100, checksum: 1 };
     store.receive(id).unwrap().write_at(0, b"abc").unwrap();
     let store = store.with_reserve(u64::MAX);
     let refused = store.receive(id).unwrap_err();
@@ -242,10 +211,7 @@ fn small_disk(dir: &Path) -> io::Result<u64> {
 
 fn store_on_small_disk() -> (TempDir, SnapshotStore) {
     let (dir, store) = store();
-    let store = SnapshotStore {
-        available: small_disk,
-        ..store
-    };
+    let store = SnapshotStore { available: small_disk, ..store };
     (dir, store.with_reserve(1 << 20))
 }
 
@@ -254,10 +220,7 @@ fn a_snapshot_needs_space_for_the_last_size_plus_half_the_reserve() {
     let (_dir, store) = store_on_small_disk();
     write(&store, 1, &content(900_000, 1));
     let refused = store.create(meta(2, 1)).unwrap_err().to_string();
-    assert!(
-        refused.ends_with("the disk is full; free 1 MiB"),
-        "{refused}"
-    );
+    assert!(refused.ends_with("the disk is full; free 1 MiB"), "{refused}");
     assert_eq!(fs::read_dir(store.dir()).unwrap().count(), 1);
 }
 

@@ -78,8 +78,7 @@ impl SnapshotWriter {
         if self.store.missing_for_local(self.chunk.len() as u64) > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.file
-            .write_all(&format::chunk_header(self.chunks, &self.chunk))?;
+        self.file.write_all(&format::chunk_header(self.chunks, &self.chunk))?;
         self.file.write_all(&self.chunk)?;
         self.checksum = crc32c::crc32c_append(self.checksum, &self.chunk);
         self.payload_bytes += self.chunk.len() as u64;

@@ -114,10 +114,7 @@ pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State
     let mut local = None;
     if let Some(engine) = cx.engine().filter(|_| candidates.iter().any(is_partial)) {
         let name = utf8_percent_encode(wanted, NON_ALPHANUMERIC);
-        local = match engine
-            .get_json(uri(format!("/containers/{name}/json"))?)
-            .await
-        {
+        local = match engine.get_json(uri(format!("/containers/{name}/json"))?).await {
             Err(error) if error.status == StatusCode::NOT_FOUND => None,
             found => Some(found?),
         };

@@ -24,13 +24,8 @@ pub(crate) const CONCURRENCY_MAX: usize = 64;
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The characters that cannot occur in the name of a container, image, volume or network.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b':')
-    .remove(b'@')
-    .remove(b'-')
-    .remove(b'/');
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'_').remove(b'.').remove(b':').remove(b'@').remove(b'-').remove(b'/');
 
 /// The engines of the cluster as one request sees them.
 #[derive(Clone)]
@@ -89,10 +84,7 @@ pub(crate) async fn error_for_status(response: Response) -> Result<Response> {
 impl Engines {
     pub(crate) async fn of(cx: &Context) -> Result<Self> {
         let store = cx.store()?;
-        let state = cx
-            .best_effort_state()
-            .await
-            .unwrap_or_else(|| store.state());
+        let state = cx.best_effort_state().await.unwrap_or_else(|| store.state());
         let cx = cx.clone();
         Ok(Self { cx, state })
     }
@@ -107,8 +99,7 @@ impl Engines {
     pub(crate) fn managers(&self) -> BTreeSet<NodeId> {
         let role = |id: &NodeId| self.state.nodes().get(*id).map(|node| node.role);
         let all = self.all().into_iter();
-        all.filter(|id| role(id) == Some(NodeRole::Manager))
-            .collect()
+        all.filter(|id| role(id) == Some(NodeRole::Manager)).collect()
     }
 
     pub(crate) fn name(&self, node: NodeId) -> String {
@@ -123,15 +114,8 @@ impl Engines {
         }
         let has_leader = self.cx.manager()?.knows_leader();
         if !has_leader || !standalone::is_up(&self.state, node) {
-            let why = if has_leader {
-                "is down"
-            } else {
-                "cannot be asked without a leader"
-            };
-            return Err(ApiError::unavailable(format!(
-                "node {} {why}",
-                self.name(node)
-            )));
+            let why = if has_leader { "is down" } else { "cannot be asked without a leader" };
+            return Err(ApiError::unavailable(format!("node {} {why}", self.name(node))));
         }
         remote::forward_to_node(&self.cx, &self.state, node, request).await
     }
@@ -151,10 +135,7 @@ impl Engines {
     /// Sends a `GET` request. Returns `None` on a 404.
     pub(crate) async fn get(&self, node: NodeId, path: &str) -> Result<Option<Value>> {
         let late = |_| ApiError::unavailable(format!("node {} does not answer", self.name(node)));
-        let response = timeout(
-            GET_TIMEOUT,
-            self.call(node, Method::GET, path, &Value::Null),
-        );
+        let response = timeout(GET_TIMEOUT, self.call(node, Method::GET, path, &Value::Null));
         ignore_not_found(response.await.map_err(late)?)
     }
 
@@ -187,14 +168,9 @@ where
     F: Future<Output = Result<Option<Value>>>,
 {
     let named = |node, response: F| async move { (node, response.await) };
-    let requests: Vec<_> = nodes
-        .into_iter()
-        .map(|node| named(node, ask(node)))
-        .collect();
-    let (mut results, mut all) = (
-        stream::iter(requests).buffer_unordered(CONCURRENCY_MAX),
-        Responses::default(),
-    );
+    let requests: Vec<_> = nodes.into_iter().map(|node| named(node, ask(node))).collect();
+    let (mut results, mut all) =
+        (stream::iter(requests).buffer_unordered(CONCURRENCY_MAX), Responses::default());
     while let Some((node, response)) = results.next().await {
         match response {
             Ok(found) => all.found.extend(found.map(|value| (node, value))),

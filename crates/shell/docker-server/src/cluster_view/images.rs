@@ -19,9 +19,7 @@ fn missing(name: &str) -> ApiError {
 
 pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
     let responses = engines.get_all(&format!("/images/json?{query}")).await;
-    Ok(body::ok(&images::merged(
-        responses.checked()?.found.into_values(),
-    )))
+    Ok(body::ok(&images::merged(responses.checked()?.found.into_values())))
 }
 
 /// Inspects an image, preferring this node's copy, then another manager's, then any node's.
@@ -43,11 +41,7 @@ async fn find_on_managers(engines: &Engines, path: &str) -> Result<Option<(NodeI
     {
         return Ok(Some((local_node, image)));
     }
-    let found = engines
-        .get_each(engines.managers(), path)
-        .await
-        .found
-        .into_iter();
+    let found = engines.get_each(engines.managers(), path).await.found.into_iter();
     Ok(found.max_by_key(|(_, image)| image["Created"].as_str().map(str::to_owned)))
 }
 
@@ -62,12 +56,7 @@ pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result
         return Err(refusal);
     }
     let mut removed = Vec::new();
-    for line in responses
-        .found
-        .values()
-        .filter_map(Value::as_array)
-        .flatten()
-    {
+    for line in responses.found.values().filter_map(Value::as_array).flatten() {
         if !removed.contains(line) {
             removed.push(line.clone());
         }
@@ -81,9 +70,7 @@ pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result
 fn failure(engines: &Engines, responses: &Responses) -> Option<ApiError> {
     let status = responses.failed.values().next()?.status;
     let failed = responses.failed.iter();
-    let failed: Vec<_> = failed
-        .map(|(node, e)| (engines.name(*node), e.message.clone()))
-        .collect();
+    let failed: Vec<_> = failed.map(|(node, e)| (engines.name(*node), e.message.clone())).collect();
     Some(ApiError::new(status, images::summary(&failed)))
 }
 
@@ -94,12 +81,8 @@ pub(crate) fn pull(engines: Engines, request: &Request) -> Response {
     let lines = body::produced(|out| async move {
         let pull = |node| pull_on(&engines, node, &path, login.as_ref(), &out);
         let responses = gather(engines.all(), pull).await;
-        let nowhere = || {
-            responses
-                .found
-                .is_empty()
-                .then(|| ApiError::unavailable("no engine is up"))
-        };
+        let nowhere =
+            || responses.found.is_empty().then(|| ApiError::unavailable("no engine is up"));
         if let Some(ApiError { message, .. }) = failure(&engines, &responses).or_else(nowhere) {
             let line = json!({"errorDetail": {"message": message}, "error": message});
             out.line(&line).await;
@@ -117,8 +100,7 @@ async fn pull_on(
 ) -> Result<Option<Value>> {
     let name = engines.name(node);
     if Some(node) != engines.cx.local_node() && !standalone::is_up(&engines.state, node) {
-        out.line(&json!({"id": name, "status": "Left out: the node is down"}))
-            .await;
+        out.line(&json!({"id": name, "status": "Left out: the node is down"})).await;
         return Ok(None);
     }
     let mut request = engines::request(Method::POST, path, &Value::Null)?;
@@ -158,9 +140,7 @@ pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Resu
     let copied = copy(engines, &images::tagged(name, &image), source, node).await;
     copied.map_err(|why| {
         let (from, to) = (engines.name(source), engines.name(node));
-        ApiError::unavailable(format!(
-            "cannot copy image {name} from {from} to {to}: {why}"
-        ))
+        ApiError::unavailable(format!("cannot copy image {name} from {from} to {to}: {why}"))
     })
 }
 
@@ -177,18 +157,10 @@ async fn copy(engines: &Engines, name: &str, from: NodeId, to: NodeId) -> Result
 
 async fn pull_quietly(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
     // Without a tag, the engine pulls all tags.
-    let has_tag = name
-        .rsplit('/')
-        .next()
-        .is_some_and(|last| last.contains(':'));
+    let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
     let tag = if has_tag { "" } else { "latest" };
     let path = format!("/images/create?fromImage={}&tag={tag}", escape(name));
-    finish(
-        engines,
-        node,
-        engines::request(Method::POST, &path, &Value::Null)?,
-    )
-    .await
+    finish(engines, node, engines::request(Method::POST, &path, &Value::Null)?).await
 }
 
 /// Reads the progress of a load or a pull to its end.

@@ -79,14 +79,7 @@ pub(crate) async fn forward_to_node(
     // The operation can only be rejected for an invalid name, so the object cannot exist.
     let unknown = |_| ApiError::not_found(&head.operation);
     executor::check_node_request(&head.method, &head.operation).map_err(unknown)?;
-    exchange(
-        cx,
-        containers::reachable(state, Some(node))?,
-        head,
-        None,
-        request,
-    )
-    .await
+    exchange(cx, containers::reachable(state, Some(node))?, head, None, request).await
 }
 
 fn head(cx: &Context, operation: &str, request: &Request) -> pb::EngineRequest {
@@ -133,14 +126,7 @@ fn headers(request: &Request) -> Vec<pb::Header> {
     }
     // Prevent a loop if the node's engine is misconfigured as a cluster socket.
     headers.insert(VIA, engine::VIA_SWARMD);
-    let passed = [
-        VIA,
-        CONNECTION,
-        CONTENT_LENGTH,
-        CONTENT_TYPE,
-        UPGRADE,
-        REGISTRY_AUTH,
-    ];
+    let passed = [VIA, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE, REGISTRY_AUTH];
     executor_docker::header_pairs(&headers)
         .filter(|(name, _)| passed.iter().any(|passed| passed == name.as_str()))
         .map(|(name, value)| pb::Header { name, value })
@@ -217,10 +203,7 @@ impl Call {
     /// Returns the next part of the response.
     async fn next(&mut self) -> Result<Output> {
         loop {
-            let received = self
-                .feed
-                .broken
-                .run_until_cancelled(self.received.message());
+            let received = self.feed.broken.run_until_cancelled(self.received.message());
             let received = received.await;
             let received =
                 received.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
@@ -247,8 +230,7 @@ impl Call {
         for header in response.headers {
             head = head.header(header.name, header.value);
         }
-        head.body(Body::default())
-            .map_err(|error| self.failed(&error.to_string()))
+        head.body(Body::default()).map_err(|error| self.failed(&error.to_string()))
     }
 
     /// Returns the next bytes, or `None` at the regular end of the response.
@@ -277,8 +259,7 @@ impl Call {
         let (feed, upload) = (self.feed.clone(), self.upload.take());
         let input = async move {
             upload?.await.ok()??;
-            feed.send(ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX))
-                .await
+            feed.send(ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX)).await
         };
         let output = async move {
             loop {

@@ -64,25 +64,13 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
     let _guard = guard.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
     constrain_by_references(&engines, &mut placement).await?;
     let mut cluster = ClusterClient::new(engines.cx.channel()?);
-    let placed = cluster
-        .place_container(placement.request(&engines.state))
-        .await?;
-    let task = placed
-        .into_inner()
-        .task_id
-        .parse()
-        .map_err(ApiError::unavailable)?;
+    let placed = cluster.place_container(placement.request(&engines.state)).await?;
+    let task = placed.into_inner().task_id.parse().map_err(ApiError::unavailable)?;
     let cx = &engines.cx;
-    let prepared = timeout(
-        PREPARE_TIMEOUT,
-        Box::pin(prepare(cx, &placement, task, &volumes)),
-    )
-    .await;
-    let late = |_| {
-        Err(ApiError::unavailable(
-            "its node did not get the image in time; pull it first",
-        ))
-    };
+    let prepared =
+        timeout(PREPARE_TIMEOUT, Box::pin(prepare(cx, &placement, task, &volumes))).await;
+    let late =
+        |_| Err(ApiError::unavailable("its node did not get the image in time; pull it first"));
     let node = match prepared.unwrap_or_else(late) {
         Ok(node) => node,
         Err(error) => {
@@ -93,17 +81,8 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
     let mut created = create_on_node(&engines, &placement, task, node).await?;
     let name = engines.name(node);
     let mut warnings = created["Warnings"].as_array().cloned().unwrap_or_default();
-    warnings.extend(
-        volumes
-            .iter()
-            .filter_map(|volume| volume.warning(&name))
-            .map(Value::from),
-    );
-    if let Some(path) = placement
-        .paths
-        .first()
-        .filter(|_| Some(node) != cx.local_node())
-    {
+    warnings.extend(volumes.iter().filter_map(|volume| volume.warning(&name)).map(Value::from));
+    if let Some(path) = placement.paths.first().filter(|_| Some(node) != cx.local_node()) {
         warnings.push(format!("the container is on node {name}, and mounts {path} of that").into());
     }
     created["Warnings"] = warnings.into();
@@ -168,10 +147,7 @@ async fn constrain_by_references(
         let path = format!("/containers/{}/json", escape(&name));
         let nodes = match super::containers::find(cx, &name).await? {
             Some((_, task)) => BTreeSet::from_iter(task.node_id),
-            None => engines
-                .get_each(cx.local_node().into_iter().collect(), &path)
-                .await
-                .nodes(),
+            None => engines.get_each(cx.local_node().into_iter().collect(), &path).await.nodes(),
         };
         if nodes.is_empty() {
             return Err(ApiError::invalid(format!("No such container: {name}")));
@@ -179,10 +155,7 @@ async fn constrain_by_references(
         placement.restrict_to(state, &nodes, &format!("container {name}"));
     }
     for name in placement.engine_networks.clone() {
-        let nodes = engines
-            .get_all(&format!("/networks/{}", escape(&name)))
-            .await
-            .nodes();
+        let nodes = engines.get_all(&format!("/networks/{}", escape(&name))).await.nodes();
         if nodes.is_empty() {
             return Err(ApiError::invalid(format!("network {name} not found")));
         }
@@ -190,10 +163,7 @@ async fn constrain_by_references(
     }
     constrain_by_images(engines, placement).await;
     // Bind-mounted files are most likely on the previous container's node, or on the client's.
-    let home = placement
-        .predecessor(state)
-        .and_then(|old| old.node_id)
-        .or(cx.local_node());
+    let home = placement.predecessor(state).and_then(|old| old.node_id).or(cx.local_node());
     if let Some(home) = home.filter(|_| !placement.paths.is_empty()) {
         placement.prefer(state, &[home].into());
     }
@@ -206,9 +176,7 @@ async fn constrain_by_images(engines: &Engines, placement: &mut PlacementRequest
     }
     let lists = engines.get_all("/images/json").await.found;
     for affinity in placement.image_affinities.clone() {
-        let fitting = lists
-            .iter()
-            .filter(|(_, list)| images::satisfy(list, &affinity));
+        let fitting = lists.iter().filter(|(_, list)| images::satisfy(list, &affinity));
         let nodes = fitting.map(|(node, _)| *node).collect();
         match affinity.is_soft() {
             true => placement.prefer(&engines.state, &nodes),
@@ -246,11 +214,7 @@ async fn create_on_node(
     let path = format!("/containers/create?name={name}&platform={platform}");
     let unclear = |why: &str| ApiError::unavailable(format!("{why}; the container may exist"));
     let body = placement.body(task);
-    let created = timeout(
-        CREATE_TIMEOUT,
-        engines.call(node, Method::POST, &path, &body),
-    )
-    .await;
+    let created = timeout(CREATE_TIMEOUT, engines.call(node, Method::POST, &path, &body)).await;
     let created = match created.map_err(|_| unclear("the engine does not answer"))? {
         Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
             Err(unclear(&error.message))
@@ -262,17 +226,11 @@ async fn create_on_node(
         created => created,
     }?;
     // Once the task has the container's ID, every manager can resolve it.
-    let is_known = |task: &Task| {
-        created["Id"]
-            .as_str()
-            .is_some_and(|id| id == containers::id(task))
-    };
+    let is_known =
+        |task: &Task| created["Id"].as_str().is_some_and(|id| id == containers::id(task));
     match wait_for_task(cx, task, STATUS_TIMEOUT, is_known).await? {
         Some(task) if is_known(&task) => Ok(created),
-        _ => Err(unclear(&format!(
-            "node {} does not report",
-            engines.name(node)
-        ))),
+        _ => Err(unclear(&format!("node {} does not report", engines.name(node)))),
     }
 }
 
@@ -283,15 +241,10 @@ async fn wait_for_node(cx: &Context, placement: &PlacementRequest, task: TaskId)
     })
     .await?;
     let task = wait_for_task(cx, task, CAPACITY_TIMEOUT, |task| task.node_id.is_some()).await?;
-    let reason = task
-        .as_ref()
-        .map(|task| &*task.status.err)
-        .filter(|why| !why.is_empty());
+    let reason = task.as_ref().map(|task| &*task.status.err).filter(|why| !why.is_empty());
     let refusal =
         || placement.unschedulable(reason.unwrap_or("the scheduler chose no node in time"));
-    task.as_ref()
-        .and_then(|task| task.node_id)
-        .ok_or_else(refusal)
+    task.as_ref().and_then(|task| task.node_id).ok_or_else(refusal)
 }
 
 /// Waits until a task satisfies `is_wanted` or the time expires. Returns `None` if it was removed.
@@ -356,14 +309,10 @@ pub(crate) async fn attach(
     let Some((_, task)) = found.filter(|(_, task)| task.is_standalone()) else {
         return engines.cx.forward(request).await;
     };
-    let node = task
-        .node_id
-        .ok_or_else(|| ApiError::not_found(format!("container {name}")))?;
+    let node = task.node_id.ok_or_else(|| ApiError::not_found(format!("container {name}")))?;
     standalone::set(&mut body, "Container", containers::id(&task).into());
     let path = format!("/networks/{}/{verb}", escape(network));
-    engines
-        .send(node, engines::request(Method::POST, &path, &body)?)
-        .await
+    engines.send(node, engines::request(Method::POST, &path, &body)?).await
 }
 
 pub(crate) async fn create_network(cx: &Context, mut request: Request) -> Result<Response> {

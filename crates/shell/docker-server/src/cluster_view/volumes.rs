@@ -51,19 +51,11 @@ impl Volume {
         nodes.retain(|node| !is_standby(engines, name, *node));
         let placed = engines.get_each(nodes.clone(), &path(name)).await;
         let is_asked = |id: &NodeId| placed.found.is_empty() && !placed.failed.contains_key(id);
-        let nodes: BTreeSet<_> = (&nodes & &engines.managers())
-            .into_iter()
-            .filter(is_asked)
-            .collect();
-        let pending = engines
-            .get_each(nodes, &path(&volumes::pending_name(name)))
-            .await;
+        let nodes: BTreeSet<_> =
+            (&nodes & &engines.managers()).into_iter().filter(is_asked).collect();
+        let pending = engines.get_each(nodes, &path(&volumes::pending_name(name))).await;
         let name = name.to_owned();
-        Self {
-            name,
-            placed,
-            pending,
-        }
+        Self { name, placed, pending }
     }
 
     fn to_json(&self, engines: &Engines) -> Option<Value> {
@@ -111,9 +103,7 @@ impl Volume {
             return Ok(());
         };
         let body = volumes::to_create(&self.name, pending);
-        engines
-            .call(node, Method::POST, "/volumes/create", &body)
-            .await?;
+        engines.call(node, Method::POST, "/volumes/create", &body).await?;
         self.remove_pending(engines).await
     }
 
@@ -127,10 +117,7 @@ impl Volume {
 }
 
 pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
-    let responses = engines
-        .get_all(&format!("/volumes?{query}"))
-        .await
-        .checked()?;
+    let responses = engines.get_all(&format!("/volumes?{query}")).await.checked()?;
     let warnings: Vec<_> = responses.failed.values().map(ToString::to_string).collect();
     let lists = responses.found.into_iter().map(|(node, mut list)| {
         volumes::hide(&mut list, |name| is_standby(engines, name, node));
@@ -141,11 +128,7 @@ pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
 
 pub(crate) async fn inspect(engines: &Engines, wanted: &str) -> Result<Response> {
     let volume = Volume::find(engines, wanted).await;
-    Ok(body::ok(
-        &volume
-            .to_json(engines)
-            .ok_or_else(|| volume.not_found_error())?,
-    ))
+    Ok(body::ok(&volume.to_json(engines).ok_or_else(|| volume.not_found_error())?))
 }
 
 pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Response> {
@@ -167,10 +150,7 @@ pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Re
 
 /// Makes both nodes delete a replicated volume. An engine would delete only its files.
 async fn release(engines: &Engines, name: &str) -> Result<()> {
-    let request = ReleaseVolumeRequest {
-        name: name.to_owned(),
-        ..<_>::default()
-    };
+    let request = ReleaseVolumeRequest { name: name.to_owned(), ..<_>::default() };
     let mut client = VolumesClient::new(engines.cx.channel()?);
     match client.release(request).await {
         Ok(_) => Ok(()),

@@ -38,9 +38,7 @@ fn minor_of(line: &str) -> Option<u32> {
 
 /// Returns the state of a device, or `None` if it does not exist.
 pub(crate) fn parse(text: &str, minor: u32) -> Result<Option<Status>> {
-    let mut lines = text
-        .lines()
-        .skip_while(|line| minor_of(line) != Some(minor));
+    let mut lines = text.lines().skip_while(|line| minor_of(line) != Some(minor));
     let Some(first) = lines.next() else {
         return Ok(None);
     };
@@ -170,10 +168,7 @@ srcversion: 96ED19D4C144624490A9AB1
             ("s-----", "?-----"),
             ("oos:12", "oos:"),
         ] {
-            assert!(
-                parse(&SAMPLE.replace(known, other), 1000).is_err(),
-                "{other}"
-            );
+            assert!(parse(&SAMPLE.replace(known, other), 1000).is_err(), "{other}");
         }
     }
 

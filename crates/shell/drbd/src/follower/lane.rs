@@ -23,12 +23,7 @@ pub(super) struct Lane<S> {
 
 impl<S: Debug + PartialEq> Lane<S> {
     pub(super) fn new(mirror: MirrorId) -> Self {
-        Self {
-            mirror,
-            last: None,
-            repetitions: 0,
-            error: String::new(),
-        }
+        Self { mirror, last: None, repetitions: 0, error: String::new() }
     }
 
     /// Even a step that has succeeded is delayed, in case it has not had its effect.

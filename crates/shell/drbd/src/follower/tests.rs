@@ -149,10 +149,7 @@ impl Rig {
     /// Starts with a primary that serves the volume in term 2.
     async fn serving() -> Self {
         let mut rig = Self {
-            host: Arc::new(Fake {
-                state: Mutex::default(),
-                resume: Semaphore::new(0),
-            }),
+            host: Arc::new(Fake { state: Mutex::default(), resume: Semaphore::new(0) }),
             orders: watch::Sender::default(),
             reports: watch::Sender::default(),
             task: None,
@@ -227,10 +224,7 @@ async fn a_resync_permit_follows_the_stored_spec_and_is_given_once_in_a_term() {
     let syncing = as_standby(in_phase(3, MirrorPhase::Syncing));
     let log = rig.send(syncing.clone()).await;
     assert!(log.chunks(2).all(|pair| pair == ["revoke", "store 3"]));
-    assert_eq!(
-        (rig.report().spec.term, &*rig.report().error),
-        (2, "store has failed")
-    );
+    assert_eq!((rig.report().spec.term, &*rig.report().error), (2, "store has failed"));
 
     rig.host.state().failing = "";
     assert_eq!(rig.settle().await[..3], ["revoke", "store 3", "grant"]);

@@ -36,13 +36,7 @@ impl Rig {
         let backing = Backing::new(&dirs.storage);
         backing.allocate(testing::SIZE).await.unwrap();
         let [device, _] = backing.attach(&programs).await.unwrap();
-        let rig = Self {
-            root,
-            dirs,
-            device: device.into(),
-            programs,
-            users: Mutex::default(),
-        };
+        let rig = Self { root, dirs, device: device.into(), programs, users: Mutex::default() };
         let file_system = rig.volumes().file_system;
         file_system.format(&rig.programs).await.unwrap();
         file_system.mount(&rig.programs).await.unwrap();
@@ -107,10 +101,7 @@ impl Drop for Rig {
 
 impl Volumes for Rig {
     fn inspect<'a>(&'a self, name: &'a str) -> Call<'a, Option<Volume>> {
-        let volume = Volume {
-            name: name.into(),
-            storage: VolumeStorage::Local(self.data(name)),
-        };
+        let volume = Volume { name: name.into(), storage: VolumeStorage::Local(self.data(name)) };
         Box::pin(async { Ok(self.data(name).exists().then_some(volume)) })
     }
 

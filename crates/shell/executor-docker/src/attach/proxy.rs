@@ -57,10 +57,7 @@ fn not_attached(name: &str, error: &ExecError) -> ProxyError {
         true => StatusCode::SERVICE_UNAVAILABLE,
         false => StatusCode::FORBIDDEN,
     };
-    ProxyError::Refused(
-        status,
-        format!("Could not attach to network {name}: {error}"),
-    )
+    ProxyError::Refused(status, format!("Could not attach to network {name}: {error}"))
 }
 
 /// This node's engine, with the attachable networks of the cluster.
@@ -82,10 +79,7 @@ impl EngineProxy for Proxy {
 
 impl Proxy {
     pub(crate) fn new(engine: &Engine, networks: &Arc<Networks>) -> Self {
-        Self {
-            engine: engine.clone(),
-            networks: networks.clone(),
-        }
+        Self { engine: engine.clone(), networks: networks.clone() }
     }
 
     /// Forwards a client's request over a new connection.
@@ -106,9 +100,7 @@ impl Proxy {
                 Box::pin(self.inspect_or_list(request)).await
             }
             ("GET", ["events"] | ["networks", ..]) if has_version => {
-                return self
-                    .send_unchanged(self.with_supported_version(request, parts[0]))
-                    .await;
+                return self.send_unchanged(self.with_supported_version(request, parts[0])).await;
             }
             _ => return self.send_unchanged(request).await,
         };
@@ -129,11 +121,7 @@ impl Proxy {
         let oldest = self.engine.quirks().api_min;
         let served = format!("v{}.{}", oldest.0, oldest.1);
         if ApiVersion(major, minor) < oldest
-            && let Ok(uri) = request
-                .uri()
-                .to_string()
-                .replacen(given, &served, 1)
-                .parse()
+            && let Ok(uri) = request.uri().to_string().replacen(given, &served, 1).parse()
         {
             *request.uri_mut() = uri;
         }
@@ -199,10 +187,7 @@ impl Proxy {
 
     async fn ensure_created(&self, network: &Network) -> Result<(), ProxyError> {
         let name = attached_network_name(network);
-        let provided = self
-            .networks
-            .ensure_network(&self.engine, &name, network)
-            .await;
+        let provided = self.networks.ensure_network(&self.engine, &name, network).await;
         provided.map_err(|error| not_attached(&network.spec.annotations.name, &error))
     }
 
@@ -220,10 +205,7 @@ impl Proxy {
             let held = networks.block_removal().await;
             let response = work.await;
             drop(held);
-            if !response
-                .as_ref()
-                .is_ok_and(|response| response.status().is_success())
-            {
+            if !response.as_ref().is_ok_and(|response| response.status().is_success()) {
                 networks.released.notify_one();
             }
             response
@@ -256,8 +238,7 @@ impl Proxy {
             &names.collect::<Vec<_>>(),
             &crate::dns_search::node_resolv_conf(),
         );
-        self.with_networks_held(|this| async move { this.create_on(head, body, &ours).await })
-            .await
+        self.with_networks_held(|this| async move { this.create_on(head, body, &ours).await }).await
     }
 
     async fn create_on(
@@ -299,16 +280,14 @@ impl Proxy {
         for (name, settings) in others {
             let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
             let body = json!({"Container": id, "EndpointConfig": settings});
-            self.call(Method::POST, &format!("/networks/{name}/connect"), &body)
-                .await?;
+            self.call(Method::POST, &format!("/networks/{name}/connect"), &body).await?;
         }
         let container = self.inspect(id).await?;
         for (network, requested) in ours {
             let name = attached_network_name(network);
             if rewrite::endpoints(&container).any(|(on, _)| *on == name) {
                 let path = format!("/networks/{name}/disconnect");
-                self.call(Method::POST, &path, &json!({"Container": id}))
-                    .await?;
+                self.call(Method::POST, &path, &json!({"Container": id})).await?;
             }
             let created = &container["NetworkSettings"]["Networks"][&name];
             let requested = rewrite::with_engine_options(requested, created);
@@ -341,8 +320,7 @@ impl Proxy {
         }
         self.with_networks_held(|this| async move {
             this.ensure_created(&network).await?;
-            this.connect_to(&container, &network, &body["EndpointConfig"])
-                .await?;
+            this.connect_to(&container, &network, &body["EndpointConfig"]).await?;
             resolv::update(&this, text(&container["Id"])).await;
             Ok(Response::default())
         })
@@ -354,10 +332,7 @@ impl Proxy {
     async fn disconnect(&self, name: &str, request: Request) -> Result<Response, ProxyError> {
         let (head, bytes) = read(request).await?;
         let body = parse(&bytes);
-        let container = self
-            .inspect(text(&body["Container"]))
-            .await
-            .unwrap_or_default();
+        let container = self.inspect(text(&body["Container"])).await.unwrap_or_default();
         let is_own = container["NetworkSettings"]["Networks"][name].is_object();
         let found =
             rewrite::endpoints(&container).find(|(on, _)| rewrite::matches_network(name, on));
@@ -430,9 +405,7 @@ fn parse(bytes: &[u8]) -> Value {
 fn sized(headers: &mut HeaderMap, bytes: Bytes) -> HttpBody {
     headers.remove(TRANSFER_ENCODING);
     headers.insert(CONTENT_LENGTH, bytes.len().into());
-    Full::new(bytes)
-        .map_err(|never| match never {})
-        .boxed_unsync()
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 fn json_response(status: StatusCode, value: &Value) -> Response {

@@ -55,11 +55,7 @@ pub(super) async fn run_with(
     };
     let attachments = &networks.attachments;
     let restarts = stranded::restart(&proxy, attachments);
-    tokio::join!(
-        events,
-        restarts,
-        reconcile_on_change(&proxy, attachments, state)
-    );
+    tokio::join!(events, restarts, reconcile_on_change(&proxy, attachments, state));
 }
 
 /// Follows one stream of the engine's events to its end.
@@ -82,9 +78,7 @@ async fn watch_events(proxy: &Proxy, networks: &Networks) {
 async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     let actor = event.actor.unwrap_or_default();
     let about = actor.attributes.unwrap_or_default();
-    let is_ours = about
-        .get("name")
-        .is_some_and(|name| read_attached_network_name(name).is_some());
+    let is_ours = about.get("name").is_some_and(|name| read_attached_network_name(name).is_some());
     let moved = match event.action.as_deref().unwrap_or_default() {
         _ if about.contains_key(LABEL_TASK) => None,
         "rename" => return networks.attachments.needs_reconcile.notify_one(),
@@ -110,13 +104,9 @@ async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
 }
 
 fn recorded(attached: &NodeNetworks) -> Names {
-    let all = attached
-        .networks
-        .values()
-        .flat_map(|d| d.entries().values());
+    let all = attached.networks.values().flat_map(|d| d.entries().values());
     let own = all.filter(|entry| entry.node == attached.node && entry.is_attachment());
-    own.map(|entry| (entry.endpoint.clone(), entry.name.clone()))
-        .collect()
+    own.map(|entry| (entry.endpoint.clone(), entry.name.clone())).collect()
 }
 
 async fn reconcile_on_change(
@@ -162,20 +152,13 @@ async fn reconcile(
     recorded: &Names,
 ) -> Result<usize, ExecError> {
     let engine = &proxy.engine;
-    let rows = engine
-        .docker()
-        .list_containers(None::<ListContainersOptions>)
-        .await;
+    let rows = engine.docker().list_containers(None::<ListContainersOptions>).await;
     let rows = rows.map_err(|error| engine.query_error("cannot list containers", &error))?;
-    let running = rows
-        .iter()
-        .flat_map(|row| endpoints_of(row).map(move |id| (id, row)));
+    let running = rows.iter().flat_map(|row| endpoints_of(row).map(move |id| (id, row)));
     let running: BTreeMap<_, _> = running.collect();
     for endpoint in recorded.keys() {
         let event = attachments.last_event(endpoint);
-        if event.map_or(!running.contains_key(endpoint), |event| {
-            event == EndpointEvent::Deleted
-        }) {
+        if event.map_or(!running.contains_key(endpoint), |event| event == EndpointEvent::Deleted) {
             attachments.detach(endpoint).await?;
         }
     }
@@ -200,9 +183,7 @@ fn unless_removed(inspected: Result<Value, ProxyError>) -> Result<Option<Value>,
         Err(ProxyError::Refused(_, why)) => why,
         Err(ProxyError::NoResponse(error)) => error.to_string(),
     };
-    Err(ExecError::retry(format!(
-        "cannot inspect a container: {why}"
-    )))
+    Err(ExecError::retry(format!("cannot inspect a container: {why}")))
 }
 
 /// Registers an endpoint of an inspected container with the managers, with its current address.

@@ -53,9 +53,7 @@ fn with_servers(file: &str, servers: &[String]) -> Option<String> {
 /// Writes the file in place, because it is bind-mounted.
 fn write(path: &str, servers: &[String]) -> io::Result<()> {
     let mut file = String::new();
-    File::open(path)?
-        .take(FILE_BYTES_MAX)
-        .read_to_string(&mut file)?;
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut file)?;
     with_servers(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
 }
 
@@ -77,10 +75,7 @@ pub(super) async fn update(proxy: &Proxy, id: &str) {
 /// Updates all running containers that are on a cluster network or were created on one.
 pub(super) async fn update_all(proxy: &Proxy) -> Result<(), Error> {
     let docker = proxy.engine.docker();
-    for row in docker
-        .list_containers(None::<ListContainersOptions>)
-        .await?
-    {
+    for row in docker.list_containers(None::<ListContainersOptions>).await? {
         let mut labels = row.labels.iter();
         if labels.any(|l| l.contains_key(LABEL_SERVERS)) || endpoints_of(&row).next().is_some() {
             update(proxy, id_of(&row)).await;
@@ -117,10 +112,7 @@ mod tests {
         assert_eq!(asks(Some(&front), Some(&front)), EMBEDDED_DNS);
         assert_eq!(asks(None, None), EMBEDDED_DNS);
         assert_eq!(asks(None, Some(&back)), "10.8.0.1 127.0.0.11");
-        assert_eq!(
-            asks(Some(&front), Some(&back)),
-            "10.8.0.1 192.0.2.1 127.0.0.11"
-        );
+        assert_eq!(asks(Some(&front), Some(&back)), "10.8.0.1 192.0.2.1 127.0.0.11");
         assert_eq!(asks(Some(&front), None), "192.0.2.1 127.0.0.11");
     }
 

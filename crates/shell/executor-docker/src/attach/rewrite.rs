@@ -55,12 +55,8 @@ pub(super) fn network_names(body: &Value) -> Vec<String> {
     let mode = body.pointer(MODE).map_or("", text);
     let others = body.pointer(ENDPOINTS).and_then(Value::as_object);
     let others = others.into_iter().flat_map(Map::keys).map(String::as_str);
-    let all = [mode]
-        .into_iter()
-        .chain(others.filter(|name| *name != mode));
-    all.filter(|name| may_be_cluster_network(name))
-        .map(str::to_owned)
-        .collect()
+    let all = [mode].into_iter().chain(others.filter(|name| *name != mode));
+    all.filter(|name| may_be_cluster_network(name)).map(str::to_owned).collect()
 }
 
 /// Replaces a network's name with its name in the engine in the body of `containers/create`.
@@ -82,9 +78,7 @@ pub(super) fn take_endpoint(body: &mut Value, name: &str, network: &Network) -> 
 /// those of the node, as they would without a cluster.
 pub(super) fn add_cluster_dns(body: &mut Value, network: &Network, of_node: &[IpAddr]) {
     let own = body.pointer(DNS).map(texts).unwrap_or_default();
-    let of_node = of_node
-        .iter()
-        .filter(|ip| own.is_empty() && ip.is_ipv4() && !ip.is_loopback());
+    let of_node = of_node.iter().filter(|ip| own.is_empty() && ip.is_ipv4() && !ip.is_loopback());
     let mut servers = vec![resolver(network)];
     servers.extend(of_node.map(ToString::to_string));
     object(body, "Labels")[LABEL_SERVERS] = servers.join(",").into();
@@ -110,14 +104,9 @@ pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
         return Vec::new();
     };
     let first = endpoints.keys().next().cloned().unwrap_or_default();
-    let kept = if endpoints.contains_key(&mode) {
-        mode
-    } else {
-        first
-    };
-    let (kept, mut others): (Vec<_>, Vec<_>) = std::mem::take(endpoints)
-        .into_iter()
-        .partition(|(name, _)| *name == kept);
+    let kept = if endpoints.contains_key(&mode) { mode } else { first };
+    let (kept, mut others): (Vec<_>, Vec<_>) =
+        std::mem::take(endpoints).into_iter().partition(|(name, _)| *name == kept);
     endpoints.extend(kept);
     others.retain(|(name, _)| read_attached_network_name(name).is_none());
     others
@@ -126,9 +115,8 @@ pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
 /// Returns the requested endpoint settings, with the driver options that the engine derived from
 /// the container's sysctls.
 pub(super) fn with_engine_options(requested: &Value, created: &Value) -> Value {
-    let mut requested = Some(requested.clone())
-        .filter(Value::is_object)
-        .unwrap_or_else(|| json!({}));
+    let mut requested =
+        Some(requested.clone()).filter(Value::is_object).unwrap_or_else(|| json!({}));
     if let Some(moved) = created["DriverOpts"][SYSCTLS_OPTION].as_str() {
         let own = text(&requested["DriverOpts"][SYSCTLS_OPTION]);
         let all = [own, moved].join(",").trim_matches(',').to_owned();
@@ -148,9 +136,7 @@ pub(super) fn added_servers(container: &Value) -> Vec<&str> {
     let dns = &container["HostConfig"]["Dns"];
     // The label alone is not reliable: an image that was committed from a container inherits it.
     let added = label.into_iter().flat_map(|label| label.split(','));
-    let added = added
-        .enumerate()
-        .take_while(|(at, server)| dns[*at] == *server);
+    let added = added.enumerate().take_while(|(at, server)| dns[*at] == *server);
     added.map(|(_, server)| server).collect()
 }
 
@@ -169,11 +155,7 @@ pub(super) fn address(requested: &Value) -> Result<Option<std::net::Ipv4Addr>, S
         return Err(dataplane::NO_OWN_MAC.to_owned());
     }
     let given = Some(text(&ipam["IPv4Address"])).filter(|given| !given.is_empty());
-    let read = |given: &str| {
-        given
-            .parse()
-            .map_err(|_| format!("invalid IPv4 address: {given}"))
-    };
+    let read = |given: &str| given.parse().map_err(|_| format!("invalid IPv4 address: {given}"));
     given.map(read).transpose()
 }
 
@@ -186,10 +168,7 @@ pub(super) fn connect_body(
     network: &Network,
     requested: &Value,
 ) -> Result<Value, String> {
-    let (id, hostname) = (
-        text(&container["Id"]),
-        text(&container["Config"]["Hostname"]),
-    );
+    let (id, hostname) = (text(&container["Id"]), text(&container["Config"]["Hostname"]));
     let added = added_servers(container).len();
     let is_short_id = hostname.len() == overlay::SHORT_ID_LEN && id.starts_with(hostname);
     let request = AttachmentRequest {
@@ -255,9 +234,8 @@ pub(super) fn restore_client_view(container: &mut Value) {
     let Some(Value::Object(networks)) = container.pointer_mut(NETWORKS) else {
         return;
     };
-    for (engine_name, (name, id)) in ours
-        .iter()
-        .filter_map(|n| Some((n, read_attached_network_name(n)?)))
+    for (engine_name, (name, id)) in
+        ours.iter().filter_map(|n| Some((n, read_attached_network_name(n)?)))
     {
         // The engine may have a network of that name itself.
         if !networks.contains_key(name)
@@ -293,9 +271,7 @@ fn restore_endpoint_view(endpoint: &mut Value, is_new: bool) {
 /// Adds the engine's network names to the `network` filter of a query. Returns `None` if it has no
 /// such filter.
 pub(super) fn filter(query: &str, known: &TaskNetworks) -> Option<String> {
-    let mut pairs: Vec<_> = form_urlencoded::parse(query.as_bytes())
-        .into_owned()
-        .collect();
+    let mut pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let (_, given) = pairs.iter_mut().find(|(key, _)| key == "filters")?;
     let mut filters: Value = serde_json::from_str(given).ok()?;
     let networks = filters.get_mut("network")?;
@@ -323,22 +299,13 @@ pub(super) mod tests {
     use super::*;
 
     pub(in crate::attach) fn network(name: &str, gateway: &str) -> Network {
-        let config = IpamConfig {
-            gateway: gateway.to_owned(),
-            ..IpamConfig::default()
-        };
+        let config = IpamConfig { gateway: gateway.to_owned(), ..IpamConfig::default() };
         Network {
             id: NetworkId::MAX,
             meta: Meta::default(),
-            spec: NetworkSpec {
-                annotations: Annotations::named(name),
-                ..NetworkSpec::default()
-            },
+            spec: NetworkSpec { annotations: Annotations::named(name), ..NetworkSpec::default() },
             driver_state: None,
-            ipam: Some(IpamOptions {
-                driver: None,
-                configs: vec![config],
-            }),
+            ipam: Some(IpamOptions { driver: None, configs: vec![config] }),
             pending_delete: false,
         }
     }
@@ -370,11 +337,7 @@ pub(super) mod tests {
         assert_eq!(created["Config"]["Labels"], json!({}));
         let shown = &created["NetworkSettings"]["Networks"]["front"];
         assert_eq!(shown["NetworkID"], front.id.to_string());
-        assert!(
-            ["Aliases", "IPAMConfig"]
-                .iter()
-                .all(|key| shown[key] == requested[key])
-        );
+        assert!(["Aliases", "IPAMConfig"].iter().all(|key| shown[key] == requested[key]));
     }
 
     #[test]

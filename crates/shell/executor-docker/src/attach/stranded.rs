@@ -21,12 +21,7 @@ const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 /// Lists the containers on cluster networks, with the names of those networks in the engine.
 async fn attached(proxy: &Proxy) -> Option<Vec<(ContainerSummary, Vec<String>)>> {
     let all = ListContainersOptionsBuilder::default().all(true).build();
-    let rows = proxy
-        .engine
-        .docker()
-        .list_containers(Some(all))
-        .await
-        .ok()?;
+    let rows = proxy.engine.docker().list_containers(Some(all)).await.ok()?;
     let with_networks = |row: ContainerSummary| {
         let names = row.network_settings.as_ref()?.networks.as_ref()?.keys();
         let ours = names.filter(|name| read_attached_network_name(name).is_some());
@@ -91,10 +86,8 @@ pub(crate) async fn disconnect_all(proxy: &Proxy) {
     for (row, networks) in attached(proxy).await.unwrap_or_default() {
         let id = id_of(&row);
         for network in networks {
-            let (path, body) = (
-                format!("/networks/{network}/disconnect"),
-                json!({"Container": id}),
-            );
+            let (path, body) =
+                (format!("/networks/{network}/disconnect"), json!({"Container": id}));
             let _best_effort = proxy.call(Method::POST, &path, &body).await;
         }
         resolv::update(proxy, id).await;
@@ -113,10 +106,7 @@ mod tests {
         };
         let after_boot = "failed to add endpoint: plugin \"swarmd\" not found";
         assert!(stranded("unless-stopped", after_boot));
-        assert!(stranded(
-            "always",
-            &format!("no manager answers; {TRY_AGAIN}")
-        ));
+        assert!(stranded("always", &format!("no manager answers; {TRY_AGAIN}")));
         assert!(!stranded("no", after_boot));
         assert!(!stranded("always", ""));
         assert!(!stranded("always", "address 10.9.0.7 is already in use"));

@@ -23,13 +23,7 @@ impl TaskNetworks {
             let (name, _) = engine_name.split_once(&format!(".{id:.SHORT_ID_LEN$}"))?;
             Some((engine_name.to_owned(), (name.to_owned(), id.to_owned())))
         };
-        Self(
-            list.as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(known)
-                .collect(),
-        )
+        Self(list.as_array().into_iter().flatten().filter_map(known).collect())
     }
 
     /// Whether this JSON may describe the container of a task.
@@ -43,9 +37,7 @@ impl TaskNetworks {
             name == wanted || (wanted.len() >= SHORT_ID_LEN && id.starts_with(wanted))
         };
         let matching = self.0.iter().filter(|(_, known)| is_match(known));
-        matching
-            .map(|(engine_name, _)| engine_name.as_str())
-            .collect()
+        matching.map(|(engine_name, _)| engine_name.as_str()).collect()
     }
 
     /// Renames the networks in an inspection or a list row.

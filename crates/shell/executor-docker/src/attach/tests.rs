@@ -57,9 +57,7 @@ fn container(n: u8) -> Container {
         name: format!("c{n}"),
         status: "running",
         restart_policy: "always",
-        networks: [(attached_network_name(&network()), endpoint)]
-            .into_iter()
-            .collect(),
+        networks: [(attached_network_name(&network()), endpoint)].into_iter().collect(),
         ..Container::default()
     }
 }
@@ -99,10 +97,7 @@ impl Managers {
             (Ipv4Addr::new(10, 9, 0, n), entry)
         };
         let mut attached = NodeNetworks::new(NodeId::MIN);
-        attached.apply(NetworkUpdate::Joined {
-            network: network(),
-            vxlan_port: 4789,
-        });
+        attached.apply(NetworkUpdate::Joined { network: network(), vxlan_port: 4789 });
         attached.apply(NetworkUpdate::Changed {
             network: network().id,
             entries: (10..).zip(&*records).map(entry).collect(),
@@ -162,22 +157,13 @@ impl Node {
             calls: sender,
         });
         networks.attachments.set_attacher(managers.clone());
-        Self {
-            runtime,
-            engine,
-            client,
-            networks,
-            managers,
-            calls,
-        }
+        Self { runtime, engine, client, networks, managers, calls }
     }
 
     fn follow(&self) {
         let (networks, state) = (self.networks.clone(), self.managers.state.subscribe());
-        self.runtime
-            .spawn(run_with(networks, self.client.clone(), state));
-        self.engine
-            .wait_until("a stream of events", Model::has_listeners);
+        self.runtime.spawn(run_with(networks, self.client.clone(), state));
+        self.engine.wait_until("a stream of events", Model::has_listeners);
     }
 
     /// Asserts the next call to the managers, so any other call before it fails the test.
@@ -257,11 +243,7 @@ fn keeps_records_of_new_endpoints_and_removes_stale_records() {
 
 #[test]
 fn corrects_an_outdated_container_name_after_the_start() {
-    let renamed = |status| Container {
-        name: "new".into(),
-        status,
-        ..container(1)
-    };
+    let renamed = |status| Container { name: "new".into(), status, ..container(1) };
     let node = Node::new(vec![renamed("created")]);
     node.engine.lose_request("GET /containers/json");
     node.begin(1);
@@ -292,8 +274,7 @@ fn retries_a_failed_restart_after_the_engine_gives_up() {
     let inspection = node.engine.hold_response("GET /containers/c1/json");
     node.follow();
     inspection.wait_reached();
-    node.engine
-        .with(|model| model.containers[0].status = "exited");
+    node.engine.with(|model| model.containers[0].status = "exited");
     drop(inspection);
     node.wait_running();
 }
@@ -318,10 +299,9 @@ fn updates_dns_of_a_container_whose_start_event_was_missed() {
     node.follow();
     node.engine.with(|model| {
         model.end_streams();
-        model.containers.push(Container {
-            resolv_conf: file.display().to_string(),
-            ..container(1)
-        });
+        model
+            .containers
+            .push(Container { resolv_conf: file.display().to_string(), ..container(1) });
     });
     node.engine.wait_until("a new stream", Model::has_listeners);
     let expected = format!("nameserver {RESOLVER}\nnameserver 127.0.0.11\n");

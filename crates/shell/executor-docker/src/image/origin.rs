@@ -28,10 +28,7 @@ impl Images {
         }
         let own = match self.own_login(&spec.image).await {
             Ok(None) => return pull(engine, spec).await,
-            Ok(login) => ContainerSpec {
-                pull_options: login,
-                ..spec.clone()
-            },
+            Ok(login) => ContainerSpec { pull_options: login, ..spec.clone() },
             // The image may be public, or the service may have credentials.
             Err(why) => {
                 return pull(engine, spec).await.map_err(|error| match error {
@@ -75,15 +72,8 @@ impl Images {
             },
             Some(copy) = later => (copy, "the pull is slow".to_owned()),
         };
-        tracing::warn!(
-            image = spec.image,
-            reason,
-            "using the managers' copy of the image"
-        );
-        let local = ContainerSpec {
-            image: copy.engine_name(),
-            ..spec.clone()
-        };
+        tracing::warn!(image = spec.image, reason, "using the managers' copy of the image");
+        let local = ContainerSpec { image: copy.engine_name(), ..spec.clone() };
         self.fetch(engine, &local).await.map(|()| local.image)
     }
 
@@ -91,8 +81,7 @@ impl Images {
     async fn copy_of(&self, image: &str) -> Option<Manifest> {
         let source = self.loader.source().ok().filter(|_| image.contains('@'))?;
         let (copy, own) = (source.describe(image).await.ok()?, self.architecture.get());
-        own.is_none_or(|own| *own == copy.platform.architecture)
-            .then_some(copy)
+        own.is_none_or(|own| *own == copy.platform.architecture).then_some(copy)
     }
 
     /// Asks a registry for the digest of a tag, with the node's credentials if none are given.

@@ -82,15 +82,10 @@ impl Lifecycle {
             return Ok(boot);
         }
         let docker = self.engine.docker();
-        match docker
-            .inspect_network("bridge", None::<InspectNetworkOptions>)
-            .await
-        {
+        match docker.inspect_network("bridge", None::<InspectNetworkOptions>).await {
             Ok(bridge) => Ok(time::parse(&bridge.created.unwrap_or_default())),
             Err(error) if is_not_found(&error) => Ok(boot),
-            Err(error) => Err(self
-                .engine
-                .query_error("cannot look at the network", &error)),
+            Err(error) => Err(self.engine.query_error("cannot look at the network", &error)),
         }
     }
 
@@ -152,10 +147,7 @@ impl Lifecycle {
         let Some(entry) = task_of(container).and_then(|task| self.tasks.get(task)) else {
             return false;
         };
-        let name = container
-            .labels
-            .as_ref()
-            .and_then(|l| l.get(LABEL_TASK_NAME));
+        let name = container.labels.as_ref().and_then(|l| l.get(LABEL_TASK_NAME));
         let mut names = container.names.iter().flatten();
         let has_name = names.any(|own| own.strip_prefix('/') == name.map(String::as_str));
         let is_terminated = entry.observed().is_terminated;

@@ -89,18 +89,12 @@ impl Lifecycle {
             .finish();
         // The engine does not read the body. Without a length, it would be chunked, and the last
         // chunk could arrive after the upgrade, as input of the process.
-        let headers = [
-            ("Connection", "Upgrade"),
-            ("Upgrade", "tcp"),
-            ("Content-Length", "0"),
-        ];
+        let headers = [("Connection", "Upgrade"), ("Upgrade", "tcp"), ("Content-Length", "0")];
         let request = EngineRequest {
             method: "POST".to_owned(),
             operation: "attach".to_owned(),
             query,
-            headers: headers
-                .map(|(name, value)| (name.into(), value.into()))
-                .into(),
+            headers: headers.map(|(name, value)| (name.into(), value.into())).into(),
             api_minor: API_MINOR,
         };
         let proxy = Proxy::new(&self.engine, &self.networks);
@@ -108,9 +102,7 @@ impl Lifecycle {
         let _failure_follows = streams.input.send(CommandInput::End).await;
         match streams.output.recv().await.transpose()? {
             Some(CommandOutput::Response(101, _)) => Ok(streams),
-            _ => Err(ExecError::retry(
-                "the engine did not attach to the container",
-            )),
+            _ => Err(ExecError::retry("the engine did not attach to the container")),
         }
     }
 }
@@ -187,10 +179,7 @@ impl Attachment {
 
     /// Returns whether the terminal was resized.
     async fn resize(&self, size: TerminalSize) -> bool {
-        let options = ResizeContainerTTYOptions {
-            h: size.rows.into(),
-            w: size.columns.into(),
-        };
+        let options = ResizeContainerTTYOptions { h: size.rows.into(), w: size.columns.into() };
         let docker = self.engine.docker();
         let resized = docker.resize_container_tty(&self.container, options);
         resized.await.is_ok()

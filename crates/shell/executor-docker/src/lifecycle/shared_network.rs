@@ -68,11 +68,7 @@ impl Lifecycle {
         // During a start-first update, the newest container is the one that stays.
         listed.sort_by_key(|container| container.created);
         let mut state = "runs";
-        for id in listed
-            .into_iter()
-            .rev()
-            .filter_map(|container| container.id)
-        {
+        for id in listed.into_iter().rev().filter_map(|container| container.id) {
             match self.inspect(&id).await?.as_ref().map(Phase::of) {
                 Some(Phase::Starting(_)) if needs_health => state = "is healthy",
                 Some(Phase::Starting(_) | Phase::Running(_)) => return Ok(Some(id)),

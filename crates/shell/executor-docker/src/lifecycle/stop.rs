@@ -57,9 +57,7 @@ impl Lifecycle {
         Box::pin(self.kill_members(task)).await;
         let killed = timeout(KILL_TIMEOUT, self.kill_container(task, &id)).await;
         killed.unwrap_or_else(|_| {
-            Err(ExecError::retry(format!(
-                "the container {id} does not die of SIGKILL"
-            )))
+            Err(ExecError::retry(format!("the container {id} does not die of SIGKILL")))
         })
     }
 
@@ -80,15 +78,11 @@ impl Lifecycle {
         };
         // If the engine is unreachable, return that temporary error instead.
         self.phase(task).await?;
-        Err(ExecError::rejected(format!(
-            "its health check failed, and it does not die: {error}"
-        )))
+        Err(ExecError::rejected(format!("its health check failed, and it does not die: {error}")))
     }
 
     pub(super) async fn send_kill(&self, id: &str) -> Result<(), Error> {
-        let options = KillContainerOptionsBuilder::default()
-            .signal("SIGKILL")
-            .build();
+        let options = KillContainerOptionsBuilder::default().signal("SIGKILL").build();
         self.engine.docker().kill_container(id, Some(options)).await
     }
 
@@ -149,16 +143,8 @@ impl Lifecycle {
                 break;
             };
             // Anonymous volumes are removed with their container.
-            let options = RemoveContainerOptionsBuilder::default()
-                .force(true)
-                .v(true)
-                .build();
-            match self
-                .engine
-                .docker()
-                .remove_container(&id, Some(options))
-                .await
-            {
+            let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
+            match self.engine.docker().remove_container(&id, Some(options)).await {
                 Ok(()) => break,
                 Err(error) if is_not_found(&error) => break,
                 // Another removal is in progress.
@@ -166,9 +152,7 @@ impl Lifecycle {
                     wait_for_change(&mut changes, OUTAGE_RECHECK_INTERVAL).await;
                 }
                 Err(error) => {
-                    return Err(self
-                        .engine
-                        .operation_error("cannot remove the container", &error));
+                    return Err(self.engine.operation_error("cannot remove the container", &error));
                 }
             }
         }
@@ -176,9 +160,7 @@ impl Lifecycle {
         self.tasks.forget(task);
         self.networks.set_process(task, None);
         self.files.forget(task).map_err(|error| {
-            ExecError::retry(format!(
-                "cannot remove the files of secrets and configs: {error}"
-            ))
+            ExecError::retry(format!("cannot remove the files of secrets and configs: {error}"))
         })
     }
 }

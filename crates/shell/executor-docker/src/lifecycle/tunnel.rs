@@ -49,9 +49,7 @@ impl Lifecycle {
                 return Ok(running);
             }
         }
-        Err(ExecError::rejected(format!(
-            "nothing listens on its port {port}"
-        )))
+        Err(ExecError::rejected(format!("nothing listens on its port {port}")))
     }
 }
 

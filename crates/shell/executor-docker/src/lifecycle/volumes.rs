@@ -52,9 +52,7 @@ impl Lifecycle {
         body: &mut ContainerCreateBody,
     ) -> Result<(), ExecError> {
         let (engine, offset) = (&self.engine, self.files.offset());
-        let filled = self
-            .seeder
-            .fill(engine, &self.images.loader, run, mounts, offset);
+        let filled = self.seeder.fill(engine, &self.images.loader, run, mounts, offset);
         Box::pin(filled).await?;
         add(body, file::mounts(engine, run.id(), mounts).await?);
         Ok(())

@@ -24,9 +24,7 @@ pub(super) fn add_resources(host: &mut HostConfig, spec: &TaskSpec) -> Result<()
         // The engine counts memory and swap together.
         (Some(swap), Some(memory)) => Some(memory.saturating_add(swap)),
         (Some(_), None) => {
-            return Err(ExecError::rejected(
-                "a swap limit needs a memory limit beside it",
-            ));
+            return Err(ExecError::rejected("a swap limit needs a memory limit beside it"));
         }
     };
     Ok(())
@@ -71,9 +69,7 @@ pub(super) fn security_options(privileges: Option<&Privileges>) -> Result<Vec<St
         return Ok(Vec::new());
     };
     if privileges.credential_spec.is_some() {
-        return Err(ExecError::rejected(
-            "credential specs exist only on Windows nodes",
-        ));
+        return Err(ExecError::rejected("credential specs exist only on Windows nodes"));
     }
     let mut options = Vec::new();
     if privileges.no_new_privileges {
@@ -108,18 +104,14 @@ fn selinux_options(context: &SelinuxContext) -> Vec<String> {
         ("level", &context.level),
     ];
     let set = parts.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(key, value)| format!("label={key}:{value}"))
-        .collect()
+    set.map(|(key, value)| format!("label={key}:{value}")).collect()
 }
 
 pub(super) fn log_config(run: &TaskRun) -> Option<HostConfigLogConfig> {
     let allocated = run.task.log_driver.as_deref();
     let driver = allocated.or(run.task.spec().log_driver.as_ref())?;
     // Options without a name are for the engine's default driver.
-    Some(HostConfigLogConfig {
-        typ: text(&driver.name),
-        config: Some(map(&driver.options)),
-    })
+    Some(HostConfigLogConfig { typ: text(&driver.name), config: Some(map(&driver.options)) })
 }
 
 /// Drops the cluster's default log rotation if the engine is configured with a different log

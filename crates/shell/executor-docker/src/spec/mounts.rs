@@ -58,9 +58,7 @@ pub(super) fn add(
 fn check(mount: &Mount, api: ApiVersion) -> Result<(), ExecError> {
     let refuse = |why: &str| {
         let target = &mount.target;
-        Err(ExecError::rejected(format!(
-            "the mount at {target:?} {why}"
-        )))
+        Err(ExecError::rejected(format!("the mount at {target:?} {why}")))
     };
     if !mount.target.starts_with('/') {
         return refuse("needs an absolute target");
@@ -75,10 +73,7 @@ fn check(mount: &Mount, api: ApiVersion) -> Result<(), ExecError> {
     if subpath && api < API_SUBPATH {
         return refuse("names a path within its volume, which needs Docker 26 or newer");
     }
-    let forced = mount
-        .bind
-        .as_ref()
-        .is_some_and(|b| b.readonly_force_recursive);
+    let forced = mount.bind.as_ref().is_some_and(|b| b.readonly_force_recursive);
     if forced && api < API_READONLY_RECURSIVE {
         return refuse("forces read-only upon submounts, which needs Docker 25 or newer");
     }
@@ -96,17 +91,11 @@ fn check(mount: &Mount, api: ApiVersion) -> Result<(), ExecError> {
 }
 
 fn has_options(mount: &Mount) -> bool {
-    mount
-        .tmpfs
-        .as_ref()
-        .is_some_and(|tmpfs| !tmpfs.options.is_empty())
+    mount.tmpfs.as_ref().is_some_and(|tmpfs| !tmpfs.options.is_empty())
 }
 
 fn creates_source(mount: &Mount) -> bool {
-    mount
-        .bind
-        .as_ref()
-        .is_some_and(|bind| bind.create_mountpoint)
+    mount.bind.as_ref().is_some_and(|bind| bind.create_mountpoint)
 }
 
 fn tmpfs_text(mount: &Mount) -> String {
@@ -191,13 +180,10 @@ fn bind_options(bind: &BindOptions) -> MountBindOptions {
 }
 
 fn volume_options(volume: &VolumeOptions) -> MountVolumeOptions {
-    let driver = volume
-        .driver
-        .as_ref()
-        .map(|driver| MountVolumeOptionsDriverConfig {
-            name: text(&driver.name),
-            options: Some(map(&driver.options)),
-        });
+    let driver = volume.driver.as_ref().map(|driver| MountVolumeOptionsDriverConfig {
+        name: text(&driver.name),
+        options: Some(map(&driver.options)),
+    });
     let mut labels = map(&volume.labels);
     labels.remove(MUST_EXIST_LABEL);
     MountVolumeOptions {

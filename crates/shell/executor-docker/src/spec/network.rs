@@ -15,21 +15,10 @@ use types::service::{PortConfig, PublishMode};
 /// The ports of a task that its node publishes.
 pub(crate) fn host_ports(run: &TaskRun) -> Result<Vec<PortConfig>, ExecError> {
     let allocated = run.task.endpoint.as_deref().map(|endpoint| &endpoint.ports);
-    let declared = run
-        .task
-        .service_spec
-        .endpoint
-        .as_ref()
-        .map(|endpoint| &endpoint.ports);
+    let declared = run.task.service_spec.endpoint.as_ref().map(|endpoint| &endpoint.ports);
     let ports = allocated.or(declared).into_iter().flatten();
-    let host: Vec<_> = ports
-        .filter(|p| p.publish_mode == PublishMode::Host)
-        .cloned()
-        .collect();
-    match host
-        .iter()
-        .find(|port| !is_port(port.target_port) || port.published_port > PORT_MAX)
-    {
+    let host: Vec<_> = ports.filter(|p| p.publish_mode == PublishMode::Host).cloned().collect();
+    match host.iter().find(|port| !is_port(port.target_port) || port.published_port > PORT_MAX) {
         Some(port) => Err(ExecError::rejected(format!(
             "the port {}:{} is out of range",
             port.published_port, port.target_port
@@ -65,31 +54,17 @@ pub(crate) struct Endpoint {
 ///
 /// [`ExecError::Rejected`] if it has no address on one of them.
 pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
-    let of_cluster = run
-        .task
-        .networks
-        .iter()
-        .filter(|a| a.network.vni().is_some());
+    let of_cluster = run.task.networks.iter().filter(|a| a.network.vni().is_some());
     let service = &run.task.service_annotations().name;
     let has_hostname = !run.container()?.hostname.is_empty();
     let endpoint = |attached: &NetworkAttachment| {
-        let (id, name) = (
-            attached.network.id.to_string(),
-            &attached.network.spec.annotations.name,
-        );
+        let (id, name) = (attached.network.id.to_string(), &attached.network.spec.annotations.name);
         let missing = || ExecError::rejected(format!("the task has no address on network {name}"));
         let address = attached.addresses.first().ok_or_else(missing)?;
         let task = run.id().to_string();
-        let options = [
-            (NETWORK_OPTION, &id),
-            (TASK_OPTION, &task),
-            (ADDRESS_OPTION, address),
-        ];
+        let options = [(NETWORK_OPTION, &id), (TASK_OPTION, &task), (ADDRESS_OPTION, address)];
         let sysctls = sysctls(run, &attached.network).map(|value| (SYSCTLS_OPTION, value));
-        let ipv6 = attached
-            .network
-            .dual_stack()
-            .zip(types::network::ipv4_without_prefix(address));
+        let ipv6 = attached.network.dual_stack().zip(types::network::ipv4_without_prefix(address));
         let ipv6 = ipv6.and_then(|(dual, address)| dual.cidr_of(address));
         let ipv6 = ipv6.as_ref().map(|address| (IPV6_ADDRESS_OPTION, address));
         let options = options.into_iter().chain(sysctls).chain(ipv6);
@@ -108,16 +83,9 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
 
 /// Returns the sysctls of a task's interface on a network.
 fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
-    let names = [
-        network.id.to_string(),
-        network.spec.annotations.name.clone(),
-    ];
+    let names = [network.id.to_string(), network.spec.annotations.name.clone()];
     let mut wanted = run.task.service_spec.attachments().iter();
-    let wanted = wanted.find(|w| {
-        names
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(&w.target))
-    })?;
+    let wanted = wanted.find(|w| names.iter().any(|name| name.eq_ignore_ascii_case(&w.target)))?;
     wanted.driver_attachment_opts.get(SYSCTLS_OPTION)
 }
 
@@ -139,9 +107,7 @@ pub(crate) fn add_search_domains(body: &mut ContainerCreateBody, run: &TaskRun, 
 
 /// Puts the DNS server of a container's first network before its own servers.
 pub(super) fn add_cluster_dns(host: &mut HostConfig, endpoints: &[Endpoint]) {
-    let subnet = endpoints
-        .first()
-        .and_then(|endpoint| endpoint.network.subnet());
+    let subnet = endpoints.first().and_then(|endpoint| endpoint.network.subnet());
     if let Some(subnet) = subnet {
         let servers = host.dns.get_or_insert_default();
         servers.insert(0, subnet.gateway.clone());
@@ -176,11 +142,7 @@ fn network_mode(run: &TaskRun) -> Result<Option<String>, ExecError> {
     if let Some(first) = endpoints(run)?.into_iter().next() {
         return Ok(Some(first.name));
     }
-    let allocated = run
-        .task
-        .networks
-        .iter()
-        .map(|n| n.network.spec.annotations.name.as_str());
+    let allocated = run.task.networks.iter().map(|n| n.network.spec.annotations.name.as_str());
     let declared = run.task.spec().networks.iter().map(|n| n.target.as_str());
     let mut names: Vec<_> = allocated.collect();
     if names.is_empty() {

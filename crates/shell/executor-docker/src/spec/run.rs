@@ -77,11 +77,7 @@ pub(crate) fn add(
 
 fn mapping(device: Device) -> Option<DeviceMapping> {
     match device {
-        Device::Path {
-            source,
-            target,
-            permissions,
-        } => Some(DeviceMapping {
+        Device::Path { source, target, permissions } => Some(DeviceMapping {
             path_on_host: Some(source),
             path_in_container: Some(target),
             cgroup_permissions: Some(permissions),
@@ -132,15 +128,11 @@ mod tests {
 
     fn host(options: &[(&str, &str)], gpus: &[&str], offer: &Offer) -> Result<Value, ExecError> {
         let mut task = testing::task("web", |spec| {
-            let labels = options
-                .iter()
-                .map(|(flag, text)| (label(flag), (*text).into()));
+            let labels = options.iter().map(|(flag, text)| (label(flag), (*text).into()));
             spec.labels.extend(labels);
         });
-        let named = |value: &&str| GenericResource::Named {
-            kind: GPU_KIND.into(),
-            value: (*value).into(),
-        };
+        let named =
+            |value: &&str| GenericResource::Named { kind: GPU_KIND.into(), value: (*value).into() };
         task.assigned_generic_resources = gpus.iter().map(named).collect();
         let run = TaskRun::new(task.into(), NodeFacts::default());
         let mut body = ContainerCreateBody::default();
@@ -150,10 +142,7 @@ mod tests {
 
     #[test]
     fn a_task_gets_the_gpus_that_it_was_assigned_and_never_a_count() {
-        let offer = Offer {
-            allowed: [Permission::Devices].into(),
-            ..Offer::default()
-        };
+        let offer = Offer { allowed: [Permission::Devices].into(), ..Offer::default() };
         let options = [
             ("gpus", "2,driver=nvidia,capabilities=video"),
             ("device", "a.com/nic=0\n/dev/sda:/dev/xvda:r"),
@@ -167,10 +156,7 @@ mod tests {
                 {"Driver": "cdi", "DeviceIDs": ["a.com/nic=0", "nvidia.com/gpu=1"]},
             ],
         });
-        assert_eq!(
-            host(&options, &["nvidia.com/gpu=1", "3"], &offer),
-            Ok(expected)
-        );
+        assert_eq!(host(&options, &["nvidia.com/gpu=1", "3"], &offer), Ok(expected));
         let unassigned = ExecError::rejected("no GPU was assigned to the task");
         assert_eq!(host(&options, &[], &offer), Err(unassigned));
     }

@@ -65,14 +65,8 @@ fn an_empty_spec_keeps_the_image_defaults() {
     assert_eq!(body.healthcheck, None);
     assert_eq!(body.stop_timeout, Some(10), "the default grace period");
     let host = body.host_config.unwrap();
-    assert_eq!(
-        (host.memory, host.nano_cpus, host.pids_limit),
-        (None, None, None)
-    );
-    assert_eq!(
-        (host.mounts, host.port_bindings, host.network_mode),
-        (None, None, None)
-    );
+    assert_eq!((host.memory, host.nano_cpus, host.pids_limit), (None, None, None));
+    assert_eq!((host.mounts, host.port_bindings, host.network_mode), (None, None, None));
     assert_eq!(host.restart_policy, None, "restarts are the cluster's");
 }
 
@@ -99,11 +93,7 @@ fn process_settings() {
     assert_eq!(body.hostname.as_deref(), Some("web-1"));
     assert_eq!((body.tty, body.open_stdin), (Some(true), Some(true)));
     assert_eq!(body.stop_signal.as_deref(), Some("SIGINT"));
-    assert_eq!(
-        body.stop_timeout,
-        Some(2),
-        "fractions of a second are rounded up"
-    );
+    assert_eq!(body.stop_timeout, Some(2), "fractions of a second are rounded up");
     let labels = body.labels.unwrap();
     assert_eq!(labels["a"], "b");
     assert_eq!(labels["com.docker.swarm.service.name"], "web");
@@ -124,14 +114,8 @@ fn health_check() {
     .healthcheck
     .unwrap();
     assert_eq!(check.test, Some(texts(&["CMD", "true"])));
-    assert_eq!(
-        (check.interval, check.timeout),
-        (Some(1_000_000_000), Some(2_000_000))
-    );
-    assert_eq!(
-        (check.retries, check.start_period),
-        (Some(3), Some(4_000_000_000))
-    );
+    assert_eq!((check.interval, check.timeout), (Some(1_000_000_000), Some(2_000_000)));
+    assert_eq!((check.retries, check.start_period), (Some(3), Some(4_000_000_000)));
     assert_eq!(check.start_interval, None);
 }
 
@@ -144,11 +128,7 @@ fn resources() {
                 memory_bytes: 64 << 20,
                 generic: vec![],
             }),
-            reservations: Some(Resources {
-                nano_cpus: 1,
-                memory_bytes: 32 << 20,
-                generic: vec![],
-            }),
+            reservations: Some(Resources { nano_cpus: 1, memory_bytes: 32 << 20, generic: vec![] }),
             swap_bytes: Some(16 << 20),
             memory_swappiness: Some(10),
         };
@@ -156,15 +136,8 @@ fn resources() {
     let host = body.unwrap().host_config.unwrap();
     assert_eq!(host.nano_cpus, Some(500_000_000));
     assert_eq!(host.memory, Some(64 << 20));
-    assert_eq!(
-        host.memory_reservation, None,
-        "reservations are for the scheduler"
-    );
-    assert_eq!(
-        host.memory_swap,
-        Some(80 << 20),
-        "the engine counts memory and swap together"
-    );
+    assert_eq!(host.memory_reservation, None, "reservations are for the scheduler");
+    assert_eq!(host.memory_swap, Some(80 << 20), "the engine counts memory and swap together");
     assert_eq!(host.memory_swappiness, Some(10));
 
     let swap_alone = try_body(|spec| spec.task.resources.swap_bytes = Some(1));
@@ -185,11 +158,7 @@ fn kernel_settings() {
         spec.init = Some(true);
         spec.read_only = true;
         spec.isolation = Isolation::Process;
-        spec.ulimits = vec![Ulimit {
-            name: "nofile".into(),
-            soft: 1,
-            hard: 2,
-        }];
+        spec.ulimits = vec![Ulimit { name: "nofile".into(), soft: 1, hard: 2 }];
     });
     assert_eq!((host.pids_limit, host.oom_score_adj), (Some(9), Some(100)));
     assert_eq!(host.group_add, Some(texts(&["staff"])));
@@ -199,10 +168,7 @@ fn kernel_settings() {
     assert_eq!((host.init, host.readonly_rootfs), (Some(true), Some(true)));
     assert!(host.isolation.is_some());
     let limit = host.ulimits.unwrap().remove(0);
-    assert_eq!(
-        (limit.name.as_deref(), limit.soft, limit.hard),
-        (Some("nofile"), Some(1), Some(2))
-    );
+    assert_eq!((limit.name.as_deref(), limit.soft, limit.hard), (Some("nofile"), Some(1), Some(2)));
 }
 
 #[test]
@@ -215,10 +181,7 @@ fn names_and_hosts() {
             options: texts(&["ndots:2"]),
         });
     });
-    assert_eq!(
-        host.extra_hosts,
-        Some(texts(&["a:10.0.0.1", "b:10.0.0.1", "six:::1"]))
-    );
+    assert_eq!(host.extra_hosts, Some(texts(&["a:10.0.0.1", "b:10.0.0.1", "six:::1"])));
     assert_eq!(host.dns, Some(texts(&["9.9.9.9"])));
     assert_eq!(host.dns_search, Some(texts(&["example"])));
     assert_eq!(host.dns_options, Some(texts(&["ndots:2"])));
@@ -227,9 +190,7 @@ fn names_and_hosts() {
 #[test]
 fn privileges() {
     let options = |privileges: Privileges| {
-        host(|spec| spec.privileges = Some(privileges))
-            .security_opt
-            .unwrap_or_default()
+        host(|spec| spec.privileges = Some(privileges)).security_opt.unwrap_or_default()
     };
     let all = options(Privileges {
         no_new_privileges: true,
@@ -264,12 +225,7 @@ fn privileges() {
 }
 
 fn mount(kind: MountKind, source: &str, target: &str) -> Mount {
-    Mount {
-        kind,
-        source: source.into(),
-        target: target.into(),
-        ..Mount::default()
-    }
+    Mount { kind, source: source.into(), target: target.into(), ..Mount::default() }
 }
 
 #[test]
@@ -298,11 +254,7 @@ fn bind_volume_and_tmpfs_mounts() {
                 ..mount(MountKind::Volume, "data", "/volume")
             },
             Mount {
-                tmpfs: Some(TmpfsOptions {
-                    size_bytes: 4096,
-                    mode: 0o700,
-                    options: String::new(),
-                }),
+                tmpfs: Some(TmpfsOptions { size_bytes: 4096, mode: 0o700, options: String::new() }),
                 ..mount(MountKind::Tmpfs, "", "/tmpfs")
             },
         ];
@@ -312,10 +264,7 @@ fn bind_volume_and_tmpfs_mounts() {
     let bind = mounts[0].bind_options.as_ref().unwrap();
     assert_eq!(mounts[0].typ, Some(MountType::BIND));
     assert_eq!(mounts[0].read_only, Some(true));
-    assert_eq!(
-        bind.propagation,
-        Some(MountBindOptionsPropagationEnum::RSLAVE)
-    );
+    assert_eq!(bind.propagation, Some(MountBindOptionsPropagationEnum::RSLAVE));
     assert_eq!(bind.non_recursive, Some(true));
     let volume = mounts[1].volume_options.as_ref().unwrap();
     assert_eq!(mounts[1].source.as_deref(), Some("data"));
@@ -335,10 +284,7 @@ fn mounts_that_old_engines_know_only_as_text() {
         spec.mounts = vec![
             Mount {
                 readonly: true,
-                bind: Some(BindOptions {
-                    create_mountpoint: true,
-                    ..BindOptions::default()
-                }),
+                bind: Some(BindOptions { create_mountpoint: true, ..BindOptions::default() }),
                 ..mount(MountKind::Bind, "/src", "/bind")
             },
             Mount {
@@ -369,10 +315,8 @@ fn mounts_that_old_engines_know_only_as_text() {
 fn secrets_and_configs_are_read_only_binds_that_selinux_lets_the_container_read() {
     let run = run_of(|_| {});
     let spec = executor::expand(&run).unwrap();
-    let file = |source: &str, target: &str| PlacedFile {
-        source: source.into(),
-        target: target.into(),
-    };
+    let file =
+        |source: &str, target: &str| PlacedFile { source: source.into(), target: target.into() };
     let files = [
         file("/run/swarmd/files/t/0", "/run/secrets/password"),
         file("/run/swarmd/files/t/1", "/etc/a:b"),
@@ -407,10 +351,7 @@ fn port(target: u32, published: u32, mode: PublishMode) -> PortConfig {
 
 fn with_ports(ports: Vec<PortConfig>) -> Result<ContainerCreateBody, ExecError> {
     try_body(|spec| {
-        spec.endpoint = Some(EndpointSpec {
-            ports,
-            ..EndpointSpec::default()
-        });
+        spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
     })
 }
 
@@ -425,16 +366,9 @@ fn only_host_mode_ports_are_published_by_the_node() {
     assert_eq!(body.exposed_ports, Some(texts(&["80/tcp", "80/tcp"])));
     let bindings = body.host_config.unwrap().port_bindings.unwrap();
     assert_eq!(bindings.len(), 1);
-    let numbers: Vec<_> = bindings["80/tcp"]
-        .iter()
-        .flatten()
-        .map(|b| b.host_port.clone())
-        .collect();
-    assert_eq!(
-        numbers,
-        [Some("8080".to_owned()), Some(String::new())],
-        "empty: any free port"
-    );
+    let numbers: Vec<_> =
+        bindings["80/tcp"].iter().flatten().map(|b| b.host_port.clone()).collect();
+    assert_eq!(numbers, [Some("8080".to_owned()), Some(String::new())], "empty: any free port");
     assert!(with_ports(vec![port(0, 80, PublishMode::Host)]).is_err());
     assert!(with_ports(vec![port(80, 70_000, PublishMode::Host)]).is_err());
 }
@@ -450,10 +384,7 @@ fn the_engines_own_networks_can_be_used_and_others_are_refused() {
         })
     };
     let body = with_network("host").unwrap();
-    assert_eq!(
-        body.host_config.unwrap().network_mode.as_deref(),
-        Some("host")
-    );
+    assert_eq!(body.host_config.unwrap().network_mode.as_deref(), Some("host"));
     let error = with_network("backend").unwrap_err().to_string();
     assert!(error.contains("\"backend\""), "{error}");
 }
@@ -476,16 +407,10 @@ fn rejects_unsupported_settings() {
     let bind = |change: fn(&mut BindOptions)| {
         let mut options = BindOptions::default();
         change(&mut options);
-        Mount {
-            bind: Some(options),
-            ..mount(MountKind::Bind, "/src", "/dst")
-        }
+        Mount { bind: Some(options), ..mount(MountKind::Bind, "/src", "/dst") }
     };
     let subpath = Mount {
-        volume: Some(VolumeOptions {
-            subpath: "a".into(),
-            ..VolumeOptions::default()
-        }),
+        volume: Some(VolumeOptions { subpath: "a".into(), ..VolumeOptions::default() }),
         ..mount(MountKind::Volume, "v", "/dst")
     };
     let both = bind(|b| {
@@ -494,26 +419,11 @@ fn rejects_unsupported_settings() {
     });
     for (refused, word) in [
         (refusal(|spec| spec.image.clear()), "image"),
-        (
-            refusal(|spec| spec.stop_signal = "SIGNOPE".into()),
-            "SIGNOPE",
-        ),
-        (
-            refusal(|spec| spec.hosts = texts(&["10.0.0.1"])),
-            "hosts entry",
-        ),
-        (
-            refusal(|s| s.mounts = vec![mount(MountKind::Volume, "v", "rel")]),
-            "absolute target",
-        ),
-        (
-            refusal(|s| s.mounts = vec![mount(MountKind::Bind, "rel", "/a")]),
-            "absolute source",
-        ),
-        (
-            refusal(|s| s.mounts = vec![mount(MountKind::Cluster, "v", "/a")]),
-            "cluster volume",
-        ),
+        (refusal(|spec| spec.stop_signal = "SIGNOPE".into()), "SIGNOPE"),
+        (refusal(|spec| spec.hosts = texts(&["10.0.0.1"])), "hosts entry"),
+        (refusal(|s| s.mounts = vec![mount(MountKind::Volume, "v", "rel")]), "absolute target"),
+        (refusal(|s| s.mounts = vec![mount(MountKind::Bind, "rel", "/a")]), "absolute source"),
+        (refusal(|s| s.mounts = vec![mount(MountKind::Cluster, "v", "/a")]), "cluster volume"),
         (refusal(|spec| spec.mounts = vec![subpath]), "Docker 26"),
         (
             refusal(|spec| spec.mounts = vec![bind(|b| b.readonly_force_recursive = true)]),

@@ -66,10 +66,7 @@ fn has(volume: &VolumeOptions, label: &str) -> bool {
 fn differing_keys<'a>(declared: &'a Labels, found: &'a HashMap<String, String>) -> Vec<&'a str> {
     let keys: BTreeSet<_> = declared.keys().chain(found.keys()).collect();
     let differs = |key: &&String| declared.get(*key) != found.get(*key);
-    keys.into_iter()
-        .filter(differs)
-        .map(String::as_str)
-        .collect()
+    keys.into_iter().filter(differs).map(String::as_str).collect()
 }
 
 fn missing(name: &str, volume: &VolumeOptions) -> ExecError {
@@ -80,7 +77,5 @@ fn missing(name: &str, volume: &VolumeOptions) -> ExecError {
              swarmctl volume rm {name} to start with an empty volume"
         ),
     };
-    ExecError::retry(format!(
-        "volume {name:?} does not exist on this node; hint: {hint}"
-    ))
+    ExecError::retry(format!("volume {name:?} does not exist on this node; hint: {hint}"))
 }

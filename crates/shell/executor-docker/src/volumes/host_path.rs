@@ -162,10 +162,7 @@ pub(crate) async fn probe(engine: &Engine, path: String) -> Result<RunningComman
     let headers = vec![(probe::HEADER.to_owned(), found.name().to_owned())];
     let (running, channels) = RunningCommand::channel();
     tokio::spawn(async move {
-        for output in [
-            CommandOutput::Response(200, headers),
-            CommandOutput::Exit(0),
-        ] {
+        for output in [CommandOutput::Response(200, headers), CommandOutput::Exit(0)] {
             let _receiver_dropped = channels.output.send(Ok(output)).await;
         }
         // Closing the input would cancel the request before its answer is read.
@@ -272,10 +269,9 @@ mod tests {
         symlink("/nowhere", &link).unwrap();
         fs::write(&file, "").unwrap();
         prepare(&file, root.path(), true).unwrap();
-        for (path, cause) in [
-            (link, "symbolic link to /nowhere"),
-            (file.join("db"), "Not a directory"),
-        ] {
+        for (path, cause) in
+            [(link, "symbolic link to /nowhere"), (file.join("db"), "Not a directory")]
+        {
             let error = prepare(&path, root.path(), false).unwrap_err();
             assert!(error.to_string().contains(cause), "{error}");
         }

@@ -39,15 +39,11 @@ mod tests {
     #[test]
     fn names_only_the_paths_at_which_the_task_mounts_nothing() {
         let run = TaskRun::new(testing::task("db", |_| {}).into(), NodeFacts::default());
-        let own = ["/cache/", "/data/below", "/var"].map(|target| Mount {
-            target: target.to_owned(),
-            ..Mount::default()
-        });
+        let own = ["/cache/", "/data/below", "/var"]
+            .map(|target| Mount { target: target.to_owned(), ..Mount::default() });
         let declared = ["/data", "/data/", "/cache", "/var/log"].map(str::to_owned);
         let named = mounts(&run, &own, &declared).into_iter();
-        let named: Vec<_> = named
-            .map(|m| (m.source.unwrap(), m.target.unwrap()))
-            .collect();
+        let named: Vec<_> = named.map(|m| (m.source.unwrap(), m.target.unwrap())).collect();
         let expected = ["/data", "/var/log"].map(|path| (name("db", 1, path), path.to_owned()));
         assert_eq!(named, expected);
     }

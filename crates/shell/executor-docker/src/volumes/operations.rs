@@ -65,17 +65,11 @@ impl EngineVolume {
         let storage = match device(&options).zip(self.mountpoint.parent()) {
             _ if self.driver != LOCAL_DRIVER => VolumeStorage::External,
             _ if options.is_empty() => VolumeStorage::Local(self.mountpoint.clone()),
-            Some((path, home)) => VolumeStorage::HostPath {
-                path: path.into(),
-                home: home.into(),
-            },
+            Some((path, home)) => VolumeStorage::HostPath { path: path.into(), home: home.into() },
             None if is_in_memory(&options) => VolumeStorage::Memory,
             None => VolumeStorage::External,
         };
-        Volume {
-            name: self.name,
-            storage,
-        }
+        Volume { name: self.name, storage }
     }
 }
 
@@ -202,12 +196,7 @@ struct Call {
 
 impl Call {
     fn new(method: Method, path: impl Into<String>) -> Self {
-        Self {
-            method,
-            path: path.into(),
-            query: String::new(),
-            body: Value::Null,
-        }
+        Self { method, path: path.into(), query: String::new(), body: Value::Null }
     }
 
     /// Returns the body of a successful response, or `None` if the object does not exist.
@@ -219,9 +208,7 @@ impl Call {
             _ => {
                 let message = engine_client::error_message(response.body());
                 let why = message.as_deref().unwrap_or("no reason given");
-                Err(ExecError::rejected(format!(
-                    "the Docker Engine refused: {why}"
-                )))
+                Err(ExecError::rejected(format!("the Docker Engine refused: {why}")))
             }
         }
     }
@@ -293,10 +280,7 @@ mod tests {
             ("db", VolumeStorage::HostPath { path, home }),
             ("block", VolumeStorage::External),
         ];
-        let expected = expected.map(|(name, storage)| Volume {
-            name: name.into(),
-            storage,
-        });
+        let expected = expected.map(|(name, storage)| Volume { name: name.into(), storage });
         assert_eq!(parse_list(body.to_string().as_bytes()).unwrap(), expected);
     }
 

@@ -69,11 +69,7 @@ impl Seeder {
                 continue;
             };
             let failed = |why| ExecError::retry(format!("cannot seed volume {name:?}: {why}"));
-            let vacant = Vacant {
-                data,
-                offset,
-                _turn,
-            };
+            let vacant = Vacant { data, offset, _turn };
             match (vacant.fill(loader, &content).await, content) {
                 // A rootless engine's directories may be out of reach, and hold no data to lose.
                 (Err(error), Content::Empty(_)) => {
@@ -108,22 +104,20 @@ fn content(run: &TaskRun, mount: &Mount) -> Result<Option<Content>, ExecError> {
         let missing = || invalid(format!("the service has no secret with target {target}"));
         file.map(|file| file.content.clone()).ok_or_else(missing)
     };
-    Ok(Some(
-        match (seed::parts(mount), label(mount, OWNER_LABEL)) {
-            (Some(0), _) => {
-                let ticket = Ticket::from_bytes(secret(seed::ticket_target(volume))?.expose());
-                Content::Stored(ticket.ok_or_else(|| invalid("its ticket is damaged".to_owned()))?)
-            }
-            (Some(parts), _) => {
-                let parts = (0..parts).map(|part| secret(seed::target(volume, part)));
-                Content::Archive(parts.collect::<Result<_, _>>()?)
-            }
-            (None, Some(owner)) if !volume.is_empty() => {
-                Content::Empty(owner.parse().map_err(invalid)?)
-            }
-            (None, _) => return Ok(None),
-        },
-    ))
+    Ok(Some(match (seed::parts(mount), label(mount, OWNER_LABEL)) {
+        (Some(0), _) => {
+            let ticket = Ticket::from_bytes(secret(seed::ticket_target(volume))?.expose());
+            Content::Stored(ticket.ok_or_else(|| invalid("its ticket is damaged".to_owned()))?)
+        }
+        (Some(parts), _) => {
+            let parts = (0..parts).map(|part| secret(seed::target(volume, part)));
+            Content::Archive(parts.collect::<Result<_, _>>()?)
+        }
+        (None, Some(owner)) if !volume.is_empty() => {
+            Content::Empty(owner.parse().map_err(invalid)?)
+        }
+        (None, _) => return Ok(None),
+    }))
 }
 
 /// The directory of a volume on this machine that was created with a label.

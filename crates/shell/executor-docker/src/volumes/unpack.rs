@@ -107,9 +107,7 @@ fn unpack_entry(
         name.starts_with(ROOT) && name.components().all(|c| matches!(c, Component::Normal(_)));
     let is_known = [EntryType::Regular, EntryType::Directory, EntryType::Symlink].contains(&kind);
     if !is_inside || !is_known || !entry.unpack_in(staging)? {
-        return Err(io::Error::other(format!(
-            "the archive has an invalid entry {name:?}"
-        )));
+        return Err(io::Error::other(format!("the archive has an invalid entry {name:?}")));
     }
     let (uid, gid) = shifted(&name, (header.uid()?, header.gid()?), offset)?;
     // Rebuild the path to drop a trailing slash, which would make `lchown` follow a symlink.
@@ -216,10 +214,7 @@ mod tests {
             tar(&[("other", file, "x")]),
             tar(&[("data", channels, outside)]),
             tar(&[("data/l", channels, outside), ("data/l/escaped", file, "x")]),
-            tar(&[
-                ("data/l", channels, outside),
-                ("data/l", EntryType::Directory, ""),
-            ]),
+            tar(&[("data/l", channels, outside), ("data/l", EntryType::Directory, "")]),
             tar(&[("data/h", EntryType::Link, "/etc/passwd")]),
             tar(&[("data/device", EntryType::Block, "")]),
         ];

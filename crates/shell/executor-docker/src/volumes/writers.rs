@@ -85,10 +85,7 @@ pub(crate) async fn check(
         node: run.node.id.map(|id| id.to_string()).unwrap_or_default(),
         stack: labels.get(STACK_LABEL).map(String::as_str),
     };
-    if let Some(why) = volumes
-        .iter()
-        .find_map(|v| starter.obstacle(v, &containers))
-    {
+    if let Some(why) = volumes.iter().find_map(|v| starter.obstacle(v, &containers)) {
         return Err(ExecError::retry(why));
     }
     let unmarked = volumes.into_iter().filter(|volume| !volume.is_marked);
@@ -101,10 +98,7 @@ async fn look_up(engine: &Engine, mount: &Mount) -> Result<Written, ExecError> {
         Err(error) if is_not_found(&error) => None,
         Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
     };
-    let options = found
-        .iter()
-        .flat_map(|found| found.options.clone())
-        .collect();
+    let options = found.iter().flat_map(|found| found.options.clone()).collect();
     let path = mount.host_path().or(device(&options));
     let local = found.as_ref().filter(|_| engine.address.is_local());
     let marker = local.map(|found| Path::new(&found.mountpoint).with_file_name(MARKER));
@@ -157,10 +151,8 @@ impl Starter<'_> {
         let blocks = |other: &&ContainerSummary| {
             // A project that went back to Docker Compose has a first task again.
             let is_first = !has_tasks && (!volume.is_marked || self.is_predecessor(other));
-            let is_running = matches!(
-                other.state,
-                Some(State::RUNNING | State::PAUSED | State::RESTARTING)
-            );
+            let is_running =
+                matches!(other.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING));
             is_running && (is_first || volume.is_exclusive)
         };
         let other = others.into_iter().find(blocks)?;
@@ -245,10 +237,7 @@ mod tests {
 
     #[test]
     fn a_project_that_went_back_to_docker_compose_is_awaited_again() {
-        let beside = [
-            writer("running", json!({PROJECT_LABEL: "shop"})),
-            task("exited", "here"),
-        ];
+        let beside = [writer("running", json!({PROJECT_LABEL: "shop"})), task("exited", "here")];
         let why = obstacle(|v| v.is_marked = true, &beside[..1]).unwrap();
         assert!(why.contains("--take-over"), "{why}");
         assert_eq!(obstacle(|v| v.is_marked = true, &beside), None);

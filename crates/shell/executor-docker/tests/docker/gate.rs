@@ -38,10 +38,7 @@ fn writing(node: &TestNode, volume: &str, labels: &[(&str, &str)]) -> TaskRun {
             kind: MountKind::Volume,
             source: volume.into(),
             target: "/data".into(),
-            volume: Some(VolumeOptions {
-                labels,
-                ..VolumeOptions::default()
-            }),
+            volume: Some(VolumeOptions { labels, ..VolumeOptions::default() }),
             ..Mount::default()
         }];
     })
@@ -49,9 +46,7 @@ fn writing(node: &TestNode, volume: &str, labels: &[(&str, &str)]) -> TaskRun {
 
 #[track_caller]
 fn assert_waits(error: &ExecError) {
-    let is_gate = error
-        .to_string()
-        .starts_with("waiting for replicated volume");
+    let is_gate = error.to_string().starts_with("waiting for replicated volume");
     assert!(error.is_temporary() && is_gate, "{error}");
 }
 

@@ -40,9 +40,7 @@ use types::{NodeId, Resources, SecretBytes, TaskId};
 const DEADLINE: Duration = Duration::from_secs(60);
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future)
-        .await
-        .expect("in time")
+    tokio::time::timeout(DEADLINE, future).await.expect("in time")
 }
 
 async fn run_to_end(executor: &DockerExecutor, run: &TaskRun) -> (i32, String) {
@@ -96,11 +94,8 @@ async fn the_container_sees_what_the_spec_says() {
     let script = "echo $A $PWD; hostname; id -u; id -G; cat /etc/hosts | grep extra; \
                   ulimit -n; touch /ro 2>&1 | wc -l; ls -d /scratch; cat /proc/sys/kernel/msgmax";
     let run = node.run_of(|service| {
-        service.task.resources.limits = Some(Resources {
-            nano_cpus: 500_000_000,
-            memory_bytes: 32 << 20,
-            generic: vec![],
-        });
+        service.task.resources.limits =
+            Some(Resources { nano_cpus: 500_000_000, memory_bytes: 32 << 20, generic: vec![] });
         let spec = service.task.container_mut().unwrap();
         spec.command = shell(script);
         spec.env = vec!["A={{.Node.Hostname}}".into()];
@@ -113,19 +108,11 @@ async fn the_container_sees_what_the_spec_says() {
         spec.init = Some(true);
         spec.capability_drop = vec!["ALL".into()];
         spec.sysctls.insert("kernel.msgmax".into(), "4096".into());
-        spec.ulimits = vec![Ulimit {
-            name: "nofile".into(),
-            soft: 64,
-            hard: 64,
-        }];
+        spec.ulimits = vec![Ulimit { name: "nofile".into(), soft: 64, hard: 64 }];
         spec.mounts = vec![Mount {
             kind: MountKind::Tmpfs,
             target: "/scratch".into(),
-            tmpfs: Some(TmpfsOptions {
-                size_bytes: 65536,
-                mode: 0o1777,
-                options: "noexec".into(),
-            }),
+            tmpfs: Some(TmpfsOptions { size_bytes: 65536, mode: 0o1777, options: "noexec".into() }),
             ..Mount::default()
         }];
     });
@@ -167,14 +154,7 @@ async fn a_task_with_a_health_check_starts_when_it_is_healthy_and_ends_when_it_i
     let started = within(executor.start(&ready)).await.unwrap();
     let files = docker(&["exec", &started.container.container_id, "ls", "/tmp"]).unwrap();
     assert_eq!(files, "ready", "start returned when the check said yes");
-    docker(&[
-        "exec",
-        &started.container.container_id,
-        "busybox",
-        "rm",
-        "/tmp/ready",
-    ])
-    .unwrap();
+    docker(&["exec", &started.container.container_id, "busybox", "rm", "/tmp/ready"]).unwrap();
     let exit = within(executor.wait(ready.id())).await.unwrap();
     assert_eq!(exit.cause, ExitCause::Unhealthy, "{exit}");
 
@@ -250,12 +230,7 @@ async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
     let file = |kind, name: &str, content: &str, uid: &str| TaskFile {
         kind,
         name: name.into(),
-        target: FileTarget {
-            name: name.into(),
-            uid: uid.into(),
-            gid: "0".into(),
-            mode: 0o400,
-        },
+        target: FileTarget { name: name.into(), uid: uid.into(), gid: "0".into(), mode: 0o400 },
         content: SecretBytes::new(content.as_bytes().to_vec()),
     };
     run.files = vec![
@@ -282,10 +257,7 @@ async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
     within(executor.start(&stopped)).await.unwrap();
     assert!(files(&stopped).exists(), "a start brings them back");
     within(executor.stop(stopped.id())).await.unwrap();
-    assert!(
-        !files(&stopped).exists(),
-        "files go when the task is stopped"
-    );
+    assert!(!files(&stopped).exists(), "files go when the task is stopped");
 }
 
 #[tokio::test]
@@ -325,10 +297,7 @@ async fn errors_name_their_cause() {
     let error = within(executor.prepare(&missing)).await.unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, ExecError::Rejected(_)));
-    assert!(
-        text.starts_with("image \"127.0.0.1:1/missing:1\" is not on this node"),
-        "{text}"
-    );
+    assert!(text.starts_with("image \"127.0.0.1:1/missing:1\" is not on this node"), "{text}");
 
     let source = node.run(|spec| {
         spec.mounts = vec![Mount {
@@ -352,13 +321,8 @@ async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
         return;
     }
     let node = TestNode::new();
-    let config = DockerConfig {
-        pull: PullPolicy::Always,
-        ..node.config()
-    };
-    let executor = DockerExecutor::connect(config, &LazyPlane::default())
-        .await
-        .unwrap();
+    let config = DockerConfig { pull: PullPolicy::Always, ..node.config() };
+    let executor = DockerExecutor::connect(config, &LazyPlane::default()).await.unwrap();
     // Nothing listens on that registry's port.
     let image = "127.0.0.1:1/swarmd-test/busybox:1";
     docker(&["tag", support::IMAGE, image]).unwrap();
@@ -417,9 +381,8 @@ async fn many_starts_at_once_all_succeed() {
     }
     let node = TestNode::new();
     let executor = node.open().await;
-    let runs: Vec<_> = (0..12)
-        .map(|_| node.run(|spec| spec.command = shell("exec sleep 1000")))
-        .collect();
+    let runs: Vec<_> =
+        (0..12).map(|_| node.run(|spec| spec.command = shell("exec sleep 1000"))).collect();
     let mut group = tokio::task::JoinSet::new();
     for run in &runs {
         let (executor, run) = (Arc::clone(&executor), run.clone());
@@ -431,10 +394,7 @@ async fn many_starts_at_once_all_succeed() {
     while let Some(result) = within(group.join_next()).await {
         result.unwrap().unwrap();
     }
-    assert_eq!(
-        within(executor.adopt(node.id)).await.unwrap().len(),
-        runs.len()
-    );
+    assert_eq!(within(executor.adopt(node.id)).await.unwrap().len(), runs.len());
 }
 
 #[tokio::test]
@@ -446,15 +406,8 @@ async fn detects_an_exit_during_an_engine_outage() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("engine.sock");
     let relay = Relay::open(&socket);
-    let config = DockerConfig {
-        address: EngineAddress::Unix(socket.clone()),
-        ..node.config()
-    };
-    let executor = Arc::new(
-        DockerExecutor::connect(config, &LazyPlane::default())
-            .await
-            .unwrap(),
-    );
+    let config = DockerConfig { address: EngineAddress::Unix(socket.clone()), ..node.config() };
+    let executor = Arc::new(DockerExecutor::connect(config, &LazyPlane::default()).await.unwrap());
     let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
     within(executor.prepare(&run)).await.unwrap();
     let started = within(executor.start(&run)).await.unwrap();
@@ -464,10 +417,7 @@ async fn detects_an_exit_during_an_engine_outage() {
     });
     relay.cut();
     let error = within(executor.describe()).await.unwrap_err();
-    assert!(
-        error.is_temporary() && error.to_string().contains("does not answer"),
-        "{error}"
-    );
+    assert!(error.is_temporary() && error.to_string().contains("does not answer"), "{error}");
     docker(&["kill", &started.container.container_id]).unwrap();
     let early = tokio::time::timeout(Duration::from_millis(200), &mut wait).await;
     assert!(early.is_err(), "nobody can know yet");
@@ -569,11 +519,7 @@ async fn an_engine_that_is_slow_to_list_its_images_can_be_described() {
         let described = within(executor.describe()).await.unwrap();
         assert_eq!(described.hostname, "n1");
     }
-    assert_eq!(
-        engine.count("GET /images/json"),
-        1,
-        "it is left alone for a while"
-    );
+    assert_eq!(engine.count("GET /images/json"), 1, "it is left alone for a while");
 }
 
 #[tokio::test]
@@ -609,26 +555,19 @@ async fn drivers_of_enabled_plugins_are_offered() {
     });
     let executor = engine.executor(&node).await;
     let described = within(executor.describe()).await.unwrap();
-    let loki = PluginDescription {
-        kind: "Log".into(),
-        name: "loki:latest".into(),
-    };
+    let loki = PluginDescription { kind: "Log".into(), name: "loki:latest".into() };
     // The network plugins depend on the machine, not on the engine.
     let is_own = |plugin: &PluginDescription| plugin.name.starts_with("swarmd");
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| !is_own(plugin)).collect();
-    let [options, shared] = ["run-options", "shared-networks"].map(|name| PluginDescription {
-        kind: "Feature".into(),
-        name: name.into(),
-    });
+    let [options, shared] = ["run-options", "shared-networks"]
+        .map(|name| PluginDescription { kind: "Feature".into(), name: name.into() });
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
     let (stored, one_off) = (types::seed::stored_plugin(), types::one_off::plugin());
     let (image, host_path) = (types::image::plugin(), types::host_path::plugin());
     assert_eq!(
         offered,
-        [
-            loki, options, shared, standalone, seed, stored, image, host_path, one_off
-        ]
+        [loki, options, shared, standalone, seed, stored, image, host_path, one_off]
     );
 }
 
@@ -670,10 +609,7 @@ async fn renegotiates_after_an_engine_upgrade() {
             kind: MountKind::Volume,
             source: "data".into(),
             target: "/data".into(),
-            volume: Some(VolumeOptions {
-                subpath: "a".into(),
-                ..VolumeOptions::default()
-            }),
+            volume: Some(VolumeOptions { subpath: "a".into(), ..VolumeOptions::default() }),
             ..Mount::default()
         }];
     });
@@ -940,9 +876,7 @@ async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_nam
 
     // These characters become `+` and `/` in standard base64, which engines do not accept.
     let json = r#"{"username":"u","password":"~~~???>>>"}"#;
-    let login = PullOptions {
-        registry_auth: URL_SAFE.encode(json),
-    };
+    let login = PullOptions { registry_auth: URL_SAFE.encode(json) };
     assert!(within(executor.resolve("private", &login)).await.is_err());
     let sent = engine.logins().pop().unwrap();
     let read = String::from_utf8(URL_SAFE.decode(sent).unwrap()).unwrap();
@@ -993,13 +927,8 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
         "POST /containers/create" => created("c1"),
         _ => None,
     });
-    let config = DockerConfig {
-        pull: PullPolicy::Always,
-        ..engine.config(&node)
-    };
-    let executor = DockerExecutor::connect(config, &LazyPlane::default())
-        .await
-        .unwrap();
+    let config = DockerConfig { pull: PullPolicy::Always, ..engine.config(&node) };
+    let executor = DockerExecutor::connect(config, &LazyPlane::default()).await.unwrap();
     let runs: Vec<_> = (0..10).map(|_| node.run(|_| {})).collect();
     let prepared = join_all(runs.iter().map(|run| executor.prepare(run)));
     for result in within(prepared).await {
@@ -1036,14 +965,10 @@ async fn reports_an_unreachable_engine() {
             address: address.parse::<EngineAddress>().unwrap(),
             ..DockerConfig::default()
         };
-        let error = within(DockerExecutor::connect(config, &LazyPlane::default()))
-            .await
-            .unwrap_err();
+        let error =
+            within(DockerExecutor::connect(config, &LazyPlane::default())).await.unwrap_err();
         assert!(matches!(error, ConnectError::Unreachable { .. }));
         let text = error.to_string();
-        assert!(
-            text.contains(address) && text.contains("--executor process"),
-            "{text}"
-        );
+        assert!(text.contains(address) && text.contains("--executor process"), "{text}");
     }
 }

@@ -50,15 +50,9 @@ impl Registry {
             move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
         let fault = watch::Sender::new(Fault::None);
         let shared = (Arc::clone(&content), fault.clone());
-        let server = serve_each(accept, move |stream| {
-            serve(stream, shared.0.clone(), shared.1.clone())
-        });
-        Self {
-            image,
-            content,
-            fault,
-            _server: server,
-        }
+        let server =
+            serve_each(accept, move |stream| serve(stream, shared.0.clone(), shared.1.clone()));
+        Self { image, content, fault, _server: server }
     }
 
     /// Makes all further manifest requests fail with this status.

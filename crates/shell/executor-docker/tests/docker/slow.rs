@@ -15,10 +15,7 @@ use crate::{skip, within};
 
 #[tokio::test]
 async fn an_engine_whose_info_hangs_is_described_for_as_long_as_it_answers_pings() {
-    let (hangs, is_dead) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let (hangs, is_dead) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let state = (hangs.clone(), is_dead.clone());
     let engine = StubEngine::open(move |call| match call {
         "GET /info" if !state.0.load(SeqCst) => Some((200, r#"{"Name":"n1"}"#.to_owned())),
@@ -47,22 +44,13 @@ async fn vanished_completes_only_during_an_engine_outage() {
     let (node, dir) = (TestNode::new(), tempfile::tempdir().unwrap());
     let socket = dir.path().join("relay.sock");
     let relay = Relay::open(&socket);
-    let config = DockerConfig {
-        address: EngineAddress::Unix(socket),
-        ..node.config()
-    };
-    let executor = DockerExecutor::connect(config, &LazyPlane::default())
-        .await
-        .unwrap();
+    let config = DockerConfig { address: EngineAddress::Unix(socket), ..node.config() };
+    let executor = DockerExecutor::connect(config, &LazyPlane::default()).await.unwrap();
     let mut relay = Some(relay);
     for expected in [(137, ExitCause::Ended), (-1, ExitCause::Interrupted)] {
         let run = node.run(|spec| spec.command = shell("sleep 900"));
         within(executor.prepare(&run)).await.unwrap();
-        let id = within(executor.start(&run))
-            .await
-            .unwrap()
-            .container
-            .container_id;
+        let id = within(executor.start(&run)).await.unwrap().container.container_id;
         if expected.1 == ExitCause::Interrupted {
             relay.take().unwrap().cut();
         }
@@ -115,8 +103,5 @@ async fn a_pull_without_progress_is_given_up_and_retried() {
         prepared = executor.prepare(&run) => prepared.unwrap_err(),
         () = tokio::time::sleep(Duration::from_secs(3600)) => panic!("it is never given up"),
     };
-    assert!(
-        error.is_temporary() && error.to_string().contains("no progress"),
-        "{error}"
-    );
+    assert!(error.is_temporary() && error.to_string().contains("no progress"), "{error}");
 }

@@ -56,11 +56,7 @@ impl StubEngine {
             move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
         let shared = Arc::clone(&state);
         let server = serve_each(accept, move |stream| serve(stream, Arc::clone(&shared)));
-        Self {
-            dir,
-            state,
-            _server: server,
-        }
+        Self { dir, state, _server: server }
     }
 
     /// Returns an executor configuration for this stub.
@@ -73,9 +69,7 @@ impl StubEngine {
 
     /// Returns an executor that is connected to this stub.
     pub(crate) async fn executor(&self, node: &TestNode) -> DockerExecutor {
-        DockerExecutor::connect(self.config(node), &LazyPlane::default())
-            .await
-            .unwrap()
+        DockerExecutor::connect(self.config(node), &LazyPlane::default()).await.unwrap()
     }
 
     /// Changes the API version.
@@ -85,12 +79,7 @@ impl StubEngine {
 
     /// Returns how often a call was received.
     pub(crate) fn count(&self, call: &str) -> usize {
-        self.state
-            .calls
-            .borrow()
-            .iter()
-            .filter(|c| *c == call)
-            .count()
+        self.state.calls.borrow().iter().filter(|c| *c == call).count()
     }
 
     /// Returns the registry credentials that were received.
@@ -129,10 +118,7 @@ async fn serve(stream: UnixStream, state: Arc<State>) {
     let mut words = head.split([' ', '?']);
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
     let supported = format!("1.{}", state.api_minor.load(Ordering::Relaxed));
-    let (version, path) = match path
-        .strip_prefix("/v")
-        .and_then(|rest| rest.split_once('/'))
-    {
+    let (version, path) = match path.strip_prefix("/v").and_then(|rest| rest.split_once('/')) {
         Some((version, rest)) if version.contains('.') => (version, format!("/{rest}")),
         _ => (supported.as_str(), path.to_owned()),
     };

@@ -24,9 +24,7 @@ pub(crate) const IMAGE: &str = "swarmd-test/busybox:1";
 pub(crate) fn require_engine() -> bool {
     static IMPORT: OnceLock<Result<(), String>> = OnceLock::new();
     let import = IMPORT.get_or_init(make_image).as_ref();
-    import
-        .inspect_err(|error| test_skip::skip(error.trim()))
-        .is_ok()
+    import.inspect_err(|error| test_skip::skip(error.trim())).is_ok()
 }
 
 fn make_image() -> Result<(), String> {
@@ -41,51 +39,31 @@ fn make_image() -> Result<(), String> {
         .stdout(Stdio::null())
         .spawn()
         .map_err(|e| e.to_string())?;
-    import
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(&tar)
-        .map_err(|e| e.to_string())?;
+    import.stdin.take().unwrap().write_all(&tar).map_err(|e| e.to_string())?;
     let status = import.wait().map_err(|e| e.to_string())?;
-    status
-        .success()
-        .then_some(())
-        .ok_or_else(|| "docker import failed".to_owned())
+    status.success().then_some(()).ok_or_else(|| "docker import failed".to_owned())
 }
 
 /// A tar archive of all that the tests need in a container.
 pub(crate) fn root_file_system() -> Result<Vec<u8>, String> {
-    let busybox = ["/bin/busybox", "/usr/bin/busybox"]
-        .iter()
-        .map(Path::new)
-        .find(|p| p.exists());
+    let busybox = ["/bin/busybox", "/usr/bin/busybox"].iter().map(Path::new).find(|p| p.exists());
     let busybox = busybox.ok_or("there is no static busybox (package busybox-static)")?;
     let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
     for sub in ["bin", "tmp", "etc", "run"] {
         std::fs::create_dir(dir.path().join(sub)).map_err(|e| e.to_string())?;
     }
     std::fs::copy(busybox, dir.path().join("bin/busybox")).map_err(|e| e.to_string())?;
-    for applet in [
-        "sh", "sleep", "cat", "id", "ls", "true", "false", "stat", "hostname", "wc",
-    ] {
+    for applet in ["sh", "sleep", "cat", "id", "ls", "true", "false", "stat", "hostname", "wc"] {
         let link = dir.path().join("bin").join(applet);
         std::os::unix::fs::symlink("busybox", link).map_err(|e| e.to_string())?;
     }
-    let tar = Command::new("tar")
-        .arg("-C")
-        .arg(dir.path())
-        .args(["-c", "."])
-        .output();
+    let tar = Command::new("tar").arg("-C").arg(dir.path()).args(["-c", "."]).output();
     Ok(tar.map_err(|e| e.to_string())?.stdout)
 }
 
 /// Runs `docker`, and returns its output or its error message.
 pub(crate) fn docker(args: &[&str]) -> Result<String, String> {
-    let output = Command::new("docker")
-        .args(args)
-        .output()
-        .map_err(|e| e.to_string())?;
+    let output = Command::new("docker").args(args).output().map_err(|e| e.to_string())?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
@@ -101,25 +79,15 @@ pub(crate) struct TestNode {
 impl TestNode {
     pub(crate) fn new() -> Self {
         let id = testing::node_id();
-        Self {
-            id,
-            files_dir: Path::new("/dev/shm").join(format!("swarmd-test-{id}")),
-        }
+        Self { id, files_dir: Path::new("/dev/shm").join(format!("swarmd-test-{id}")) }
     }
 
     pub(crate) fn config(&self) -> DockerConfig {
-        DockerConfig {
-            files_dir: self.files_dir.clone(),
-            ..DockerConfig::default()
-        }
+        DockerConfig { files_dir: self.files_dir.clone(), ..DockerConfig::default() }
     }
 
     pub(crate) async fn open(&self) -> Arc<DockerExecutor> {
-        Arc::new(
-            DockerExecutor::connect(self.config(), &LazyPlane::default())
-                .await
-                .unwrap(),
-        )
+        Arc::new(DockerExecutor::connect(self.config(), &LazyPlane::default()).await.unwrap())
     }
 
     pub(crate) fn run(&self, fill: impl FnOnce(&mut ContainerSpec)) -> TaskRun {
@@ -133,11 +101,7 @@ impl TestNode {
             container.stop_grace_period = Some(Duration::from_secs(1));
             fill(spec);
         });
-        let facts = NodeFacts {
-            id: Some(self.id),
-            hostname: "n1".into(),
-            ..NodeFacts::default()
-        };
+        let facts = NodeFacts { id: Some(self.id), hostname: "n1".into(), ..NodeFacts::default() };
         TaskRun::new(Arc::new(task), facts)
     }
 }
@@ -145,10 +109,7 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         let label = format!("label=com.docker.swarm.node.id={}", self.id);
-        for id in docker(&["ps", "-aq", "--filter", &label])
-            .unwrap_or_default()
-            .lines()
-        {
+        for id in docker(&["ps", "-aq", "--filter", &label]).unwrap_or_default().lines() {
             let _ = docker(&["rm", "-fv", id]);
         }
         let _ = std::fs::remove_dir_all(&self.files_dir);
@@ -171,10 +132,7 @@ pub(crate) fn shell(script: &str) -> Vec<String> {
 
 /// All the output of a task that ended, as text.
 pub(crate) async fn output(executor: &dyn Executor, run: &TaskRun) -> String {
-    let options = executor::LogOptions {
-        follow: true,
-        ..executor::LogOptions::default()
-    };
+    let options = executor::LogOptions { follow: true, ..executor::LogOptions::default() };
     let mut stream = executor.logs(run.id(), options).await.unwrap();
     let mut text = String::new();
     while let Some(chunk) = stream.next().await {
@@ -230,10 +188,7 @@ impl Relay {
             // Either end may hang up at any time.
             let _ = tokio::io::copy_bidirectional(&mut near, &mut far.unwrap()).await;
         };
-        Self {
-            socket: socket.to_owned(),
-            _connections: serve_each(accept, relay),
-        }
+        Self { socket: socket.to_owned(), _connections: serve_each(accept, relay) }
     }
 
     pub(crate) fn cut(self) {

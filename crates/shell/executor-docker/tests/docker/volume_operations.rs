@@ -36,10 +36,7 @@ async fn start_user(
     };
     let run = node.run(|spec| {
         spec.command = shell("exec sleep 1000");
-        spec.mounts = vec![
-            mount(volume, "/data", !can_write),
-            mount("", "/other", false),
-        ];
+        spec.mounts = vec![mount(volume, "/data", !can_write), mount("", "/other", false)];
     });
     within(executor.prepare(&run)).await.unwrap();
     let started = within(executor.start(&run)).await.unwrap();
@@ -101,10 +98,7 @@ async fn finds_pauses_and_resumes_the_users_of_a_volume() {
     let reader = start_user(&node, &*executor, name, false).await;
     let writer = start_user(&node, &*executor, name, true).await;
     let users = volumes.users(name).await.unwrap();
-    assert!(
-        users.contains(&reader) && users.contains(&writer),
-        "{users:?}"
-    );
+    assert!(users.contains(&reader) && users.contains(&writer), "{users:?}");
     assert_eq!(volumes.users(&format!("{name}-2")).await.unwrap(), []);
     assert!(volumes.remove(name).await.is_err(), "it is in use");
     executor.kill(reader.task.unwrap()).await.unwrap();
@@ -115,10 +109,7 @@ async fn finds_pauses_and_resumes_the_users_of_a_volume() {
 
     volumes.pause(&writer.id).await.unwrap();
     assert!(volumes.pause(&writer.id).await.is_err());
-    let paused = VolumeUser {
-        is_running: false,
-        ..writer.clone()
-    };
+    let paused = VolumeUser { is_running: false, ..writer.clone() };
     assert_eq!(volumes.users(name).await.unwrap(), [paused]);
     for _ in 0..2 {
         volumes.resume(&writer.id).await.unwrap();
@@ -133,11 +124,7 @@ async fn engine_failures_are_errors_and_never_empty_results() {
     for (status, body, expected) in [
         (500, r#"{"message":"busy"}"#, format!("{refused}busy")),
         (503, "", format!("{refused}no reason given")),
-        (
-            HANGS_UP,
-            "",
-            format!("{unusable}the Docker Engine at unix:"),
-        ),
+        (HANGS_UP, "", format!("{unusable}the Docker Engine at unix:")),
     ] {
         let engine = StubEngine::open(move |_| Some((status, body.to_owned())));
         let executor = engine.executor(&TestNode::new()).await;
@@ -166,10 +153,7 @@ async fn resume_fails_if_the_container_stays_paused() {
     });
     let executor = engine.executor(&TestNode::new()).await;
     let resumed = executor.volumes().unwrap().resume(&"a".repeat(64)).await;
-    assert_eq!(
-        resumed.unwrap_err().to_string(),
-        "the Docker Engine refused: stuck"
-    );
+    assert_eq!(resumed.unwrap_err().to_string(), "the Docker Engine refused: stuck");
 }
 
 #[tokio::test]

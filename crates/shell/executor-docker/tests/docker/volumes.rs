@@ -41,18 +41,12 @@ async fn a_volume_that_must_exist_is_awaited_and_never_created() {
         return;
     }
     let node = TestNode::new();
-    let (executor, volume) = (
-        node.open().await,
-        TestVolume(format!("swarmd-{}-1", node.id)),
-    );
+    let (executor, volume) = (node.open().await, TestVolume(format!("swarmd-{}-1", node.id)));
     let (name, template) = (&volume.0, "swarmd-{{.Node.ID}}-{{.Task.Slot}}");
     let claimed = mounting(&node, template, labeled(&[MUST_EXIST, "kept"]));
     let why = why_it_waits(&*executor, &claimed).await;
     assert!(why.starts_with(&format!("volume {name:?} does not exist on this node")));
-    assert!(
-        why.contains(&format!("swarmctl volume rm {name} ")),
-        "{why}"
-    );
+    assert!(why.contains(&format!("swarmctl volume rm {name} ")), "{why}");
     let external = mounting(&node, name, labeled(&[MUST_EXIST, "swarm.volume.external"]));
     let why = why_it_waits(&*executor, &external).await;
     assert!(why.ends_with("create it on this node"), "{why}");
@@ -63,10 +57,7 @@ async fn a_volume_that_must_exist_is_awaited_and_never_created() {
     within(executor.prepare(&claimed)).await.unwrap();
     let container = types::naming::task_name(&claimed.task);
     let mounts = docker(&["inspect", "-f", "{{json .HostConfig.Mounts}}", &container]).unwrap();
-    assert!(
-        mounts.contains("kept") && !mounts.contains(MUST_EXIST),
-        "{mounts}"
-    );
+    assert!(mounts.contains("kept") && !mounts.contains(MUST_EXIST), "{mounts}");
     docker(&["rm", &container]).unwrap();
     docker(&["volume", "rm", name]).unwrap();
     let error = within(executor.start(&claimed)).await.unwrap_err();
@@ -90,27 +81,13 @@ async fn a_volume_with_other_driver_options_is_reported_and_not_used() {
             name: String::new(),
             options: options.map(|(k, v)| (k.into(), v.into())).into(),
         });
-        mounting(
-            &node,
-            &volume.0,
-            VolumeOptions {
-                driver,
-                ..labeled(&[])
-            },
-        )
+        mounting(&node, &volume.0, VolumeOptions { driver, ..labeled(&[]) })
     };
-    for run in [
-        with("size=1m"),
-        with("size=1m"),
-        mounting(&node, &volume.0, labeled(&[])),
-    ] {
+    for run in [with("size=1m"), with("size=1m"), mounting(&node, &volume.0, labeled(&[]))] {
         assert_eq!(run_to_end(&executor, &run).await.0, 0);
     }
     let why = why_it_waits(&*executor, &with("size=2m")).await;
-    assert!(
-        why.contains("different driver options (o);") && !why.contains("size="),
-        "{why}"
-    );
+    assert!(why.contains("different driver options (o);") && !why.contains("size="), "{why}");
     docker(&["volume", "rm", &volume.0]).unwrap();
     assert_eq!(run_to_end(&executor, &with("size=2m")).await.0, 0);
 }

@@ -31,12 +31,7 @@ pub(super) fn open(dir: TaskDir, options: LogOptions) -> LogStream {
                 return;
             }
         };
-        let mut cursor = Cursor {
-            reader: LogReader::new(dir.logs()),
-            dir,
-            options,
-            skip,
-        };
+        let mut cursor = Cursor { reader: LogReader::new(dir.logs()), dir, options, skip };
         loop {
             let (back, batch) = match blocking(move || cursor.batch()).await {
                 Ok(read) => read,
@@ -103,10 +98,7 @@ impl Cursor {
 }
 
 fn has_ended(dir: &TaskDir) -> io::Result<bool> {
-    Ok(matches!(
-        dir.phase()?,
-        Phase::Exited(_) | Phase::Lost(_) | Phase::Absent
-    ))
+    Ok(matches!(dir.phase()?, Phase::Exited(_) | Phase::Lost(_) | Phase::Absent))
 }
 
 fn is_wanted(chunk: &LogChunk, options: &LogOptions) -> bool {

@@ -46,10 +46,7 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
         return;
     }
     add_vary(headers, "Accept-Encoding");
-    if size
-        .exact()
-        .is_some_and(|size| size < settings.min_size.max(1))
-    {
+    if size.exact().is_some_and(|size| size < settings.min_size.max(1)) {
         return;
     }
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -57,10 +54,7 @@ pub(super) fn apply(settings: &Compress, is_accepted: bool, response: &mut Respo
     headers.remove(ACCEPT_RANGES);
     // A strong tag promises the same bytes.
     let tag = headers.get(ETAG).and_then(|tag| tag.to_str().ok());
-    if let Some(weak) = tag
-        .filter(|tag| tag.starts_with('"'))
-        .map(|tag| format!("W/{tag}"))
-    {
+    if let Some(weak) = tag.filter(|tag| tag.starts_with('"')).map(|tag| format!("W/{tag}")) {
         headers::set(headers, "etag", &weak);
     }
     *response.body_mut() = Body::new(Gzip {

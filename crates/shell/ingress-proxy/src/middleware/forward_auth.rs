@@ -91,9 +91,7 @@ impl ForwardAuth {
         headers::remove_where(sent, |name| {
             let is_wanted = |one: &String| one.eq_ignore_ascii_case(name);
             name.replace('_', "-").starts_with("x-original-")
-                || [CONNECTION, CONTENT_LENGTH, TE, UPGRADE]
-                    .iter()
-                    .any(|own| own == name)
+                || [CONNECTION, CONTENT_LENGTH, TE, UPGRADE].iter().any(|own| own == name)
                 || !(wanted.is_empty() || wanted.iter().any(is_wanted))
         });
         let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -133,11 +131,8 @@ impl ForwardAuth {
         service: &str,
         question: Parts,
     ) -> Option<Response<Bytes>> {
-        let upstream = Upstream {
-            port: self.settings.port,
-            h2c: false,
-            tls: self.settings.is_https,
-        };
+        let upstream =
+            Upstream { port: self.settings.port, h2c: false, tls: self.settings.is_https };
         let (mut tried, payload) = (Vec::new(), Payload::Whole(Bytes::new()));
         loop {
             let view = proxy.view()?;

@@ -30,14 +30,8 @@ pub(super) fn verify(password: &[u8], hash: &str) -> bool {
 /// MD5-crypt, which `htpasswd` uses by default. No maintained crate has it.
 fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
     const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    const ORDER: [&[usize]; 6] = [
-        &[0, 6, 12],
-        &[1, 7, 13],
-        &[2, 8, 14],
-        &[3, 9, 15],
-        &[4, 10, 5],
-        &[11],
-    ];
+    const ORDER: [&[usize]; 6] =
+        [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
     let salt_bytes = salt.as_bytes();
     let alternate = Md5::digest([password, salt_bytes, password].concat());
     let mut input = [password, magic.as_bytes(), salt_bytes].concat();
@@ -59,9 +53,7 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
     }
     let mut hash = format!("{magic}{salt}$");
     for group in ORDER {
-        let bits = group
-            .iter()
-            .fold(0, |bits, at| bits << 8 | usize::from(sum[*at]));
+        let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(sum[*at]));
         hash.extend((0..=group.len()).map(|at| char::from(DIGITS[bits >> (6 * at) & 63])));
     }
     hash
@@ -75,17 +67,11 @@ mod tests {
     fn the_hashes_of_other_programs_verify_only_their_password() {
         for (password, hash) in [
             ("secret", "$apr1$Zx81.q/k$XWiqDdqs7hoDBkYeNEPuV0"),
-            (
-                "a pässword that is longer than a digest",
-                "$apr1$Zx81.q/k$.BFCp8CJICqqUebxUN4aM/",
-            ),
+            ("a pässword that is longer than a digest", "$apr1$Zx81.q/k$.BFCp8CJICqqUebxUN4aM/"),
             ("", "$1$ab$rn6aQS/o7141mj179E/zA."),
             ("secret", "$1$Zx81.q/k$99TEU.6n5VmG.Pty3D56U/"),
             ("secret", "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="),
-            (
-                "secret",
-                "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW",
-            ),
+            ("secret", "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"),
         ] {
             assert!(verify(password.as_bytes(), hash), "{hash}");
             assert!(!verify(format!("{password}x").as_bytes(), hash), "{hash}");

@@ -88,11 +88,7 @@ mod tests {
         let busy = IpAddr::from([192, 0, 2, 1]);
         assert!(limit.take(&buckets, busy).is_ok());
         for number in 0..1_000_000_u32 {
-            assert!(
-                limit
-                    .take(&buckets, Ipv4Addr::from_bits(number).into())
-                    .is_ok()
-            );
+            assert!(limit.take(&buckets, Ipv4Addr::from_bits(number).into()).is_ok());
             assert!(!number.is_multiple_of(10_000) || limit.take(&buckets, busy).is_err());
         }
         assert_eq!(lock(&buckets.0).len(), BUCKETS_MAX);

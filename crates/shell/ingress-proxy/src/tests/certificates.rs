@@ -20,23 +20,13 @@ fn a_routed_host_keeps_its_last_usable_certificate_or_gets_a_placeholder() {
     let serve = |pem: Option<KeyedChain>| {
         let entry = Some(Entry {
             routes: vec![route.clone()],
-            certificates: pem
-                .map(|pem| (route.host.clone(), pem))
-                .into_iter()
-                .collect(),
+            certificates: pem.map(|pem| (route.host.clone(), pem)).into_iter().collect(),
             ..Entry::default()
         });
-        let table = Table {
-            entry,
-            ..Table::default()
-        };
+        let table = Table { entry, ..Table::default() };
         let problems = proxy.configure(table, identity.clone()).unwrap();
         let view = proxy.view().unwrap();
-        assert!(
-            proxy
-                .certificate(&view, Some("b.test"), LOCALHOST)
-                .is_none()
-        );
+        assert!(proxy.certificate(&view, Some("b.test"), LOCALHOST).is_none());
         let config = proxy.certificate(&view, Some("a.test"), LOCALHOST).unwrap();
         (config, problems.len())
     };

@@ -41,9 +41,7 @@ async fn a_client_that_reads_only_after_its_upload_gets_the_response() {
     let mut pair = Pair::new().await;
     pair.answer_with(REJECTION).await;
     for size in [10, 100_000, UPLOAD_BYTES] {
-        let request = pair
-            .begin("POST /", &format!("Content-Length: {size}\r\n"))
-            .await;
+        let request = pair.begin("POST /", &format!("Content-Length: {size}\r\n")).await;
         assert_contains(&finish(request, &vec![0; size]).await, "too big");
     }
 }

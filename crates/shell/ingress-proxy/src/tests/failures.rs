@@ -65,24 +65,15 @@ async fn requests_skip_unreachable_nodes() {
     let refusing = TcpSocket::new_v4().unwrap();
     refusing.bind((LOCALHOST, 0).into()).unwrap();
     let silent = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
-    let dead = [
-        ("refusing", refusing.local_addr().unwrap()),
-        ("silent", silent.local_addr().unwrap()),
-    ];
+    let dead =
+        [("refusing", refusing.local_addr().unwrap()), ("silent", silent.local_addr().unwrap())];
     for (name, address) in dead {
-        let peer = Peer {
-            address,
-            ..pair.entry.table.peers["worker"].clone()
-        };
+        let peer = Peer { address, ..pair.entry.table.peers["worker"].clone() };
         pair.entry.table.peers.insert(name.to_owned(), peer);
         pair.edit(|entry| {
             if let Target::Tasks { backends, .. } = &mut entry.routes[0].target {
                 let (task, node) = (name.to_owned(), name.to_owned());
-                backends.push(Backend {
-                    task,
-                    node,
-                    upstream: None,
-                });
+                backends.push(Backend { task, node, upstream: None });
             }
         });
     }

@@ -193,10 +193,7 @@ async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps_or_is_u
         Box::pin(waited("GET /updating"))
     );
     assert!((WAIT_TIMEOUT..WAKE_TIMEOUT).contains(&all.0), "{all:?}");
-    assert!(
-        all.1 >= WAKE_TIMEOUT && all.2 >= UPDATE_WAIT_TIMEOUT,
-        "{all:?}"
-    );
+    assert!(all.1 >= WAKE_TIMEOUT && all.2 >= UPDATE_WAIT_TIMEOUT, "{all:?}");
 }
 
 #[tokio::test]
@@ -216,7 +213,5 @@ async fn clients_that_read_nothing_release_their_tasks() {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    timeout(PAUSE_TIMEOUT + TEST_TIMEOUT, released)
-        .await
-        .unwrap();
+    timeout(PAUSE_TIMEOUT + TEST_TIMEOUT, released).await.unwrap();
 }

@@ -100,10 +100,7 @@ async fn only_a_trusted_proxy_may_name_the_client() {
     let request = "GET / HTTP/1.0\r\nHost: proxy\r\nX-Forwarded-Proto: https\r\n\
         X-Forwarded-For: 198.18.0.9\r\n\r\n";
     pair.edit(|entry| entry.trusted_proxies = vec![([127, 0, 0, 0].into(), 8)]);
-    assert_contains(
-        &pair.send(request).await,
-        r#""x-forwarded-for": "198.18.0.9, 127."#,
-    );
+    assert_contains(&pair.send(request).await, r#""x-forwarded-for": "198.18.0.9, 127."#);
     pair.edit(|entry| (entry.has_proxy_protocol, entry.has_access_log) = (true, true));
     assert_eq!(pair.send(request).await, "");
     // The client behind the load balancer is not trusted, so its claim of HTTPS does not count.
@@ -122,8 +119,7 @@ async fn each_request_is_counted_once_and_is_one_line_of_the_access_log() {
     assert_eq!(pair.figures().log, "");
     pair.edit(|entry| entry.has_access_log = true);
     let agent = "\"},{\\n\t\u{2028}";
-    pair.ask("GET /x?token=secret", &format!("User-Agent: {agent}x\r\n"))
-        .await;
+    pair.ask("GET /x?token=secret", &format!("User-Agent: {agent}x\r\n")).await;
     pair.send("GET / HTTP/1.0\r\nHost: other\r\n\r\n").await;
     // A new table must not reset the metrics.
     pair.share([2, 0], false);
@@ -143,9 +139,7 @@ async fn each_request_is_counted_once_and_is_one_line_of_the_access_log() {
 #[ignore = "soak: waits for the timeouts of stalled clients"]
 async fn stalled_clients_are_cut_off_and_do_not_count_against_a_task() {
     let pair = Pair::new().await;
-    let mut silent = TcpStream::connect((pair.entry.addresses.public, HTTP))
-        .await
-        .unwrap();
+    let mut silent = TcpStream::connect((pair.entry.addresses.public, HTTP)).await.unwrap();
     silent.write_all(b"GET / HT").await.unwrap();
     let small = pair.begin("POST /", "Content-Length: 10\r\n").await;
     let large = pair.begin("POST /", "Content-Length: 200000\r\n").await;
@@ -157,8 +151,6 @@ async fn stalled_clients_are_cut_off_and_do_not_count_against_a_task() {
         assert_contains(&large, " 502 ");
     };
     let wait_timeout = STALL_TIMEOUT + Duration::from_secs(60);
-    tokio::time::timeout(wait_timeout, Box::pin(ended))
-        .await
-        .unwrap();
+    tokio::time::timeout(wait_timeout, Box::pin(ended)).await.unwrap();
     assert_eq!(pair.figures().tasks, []);
 }

@@ -60,9 +60,7 @@ impl Pair {
         self.worker.apply();
         self.edit(|entry| {
             let route = &mut entry.routes[0];
-            let Target::Tasks { backends, .. } = route.target.clone() else {
-                panic!()
-            };
+            let Target::Tasks { backends, .. } = route.target.clone() else { panic!() };
             route.options = options(&format!(
                 "forward-auth=http://auth:{port}/verify?a,forward-auth.response-headers=Remote-User"
             ));
@@ -79,19 +77,11 @@ async fn basic_authentication_admits_only_its_users_and_forgets_a_removed_one() 
     let keys = format!("basic-auth={USER},basic-auth.user-header=X-User,basic-auth.remove-header");
     let mut pair = Pair::with(&keys).await;
     for login in ["", WRONG_LOGIN, "Authorization: Basic Ym9iOnNlY3JldA==\r\n"] {
-        assert_contains(
-            &pair.ask("GET /", login).await,
-            "www-authenticate: Basic realm=",
-        );
+        assert_contains(&pair.ask("GET /", login).await, "www-authenticate: Basic realm=");
     }
-    let seen = pair
-        .ask("GET /", &format!("{LOGIN}X_User: forged\r\n"))
-        .await;
+    let seen = pair.ask("GET /", &format!("{LOGIN}X_User: forged\r\n")).await;
     assert_contains(&seen, r#""x-user": "ann""#);
-    assert!(
-        !seen.contains("forged") && !seen.contains("authorization"),
-        "{seen}"
-    );
+    assert!(!seen.contains("forged") && !seen.contains("authorization"), "{seen}");
     assert_contains(&pair.upgrade("websocket").await.1, " 401 ");
     pair.set(&format!("basic-auth=b{USER}"));
     assert_contains(&pair.ask("GET /", LOGIN).await, " 401 ");
@@ -100,9 +90,7 @@ async fn basic_authentication_admits_only_its_users_and_forgets_a_removed_one() 
 #[tokio::test]
 async fn a_request_that_waits_for_a_task_does_not_slip_past_a_new_protection() {
     let mut pair = Pair::new().await;
-    let ready = pair.entry.table.entry.as_ref().unwrap().routes[0]
-        .target
-        .clone();
+    let ready = pair.entry.table.entry.as_ref().unwrap().routes[0].target.clone();
     pair.edit(|entry| {
         if let Target::Tasks { backends, .. } = &mut entry.routes[0].target {
             backends.clear();
@@ -123,17 +111,11 @@ async fn an_allow_list_and_a_rate_limit_believe_only_trusted_proxies() {
     let from = |address: &str| format!("X-Forwarded-For: {address}\r\nX-Real-IP: 192.0.2.9\r\n");
     assert_contains(&pair.ask("GET /", &from("192.0.2.1")).await, " 403 ");
     pair.edit(|entry| entry.trusted_proxies = vec![(LOCALHOST, 8)]);
-    assert_contains(
-        &pair.ask("GET /", &from("192.0.2.1, 198.51.100.1")).await,
-        " 403 ",
-    );
+    assert_contains(&pair.ask("GET /", &from("192.0.2.1, 198.51.100.1")).await, " 403 ");
     assert_contains(&pair.ask("GET /", &from("192.0.2.1")).await, " 200 ");
     // A new table keeps the counters.
     pair.edit(|entry| entry.thumbprint.clear());
-    assert_contains(
-        &pair.ask("GET /", &from("192.0.2.1")).await,
-        "retry-after: 3",
-    );
+    assert_contains(&pair.ask("GET /", &from("192.0.2.1")).await, "retry-after: 3");
     assert_contains(&pair.ask("GET /", &from("192.0.2.2")).await, " 200 ");
 }
 
@@ -143,31 +125,19 @@ async fn forward_authentication_describes_the_request_and_owns_its_headers() {
     pair.edit(|entry| entry.trusted_proxies = vec![(LOCALHOST, 8)]);
     let claims = "X-Forwarded-Uri: /forged\r\nX-Forwarded-Host: forged\r\nCookie: a=1\r\n\
         X-Original-URL: forged\r\nContent-Length: 2\r\n";
-    let mut asked = pair
-        .authenticate_with("HTTP/1.0 200 OK\r\nRemote-User: ann\r\n\r\n")
-        .await;
+    let mut asked = pair.authenticate_with("HTTP/1.0 200 OK\r\nRemote-User: ann\r\n\r\n").await;
     let claims = format!("{claims}Remote_User: eve\r\nRemote-User: eve\r\n");
     let seen = finish(pair.begin("POST /x?y", &claims).await, b"ab").await;
     assert_contains(&seen, r#""remote-user": "ann""#);
     assert!(seen.contains("size=2") && !seen.contains("eve"), "{seen}");
     let question = asked.recv().await.unwrap();
-    for part in [
-        "GET /verify?a ",
-        "-uri: /x?y",
-        "-method: POST",
-        "-host: proxy",
-        "a=1",
-    ] {
+    for part in ["GET /verify?a ", "-uri: /x?y", "-method: POST", "-host: proxy", "a=1"] {
         assert_contains(&question, part);
     }
     assert!(!question.contains("forged"), "{question}");
-    pair.authenticate_with("HTTP/1.0 302 Found\r\nLocation: /login\r\n\r\nlog in")
-        .await;
+    pair.authenticate_with("HTTP/1.0 302 Found\r\nLocation: /login\r\n\r\nlog in").await;
     let refused = pair.ask("GET /", "").await;
-    assert!(
-        refused.contains("location: /login") && refused.ends_with("log in"),
-        "{refused}"
-    );
+    assert!(refused.contains("location: /login") && refused.ends_with("log in"), "{refused}");
 }
 
 #[tokio::test]
@@ -190,42 +160,21 @@ async fn a_response_returns_through_the_steps_that_its_request_has_passed() {
     .await;
     let origin = "Origin: https://app.test\r\n";
     let preflight = format!("{origin}Access-Control-Request-Method: PUT\r\n");
-    assert_contains(
-        &pair.ask("OPTIONS /", &preflight).await,
-        "allow-methods: GET,PUT",
-    );
+    assert_contains(&pair.ask("OPTIONS /", &preflight).await, "allow-methods: GET,PUT");
     let refused = pair.ask("GET /", origin).await;
-    for part in [
-        " 401 ",
-        "max-age=31536000",
-        "allow-origin: https://app.test",
-    ] {
+    for part in [" 401 ", "max-age=31536000", "allow-origin: https://app.test"] {
         assert_contains(&refused, part);
     }
     assert!(!refused.contains("x-inner"), "{refused}");
-    let seen = pair
-        .ask(
-            "GET /",
-            &format!("{LOGIN}X-Gone: 1\r\nOrigin: https://b.test\r\n"),
-        )
-        .await;
-    assert!(
-        seen.contains("x-inner: 1") && seen.contains(r#""x-set": "1""#),
-        "{seen}"
-    );
-    assert!(
-        !seen.contains("x-gone") && !seen.contains("allow-origin"),
-        "{seen}"
-    );
+    let seen = pair.ask("GET /", &format!("{LOGIN}X-Gone: 1\r\nOrigin: https://b.test\r\n")).await;
+    assert!(seen.contains("x-inner: 1") && seen.contains(r#""x-set": "1""#), "{seen}");
+    assert!(!seen.contains("x-gone") && !seen.contains("allow-origin"), "{seen}");
 }
 
 #[tokio::test]
 async fn a_rewrite_cannot_leave_the_prefix_that_it_adds() {
     let pair = Pair::with("redirect-path=^/old$ /api,strip-prefix=/api,add-prefix=/public").await;
-    assert_contains(
-        &pair.ask("GET /old?q", "").await,
-        "location: https://proxy/api?q",
-    );
+    assert_contains(&pair.ask("GET /old?q", "").await, "location: https://proxy/api?q");
     assert_contains(&pair.ask("GET /api/x?q", "").await, "/public/x?q HTTP/1.1");
     for path in ["/api../admin", "/api/..%2Fadmin", "/api%2e%2e/admin"] {
         assert_contains(&pair.ask(&format!("GET {path}"), "").await, " 400 ");
@@ -239,9 +188,7 @@ async fn only_a_client_that_accepts_gzip_gets_it() {
     let pair = Pair::with("compress,scheme=both").await;
     let padding = "p".repeat(20_000);
     let head = format!("GET / HTTP/1.0\r\nHost: proxy\r\nX-Padding: {padding}");
-    let plain = pair
-        .plain(&format!("{head}\r\nAccept-Encoding: br, gzip;q=0"))
-        .await;
+    let plain = pair.plain(&format!("{head}\r\nAccept-Encoding: br, gzip;q=0")).await;
     assert!(plain.contains(&padding));
     let stream = TcpStream::connect((pair.entry.addresses.public, HTTP)).await;
     let (mut stream, mut body) = (stream.unwrap(), Vec::new());
@@ -251,11 +198,7 @@ async fn only_a_client_that_accepts_gzip_gets_it() {
     stream.read_to_end(&mut body).await.unwrap();
     let mut text = String::new();
     GzDecoder::new(&body[..]).read_to_string(&mut text).unwrap();
-    assert!(
-        text.contains(&padding) && body.len() < 1_000,
-        "{}",
-        body.len()
-    );
+    assert!(text.contains(&padding) && body.len() < 1_000, "{}", body.len());
 }
 
 #[tokio::test]
@@ -273,12 +216,7 @@ async fn a_body_above_the_limit_is_refused_with_or_without_a_length() {
 #[tokio::test]
 async fn any_host_and_the_health_path_are_served_over_plain_http() {
     let mut pair = Pair::new().await;
-    assert_contains(
-        &pair
-            .plain(&format!("OPTIONS {} HTTP/1.0", path::HEALTH))
-            .await,
-        " 200 ",
-    );
+    assert_contains(&pair.plain(&format!("OPTIONS {} HTTP/1.0", path::HEALTH)).await, " 200 ");
     pair.edit(|entry| {
         entry.routes.push(Route {
             host: "*".to_owned(),

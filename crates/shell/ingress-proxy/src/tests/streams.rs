@@ -141,10 +141,5 @@ async fn a_tunnel_ends_when_its_node_falls_silent() {
     tunnel.write_u8(7).await.unwrap();
     assert_eq!(tunnel.read_u8().await.unwrap(), 7);
     power_cut.cancel();
-    assert!(
-        timeout(TEST_TIMEOUT, tunnel.read_u8())
-            .await
-            .unwrap()
-            .is_err()
-    );
+    assert!(timeout(TEST_TIMEOUT, tunnel.read_u8()).await.unwrap().is_err());
 }

@@ -22,16 +22,8 @@ impl Pair {
 async fn a_task_is_reached_on_its_own_port_when_the_route_has_another() {
     let mut pair = Pair::new().await;
     pair.edit(|entry| {
-        if let Target::Tasks {
-            port,
-            h2c,
-            backends,
-        } = &mut entry.routes[0].target
-        {
-            backends[0].upstream = Some(Upstream {
-                port: *port,
-                ..Upstream::default()
-            });
+        if let Target::Tasks { port, h2c, backends } = &mut entry.routes[0].target {
+            backends[0].upstream = Some(Upstream { port: *port, ..Upstream::default() });
             (*port, *h2c) = (1, true);
         }
     });
@@ -79,14 +71,8 @@ fn the_real_address_is_the_last_one_that_is_not_a_trusted_proxy() {
     };
     let (chain, claim) = ("x-forwarded-for", ("x-real-ip", "198.18.0.66"));
     let client = "198.18.0.7";
-    assert_eq!(
-        real_ip(&[(chain, "198.18.0.66, 198.18.0.7"), claim]),
-        client
-    );
-    assert_eq!(
-        real_ip(&[(chain, "x, 198.18.0.7:99"), (chain, "10.0.0.2")]),
-        client
-    );
+    assert_eq!(real_ip(&[(chain, "198.18.0.66, 198.18.0.7"), claim]), client);
+    assert_eq!(real_ip(&[(chain, "x, 198.18.0.7:99"), (chain, "10.0.0.2")]), client);
     assert_eq!(real_ip(&[(chain, "198.18.0.66, unknown")]), "10.0.0.1");
     assert_eq!(real_ip(&[claim]), "198.18.0.66");
     assert_eq!(real_ip(&[]), "10.0.0.1");
@@ -123,8 +109,7 @@ async fn irregular_responses_arrive_whole() {
         format!("X-A: b\r\n c\r\n{rest}"),
         format!("{}{rest}", "Set-Cookie: a=1\r\n".repeat(120)),
     ] {
-        pair.answer_with(format!("HTTP/1.1 200 OK\r\n{lines}").leak())
-            .await;
+        pair.answer_with(format!("HTTP/1.1 200 OK\r\n{lines}").leak()).await;
         let answer = pair.ask("GET /", "").await;
         assert_contains(&answer, " 200 ");
         assert_contains(&answer, "\r\nok");
@@ -158,30 +143,18 @@ async fn a_redirect_names_no_inner_port_behind_port_forwarding() {
 #[tokio::test]
 async fn a_route_for_challenges_wins_and_the_cluster_answers_unknown_tokens() {
     let mut pair = Pair::new().await;
-    pair.answer_with("HTTP/1.0 200 OK\r\n\r\nfrom the task")
-        .await;
+    pair.answer_with("HTTP/1.0 200 OK\r\n\r\nfrom the task").await;
     let add_route = |entry: &mut ingress_routes::Entry| {
-        entry.routes[1] = Route {
-            path: "/.well-known/acme-challenge".to_owned(),
-            ..entry.routes[0].clone()
-        };
+        entry.routes[1] =
+            Route { path: "/.well-known/acme-challenge".to_owned(), ..entry.routes[0].clone() };
     };
     let challenge = format!("/.well-known/acme-challenge/{}", "t".repeat(43));
-    assert_contains(
-        &pair.ask_without_tls("proxy", &challenge).await,
-        "ttt.print",
-    );
+    assert_contains(&pair.ask_without_tls("proxy", &challenge).await, "ttt.print");
     pair.edit(add_route);
-    assert_contains(
-        &pair.ask_without_tls("proxy", &challenge).await,
-        "from the task",
-    );
+    assert_contains(&pair.ask_without_tls("proxy", &challenge).await, "from the task");
     pair.answer_with("HTTP/1.0 404 Not Found\r\n\r\n").await;
     pair.edit(add_route);
-    assert_contains(
-        &pair.ask_without_tls("proxy", &challenge).await,
-        "ttt.print",
-    );
+    assert_contains(&pair.ask_without_tls("proxy", &challenge).await, "ttt.print");
 }
 
 #[tokio::test]

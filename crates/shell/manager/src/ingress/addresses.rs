@@ -42,8 +42,5 @@ impl Controller for AddressHolders {
 }
 
 fn affects_addresses(change: &Change) -> bool {
-    matches!(
-        change,
-        Change::Ingress(_) | Change::Proxy(_) | Change::Node(_)
-    )
+    matches!(change, Change::Ingress(_) | Change::Proxy(_) | Change::Node(_))
 }

@@ -92,11 +92,7 @@ impl Controller for RouteCertificates {
                 false => self.start_job(store, &ingress, host, step),
             }
         }
-        let next = if is_done {
-            Next::after(pause)
-        } else {
-            Next::RETRY
-        };
+        let next = if is_done { Next::after(pause) } else { Next::RETRY };
         next.or_change(affects_routes).debounced(DEBOUNCE)
     }
 
@@ -156,10 +152,7 @@ fn write_error<E>(_: E) -> Error {
 }
 
 fn provider_error(error: ingress_dns::Error) -> Error {
-    Error {
-        retry_after: error.retry_after,
-        ..Error::transient(error.message)
-    }
+    Error { retry_after: error.retry_after, ..Error::transient(error.message) }
 }
 
 /// Returns the external account binding of the settings, if they have one.
@@ -194,22 +187,14 @@ impl Job {
             Step::IssueLocally => self.issue_locally().await,
             Step::Register => self.register().await,
             Step::Place(challenge) => Box::pin(self.place(challenge)).await,
-            Step::Complete {
-                url,
-                key,
-                challenge,
-            } => {
+            Step::Complete { url, key, challenge } => {
                 let key = text(&key);
                 Box::pin(self.complete(&Order { url, key }, challenge)).await
             }
             Step::AskForAdvice => Box::pin(self.ask_for_advice()).await,
         };
         if let Err(error) = done {
-            tracing::warn!(
-                host = self.host,
-                error = error.message,
-                "cannot get a certificate"
-            );
+            tracing::warn!(host = self.host, error = error.message, "cannot get a certificate");
             if error.is_account_lost {
                 let forget = |row: &mut Ingress| (row.account, row.thumbprint) = <_>::default();
                 let _the_next_attempt_finds_out = self.edit_ingress(forget).await;
@@ -238,11 +223,7 @@ impl Job {
 
     /// Returns the latest committed ingress.
     fn current(&self) -> Arc<Ingress> {
-        self.store
-            .state()
-            .ingress()
-            .unwrap_or(&self.ingress)
-            .clone()
+        self.store.state().ingress().unwrap_or(&self.ingress).clone()
     }
 
     async fn save_certificate(&self, pem: String, directory: &str) -> Result<(), Error> {
@@ -250,9 +231,7 @@ impl Job {
         let read = read.map_err(|why| Error::fatal(format!("the answer of the CA {why}")))?;
         let not_after = Timestamp::from_secs(read.not_after);
         if not_after <= now {
-            return Err(Error::fatal(
-                "the new certificate has expired; check the leader's clock",
-            ));
+            return Err(Error::fatal("the new certificate has expired; check the leader's clock"));
         }
         let issued = IssuedCertificate {
             pem: secret(pem),
@@ -268,10 +247,7 @@ impl Job {
 
     async fn issue_locally(&self) -> Result<(), Error> {
         let ingress = self.current();
-        let root = Root {
-            certificate: ingress.local_ca.clone(),
-            key: text(&ingress.local_ca_key),
-        };
+        let root = Root { certificate: ingress.local_ca.clone(), key: text(&ingress.local_ca_key) };
         let pem = root.issue(&self.host, clock::now().secs())?;
         self.save_certificate(pem, "").await
     }
@@ -287,8 +263,7 @@ impl Job {
         let email = &settings.acme_email;
         let new = Box::pin(Account::register(url, roots, email, external.as_ref())).await?;
         let stored = (SecretBytes::new(new.credentials), new.thumbprint);
-        self.edit_ingress(|row| (row.account, row.thumbprint) = stored)
-            .await
+        self.edit_ingress(|row| (row.account, row.thumbprint) = stored).await
     }
 
     async fn account(&self) -> Result<Account, Error> {
@@ -321,8 +296,7 @@ impl Job {
         let replaces = advised.as_ref().map(|issued| issued.pem.expose());
         let account = self.account().await?;
         let Order { url, key } = Box::pin(account.order(&self.host, replaces)).await?;
-        self.edit_host(|row| rules::placed(row, url, secret(key)))
-            .await?;
+        self.edit_host(|row| rules::placed(row, url, secret(key))).await?;
         tracing::info!(host = self.host, "ordered a certificate");
         Ok(())
     }
@@ -336,8 +310,7 @@ impl Job {
             }
             Challenge::Dns => Box::pin(self.complete_by_dns(&account, order)).await?,
         };
-        self.save_certificate(pem, &self.ingress.settings.acme_directory)
-            .await
+        self.save_certificate(pem, &self.ingress.settings.acme_directory).await
     }
 
     /// The value follows from the stored order, so a new leader adds and removes the same one.
@@ -383,7 +356,6 @@ impl Job {
         };
         let window = asked.ok().flatten();
         let window = window.map(|w| (Timestamp::from_secs(w.start), Timestamp::from_secs(w.end)));
-        self.edit_host(|row| rules::advised(row, window, pause, clock::now()))
-            .await
+        self.edit_host(|row| rules::advised(row, window, pause, clock::now())).await
     }
 }

@@ -56,10 +56,7 @@ pub(super) async fn test_zone(
 ) -> Result<ZoneAccess, Status> {
     let zone = rules::requested(&state, request).map_err(error_status)?;
     let client = client(&state, &zone.name, &zone.access);
-    for_command(Box::pin(async {
-        client?.check(zone.manages_records).await
-    }))
-    .await?;
+    for_command(Box::pin(async { client?.check(zone.manages_records).await })).await?;
     Ok(zone.access)
 }
 
@@ -89,10 +86,7 @@ pub(crate) struct DnsRecords {
 
 impl DnsRecords {
     pub(crate) fn new(own: NodeId) -> Self {
-        Self {
-            keeper: Keeper::new(own),
-            jobs: JoinSet::new(),
-        }
+        Self { keeper: Keeper::new(own), jobs: JoinSet::new() }
     }
 }
 
@@ -134,10 +128,7 @@ impl Controller for DnsRecords {
 }
 
 fn matters(change: &Change) -> bool {
-    matches!(
-        change,
-        Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_)
-    )
+    matches!(change, Change::Ingress(_) | Change::Proxy(_) | Change::Node(_) | Change::Service(_))
 }
 
 async fn probe(address: SocketAddr) -> (IpAddr, bool) {
@@ -150,10 +141,7 @@ async fn perform(store: Arc<ReplicatedStore>, pass: Pass) -> Finished {
         (pass.zone.clone(), pass.access.clone(), pass.manages_records);
     let is_wanted = || {
         let state = store.state();
-        let mut zones = state
-            .enabled_ingress()
-            .into_iter()
-            .flat_map(|i| &i.dns_zones);
+        let mut zones = state.enabled_ingress().into_iter().flat_map(|i| &i.dns_zones);
         zones.any(|z| z.name == name && z.access == access && z.is_managed() == was_managed)
     };
     let client = client(&store.state(), &name, &access);
@@ -163,10 +151,9 @@ async fn perform(store: Arc<ReplicatedStore>, pass: Pass) -> Finished {
         store.write(|draft: &mut Draft| rules::store_report(draft, &report, clock::now()));
     if written.await.is_err() {
         // Back off, because the same pass is due again.
-        report.failure.get_or_insert(records::ZoneFailure {
-            message: String::new(),
-            retry_after: None,
-        });
+        report
+            .failure
+            .get_or_insert(records::ZoneFailure { message: String::new(), retry_after: None });
     }
     Finished::Pass(report)
 }

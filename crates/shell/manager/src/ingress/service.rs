@@ -43,25 +43,13 @@ impl IngressApi {
         store: &Arc<ReplicatedStore>,
         scaling: &Arc<Scaling>,
     ) -> Self {
-        Self {
-            control: control.clone(),
-            store: store.clone(),
-            scaling: scaling.clone(),
-        }
+        Self { control: control.clone(), store: store.clone(), scaling: scaling.clone() }
     }
 
     /// Returns the service that receives the traffic statistics for the route list.
     pub(crate) fn scaling_api(&self) -> ScalingApi {
-        let Self {
-            control,
-            store,
-            scaling,
-        } = self.clone();
-        ScalingApi {
-            control,
-            store,
-            scaling,
-        }
+        let Self { control, store, scaling } = self.clone();
+        ScalingApi { control, store, scaling }
     }
 }
 
@@ -70,10 +58,7 @@ fn encode_table(state: &State, node: NodeId) -> Result<pb::ProxyTable, Status> {
     let json = json.unwrap_or(Ok(Vec::new()));
     let json = json.map_err(|error| Status::internal(error.to_string()))?;
     let addresses = ingress_entry::floating::assignments(state, node);
-    Ok(pb::ProxyTable {
-        json: json.into(),
-        addresses: addresses.iter().map(Into::into).collect(),
-    })
+    Ok(pb::ProxyTable { json: json.into(), addresses: addresses.iter().map(Into::into).collect() })
 }
 
 /// Sends a node its routing table after every change.
@@ -225,9 +210,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         let all = blocking_if_large(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)
         });
-        Ok(Response::new(Box::pin(tokio_stream::iter(
-            all.into_iter().map(Ok),
-        ))))
+        Ok(Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok)))))
     }
 
     async fn watch(

@@ -34,10 +34,7 @@ fn outdated(
     let members = members.iter();
     let differs = |(id, member): (&RaftId, &Member)| {
         let addr = advertised_addr(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
-        Some(Member {
-            addr: addr.to_owned(),
-            ..member.clone()
-        })
+        Some(Member { addr: addr.to_owned(), ..member.clone() })
     };
     members.filter_map(differs).collect()
 }
@@ -56,11 +53,7 @@ impl Controller for AddressRecorder {
         drop(state);
         let advertised = self.moved.borrow_and_update().clone();
         let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));
-        for member in outdated(
-            &status.membership.members,
-            (status.id, &self.own),
-            &advertised,
-        ) {
+        for member in outdated(&status.membership.members, (status.id, &self.own), &advertised) {
             let (node, addr) = (member.node_id.clone(), member.addr.clone());
             match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
@@ -90,11 +83,7 @@ mod tests {
     }
 
     fn member(n: u64, addr: &str) -> (RaftId, Member) {
-        let member = Member {
-            raft_id: id(n),
-            node_id: format!("n{n}"),
-            addr: addr.to_owned(),
-        };
+        let member = Member { raft_id: id(n), node_id: format!("n{n}"), addr: addr.to_owned() };
         (id(n), member)
     }
 

@@ -22,11 +22,7 @@ pub(super) struct Autoscaler {
 
 impl Autoscaler {
     pub(super) fn new(scaling: Arc<Scaling>, usage: UsageTable) -> Self {
-        Self {
-            scaling,
-            usage,
-            is_idle: false,
-        }
+        Self { scaling, usage, is_idle: false }
     }
 
     /// Writes one change to a service. If the write fails, the next pass decides again.

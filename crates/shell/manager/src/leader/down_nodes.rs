@@ -22,11 +22,7 @@ pub(super) struct DownNodeRemoval {
 
 impl DownNodeRemoval {
     pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
-        Self {
-            quorum,
-            nodes: DownNodes::default(),
-            began: Instant::now(),
-        }
+        Self { quorum, nodes: DownNodes::default(), began: Instant::now() }
     }
 }
 

@@ -44,9 +44,7 @@ impl Controller for FeatureLevel {
             for (support, member) in members.iter_mut().zip(self.quorum.members()) {
                 support.level_max = support.level_max.filter(|_| member.reachable);
             }
-            let due = self
-                .rise
-                .poll(draft.state(), &members, draft.state().time());
+            let due = self.rise.poll(draft.state(), &members, draft.state().time());
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
         // The next pass or the next leader retries a failed write.

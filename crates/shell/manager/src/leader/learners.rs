@@ -25,11 +25,7 @@ pub(super) struct LearnerPromotion {
 
 impl LearnerPromotion {
     pub(super) fn new(handle: Handle) -> Self {
-        Self {
-            status: handle.status(),
-            handle,
-            is_idle: false,
-        }
+        Self { status: handle.status(), handle, is_idle: false }
     }
 }
 

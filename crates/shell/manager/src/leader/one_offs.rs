@@ -23,10 +23,7 @@ pub struct OneOffs {
 
 impl Default for OneOffs {
     fn default() -> Self {
-        Self {
-            leases: Arc::default(),
-            began: Instant::now(),
-        }
+        Self { leases: Arc::default(), began: Instant::now() }
     }
 }
 

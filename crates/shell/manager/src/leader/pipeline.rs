@@ -28,13 +28,7 @@ pub async fn run(
         return;
     };
     let pipeline = Pipeline::new(create_stages, state, clock.now());
-    let mut driver = Driver {
-        store,
-        leadership,
-        proposals,
-        pipeline,
-        clock,
-    };
+    let mut driver = Driver { store, leadership, proposals, pipeline, clock };
     while let Some(has_planned) = driver.pass().await {
         if !has_planned {
             tokio::time::sleep(IDLE_PAUSE).await;
@@ -69,11 +63,8 @@ impl Driver<'_> {
 
     /// Feeds the head's new commits to the pipeline. Returns `None` if the leadership has ended.
     fn catch_up(&mut self) -> Option<()> {
-        let head = self
-            .store
-            .head(self.leadership, self.pipeline.head().version())?;
-        self.pipeline
-            .catch_up(head.state, head.commits, self.clock.now());
+        let head = self.store.head(self.leadership, self.pipeline.head().version())?;
+        self.pipeline.catch_up(head.state, head.commits, self.clock.now());
         Some(())
     }
 
@@ -140,10 +131,7 @@ mod tests {
 
         fn plan(&mut self, _: &State, now: Timestamp, _: &mut dyn Entropy) -> Plan {
             let is_first = self.0.fetch_add(1, Ordering::Relaxed) == 0;
-            Plan {
-                wake_at: is_first.then(|| now.plus(LATER)),
-                ..Plan::default()
-            }
+            Plan { wake_at: is_first.then(|| now.plus(LATER)), ..Plan::default() }
         }
     }
 

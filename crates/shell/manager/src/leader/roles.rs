@@ -94,14 +94,7 @@ mod tests {
         let mut state = State::default();
         let actions = nodes.iter().map(create).collect();
         let at = types::Timestamp::ZERO;
-        state
-            .apply(&Transaction {
-                digest: None,
-                version: 1,
-                at,
-                actions,
-            })
-            .unwrap();
+        state.apply(&Transaction { digest: None, version: 1, at, actions }).unwrap();
         state
     }
 
@@ -122,14 +115,8 @@ mod tests {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Manager, Worker)]);
         let both = [member(1), member(2)];
-        assert_eq!(
-            pending_changes(&state, &both, id(1)),
-            [RoleChange::Remove(id(2), 2)]
-        );
-        assert_eq!(
-            pending_changes(&state, &both[..1], id(1)),
-            [RoleChange::Demote(id(2))]
-        );
+        assert_eq!(pending_changes(&state, &both, id(1)), [RoleChange::Remove(id(2), 2)]);
+        assert_eq!(pending_changes(&state, &both[..1], id(1)), [RoleChange::Demote(id(2))]);
     }
 
     #[test]
@@ -208,11 +195,7 @@ mod tests {
     #[tokio::test]
     async fn removed_member_is_demoted_at_once_and_must_renew_its_certificate() {
         use NodeRole::{Manager, Worker};
-        let state = state(&[
-            (1, Manager, Manager),
-            (2, Manager, Worker),
-            (3, Manager, Manager),
-        ]);
+        let state = state(&[(1, Manager, Manager), (2, Manager, Worker), (3, Manager, Manager)]);
         let log = AutoCommitLog::default();
         let store = ReplicatedStore::new(state, Box::new(log.clone()), |_| Bytes::new());
         assert!(log.0.set(Arc::downgrade(&store)).is_ok());
@@ -234,20 +217,14 @@ mod tests {
             _ = running => panic!("it runs until it is dropped"),
             state = tokio::time::timeout(PERIOD / 2, demoted) => state,
         };
-        assert_eq!(
-            state.expect("not with the next retry"),
-            IssuanceState::Rotate
-        );
+        assert_eq!(state.expect("not with the next retry"), IssuanceState::Rotate);
     }
 
     #[test]
     fn promotes_at_once_and_removes_members_without_a_node() {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Worker, Manager)]);
-        assert_eq!(
-            pending_changes(&state, &[member(1)], id(1)),
-            [RoleChange::Promote(id(2))]
-        );
+        assert_eq!(pending_changes(&state, &[member(1)], id(1)), [RoleChange::Promote(id(2))]);
         let removed_leader = [member(9), member(1)];
         assert_eq!(
             pending_changes(&state, &removed_leader, id(9)),

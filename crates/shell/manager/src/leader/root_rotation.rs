@@ -24,10 +24,7 @@ pub(super) struct RootRotation {
 
 impl RootRotation {
     pub(super) fn new() -> Self {
-        Self {
-            rotator: Rotator::default(),
-            start: Instant::now(),
-        }
+        Self { rotator: Rotator::default(), start: Instant::now() }
     }
 }
 
@@ -39,11 +36,9 @@ impl Controller for RootRotation {
         match step(&mut self.rotator, &state, now) {
             None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
             Some(Step::Wait) => {}
-            Some(Step::RequestRenewal(nodes)) => drop(
-                store
-                    .write(|d: &mut Draft| request_renewal(d, &nodes))
-                    .await,
-            ),
+            Some(Step::RequestRenewal(nodes)) => {
+                drop(store.write(|d: &mut Draft| request_renewal(d, &nodes)).await)
+            }
             Some(Step::Advance) => {
                 let written = store.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
                 if let Ok(Some(phase)) = written.await {
@@ -58,8 +53,5 @@ impl Controller for RootRotation {
 fn step(rotator: &mut Rotator, state: &State, now: Timestamp) -> Option<Step> {
     let roots = &state.cluster()?.root_ca;
     let nodes = state.nodes().iter().map(AsRef::as_ref);
-    roots
-        .root_rotation
-        .is_some()
-        .then(|| rotator.step(roots, nodes, now))
+    roots.root_rotation.is_some().then(|| rotator.step(roots, nodes, now))
 }

@@ -136,11 +136,7 @@ impl SingleManager {
         let barrier = Arc::new(Barrier::default());
         let dir = tempfile::tempdir().unwrap();
         let (id, own) = (random_raft_id(), NodeId::MIN);
-        let first_member = Member {
-            raft_id: id,
-            node_id: own.to_string(),
-            addr: "m:1".into(),
-        };
+        let first_member = Member { raft_id: id, node_id: own.to_string(), addr: "m:1".into() };
         let mut config = Config::new(id, 1);
         config.threads = threads.clone();
         let storage = Storage::open(dir.path(), id, &Default::default()).unwrap();
@@ -172,15 +168,7 @@ impl SingleManager {
         };
         let stop = CancellationToken::new();
         tokio::spawn(leader.run(stop.clone()));
-        Self {
-            store,
-            barrier,
-            ahead,
-            ready: is_ready,
-            stop,
-            _moved: moved,
-            _dir: dir,
-        }
+        Self { store, barrier, ahead, ready: is_ready, stop, _moved: moved, _dir: dir }
     }
 
     /// Waits until the manager's readiness as the leader equals `wanted`.
@@ -229,9 +217,7 @@ async fn leadership_after_a_panic_waits_for_entries_in_flight() {
     let written = tokio::spawn(async move { store.write(|draft| draft.add(create)).await });
     manager.wait_ready(false).await;
     let early = manager.ready.wait_for(|ready| *ready);
-    let early = tokio::time::timeout(LEADERSHIP_PAUSE * 5, early)
-        .await
-        .is_ok();
+    let early = tokio::time::timeout(LEADERSHIP_PAUSE * 5, early).await.is_ok();
     manager.barrier.set(false);
     assert!(!early, "what is in the log is not applied yet");
     manager.wait_ready(true).await;

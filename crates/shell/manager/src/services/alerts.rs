@@ -89,20 +89,13 @@ impl Alerts {
         }
         let mut observed = self.observations.problems();
         observed.extend(reports.into_values().flat_map(|report| report.observed));
-        Managers {
-            observed,
-            members,
-            has_quorum,
-            problems,
-        }
+        Managers { observed, members, has_quorum, problems }
     }
 
     /// All problems, the critical ones first.
     pub fn problems(&self) -> Vec<pb::Problem> {
         let (state, managers) = (self.store.state(), self.managers());
-        blocking_if_large(state.tasks().len(), || {
-            problems::list(&state, &managers, clock::now())
-        })
+        blocking_if_large(state.tasks().len(), || problems::list(&state, &managers, clock::now()))
     }
 
     /// Returns the task counters since this manager started.
@@ -140,13 +133,10 @@ impl Alerts {
         let mut pending = BTreeMap::<WebhookId, PendingNotifications>::new();
         loop {
             tokio::time::sleep(PERIOD).await;
-            let (webhooks, leads) = (
-                self.store.state().webhooks().clone(),
-                self.store.leadership().is_some(),
-            );
+            let (webhooks, leads) =
+                (self.store.state().webhooks().clone(), self.store.leadership().is_some());
             pending.retain(|id, _| leads && webhooks.contains(*id));
-            self.failures()
-                .retain(|id, _| leads && webhooks.contains(*id));
+            self.failures().retain(|id, _| leads && webhooks.contains(*id));
             if !leads || webhooks.is_empty() {
                 continue;
             }
@@ -155,10 +145,7 @@ impl Alerts {
             let (keys, now) = (current.iter().map(problems::key).collect(), clock::now());
             let mut deliveries = Vec::new();
             for webhook in webhooks.iter() {
-                let due = pending
-                    .entry(webhook.id)
-                    .or_default()
-                    .due(webhook, &keys, now);
+                let due = pending.entry(webhook.id).or_default().due(webhook, &keys, now);
                 let next = self.failures().get(&webhook.id).map(|failed| failed.next);
                 let due = due.filter(|_| next.is_none_or(|next| next <= now));
                 deliveries.extend(due.map(|due| self.deliver(webhook, &current, due)));
@@ -241,26 +228,15 @@ fn report(
     current: &[pb::Problem],
     after: &BTreeSet<String>,
 ) -> Value {
-    let all: Vec<_> = current
-        .iter()
-        .filter(|p| after.contains(&problems::key(p)))
-        .collect();
+    let all: Vec<_> = current.iter().filter(|p| after.contains(&problems::key(p))).collect();
     let is_new = |problem: &pb::Problem| !before.contains(&problems::key(problem));
     let resolved: Vec<_> = before.difference(after).collect();
     let mut text = format!("swarmd: {} open problem(s)", after.len());
     for problem in all.iter().filter(|problem| is_new(problem)) {
-        let word = if problem.critical {
-            "CRITICAL"
-        } else {
-            "Warning"
-        };
+        let word = if problem.critical { "CRITICAL" } else { "Warning" };
         text += &format!("\n{word}: {}", escape_markup(&problem.message));
     }
-    text.extend(
-        resolved
-            .iter()
-            .map(|key| format!("\nResolved: {}", escape_markup(key))),
-    );
+    text.extend(resolved.iter().map(|key| format!("\nResolved: {}", escape_markup(key))));
     let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
     let to_json = |problem: &&pb::Problem| {
         json!({
@@ -293,10 +269,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         let omitted = u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX));
         problems.truncate(PROBLEMS_MAX);
         let omitted = omitted.unwrap_or(u32::MAX);
-        Ok(Response::new(pb::ListProblemsResponse {
-            problems,
-            omitted,
-        }))
+        Ok(Response::new(pb::ListProblemsResponse { problems, omitted }))
     }
 
     async fn add_webhook(
@@ -304,10 +277,7 @@ impl rpc::v1::alerts_server::Alerts for Alerts {
         request: Request<pb::AddWebhookRequest>,
     ) -> Reply<pb::WebhookResponse> {
         let request = request.into_inner();
-        request
-            .url
-            .parse::<Url>()
-            .map_err(Status::invalid_argument)?;
+        request.url.parse::<Url>().map_err(Status::invalid_argument)?;
         let add = |draft: &mut _| webhook::add(draft, &request, &mut SystemEntropy);
         self.control.edit(add).await?;
         Ok(Response::new(pb::WebhookResponse {}))

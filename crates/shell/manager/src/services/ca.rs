@@ -120,11 +120,7 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         let (authority, csr) = (&self.authority, request.csr);
         let node = match subject {
             Some(subject) => authority.renew(subject.node_id, csr, is_swarmd).await?,
-            None => {
-                authority
-                    .issue_first(&request.token, csr, availability, is_swarmd)
-                    .await?
-            }
+            None => authority.issue_first(&request.token, csr, availability, is_swarmd).await?,
         };
         Ok(Response::new(api::IssueNodeCertificateResponse {
             node_id: node.id.to_string(),

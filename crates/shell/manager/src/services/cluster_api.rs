@@ -65,14 +65,7 @@ impl ClusterApi {
         node_id: NodeId,
     ) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
-        Self {
-            store,
-            quorum,
-            control,
-            dry_runs: DryRuns::default(),
-            observations,
-            node_id,
-        }
+        Self { store, quorum, control, dry_runs: DryRuns::default(), observations, node_id }
     }
 }
 
@@ -204,19 +197,10 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         own.user_addresses = self.observations.user_addresses();
         own.observed = self.observations.problems();
         let disk = own.disk.clone();
-        let shown = |m: &Member| {
-            member(
-                m,
-                reports.remove(&m.raft_id).unwrap_or_default(),
-                &state,
-                leads,
-            )
-        };
+        let shown =
+            |m: &Member| member(m, reports.remove(&m.raft_id).unwrap_or_default(), &state, leads);
         Ok(Response::new(pb::StatusResponse {
-            cluster_id: state
-                .cluster()
-                .map(|c| c.id.to_string())
-                .unwrap_or_default(),
+            cluster_id: state.cluster().map(|c| c.id.to_string()).unwrap_or_default(),
             node_id: self.node_id.to_string(),
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
             term: raft_status.term,
@@ -245,11 +229,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         _: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let state = self.control.read().await?;
-        Ok(Response::new(state_backup::chunks(
-            state,
-            &self.store,
-            &*self.quorum,
-        )))
+        Ok(Response::new(state_backup::chunks(state, &self.store, &*self.quorum)))
     }
 
     async fn transfer_leadership(
@@ -261,17 +241,12 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let to = match node.as_str() {
             "" => None,
             id => {
-                let found = members
-                    .iter()
-                    .find(|m| m.node_id.to_string() == id && m.voter);
+                let found = members.iter().find(|m| m.node_id.to_string() == id && m.voter);
                 let text = || Status::not_found(format!("node {id} is not a voting manager"));
                 Some(found.ok_or_else(text)?.raft_id)
             }
         };
-        self.quorum
-            .transfer(to)
-            .await
-            .map_err(Status::failed_precondition)?;
+        self.quorum.transfer(to).await.map_err(Status::failed_precondition)?;
         let leader = self.quorum.members().into_iter().find(|m| m.leader);
         Ok(Response::new(pb::TransferLeadershipResponse {
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
@@ -288,9 +263,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let node = self.store.write(edit).await.map_err(write_status)?;
         tracing::info!(node = %node.id, "asked for a new certificate");
         let node = control::node::to_api(&node, &self.quorum.members());
-        Ok(Response::new(pb::RotateCertificateResponse {
-            node: Some(node),
-        }))
+        Ok(Response::new(pb::RotateCertificateResponse { node: Some(node) }))
     }
 
     async fn set_node_removal(
@@ -484,10 +457,7 @@ mod tests {
     fn follower_infers_the_quorum_but_not_peer_reachability() {
         let by_follower = members([true, true, false, false, false]);
         assert!(has_quorum(&by_follower, id(2)));
-        assert!(
-            !has_quorum(&by_follower, id(1)),
-            "a leader hears of everybody"
-        );
+        assert!(!has_quorum(&by_follower, id(1)), "a leader hears of everybody");
         assert!(!has_quorum(&by_follower[1..], id(2)), "nobody leads");
         let state = State::default();
         let other = member(&by_follower[4], ManagerReport::default(), &state, false);

@@ -112,16 +112,10 @@ impl rpc::v1::events_server::Events for EventsApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let principal = super::control_api::access::principal(&self.store.state())?;
         let request = request.into_inner();
-        let lists = request.filter.iter().flat_map(|f| {
-            [
-                &f.kinds,
-                &f.actions,
-                &f.objects,
-                &f.services,
-                &f.nodes,
-                &f.stacks,
-            ]
-        });
+        let lists = request
+            .filter
+            .iter()
+            .flat_map(|f| [&f.kinds, &f.actions, &f.objects, &f.services, &f.nodes, &f.stacks]);
         if lists.map(Vec::len).sum::<usize>() > FILTER_VALUES_MAX {
             let why = format!("at most {FILTER_VALUES_MAX} filters are allowed");
             return Err(Status::invalid_argument(why));

@@ -63,11 +63,7 @@ pub struct ExecBroker {
 impl ExecBroker {
     /// Creates a broker with no connected nodes.
     pub fn new(store: Arc<ReplicatedStore>) -> Self {
-        Self {
-            store,
-            inner: Arc::default(),
-            one_offs: OneOffs::default(),
-        }
+        Self { store, inner: Arc::default(), one_offs: OneOffs::default() }
     }
 
     /// Returns the leases that clients renew through this service.
@@ -221,16 +217,8 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         let (sender, inputs) = mpsc::channel(QUEUE);
         let (outputs, reader) = mpsc::channel(QUEUE);
         let cancel = CancellationToken::new();
-        let id = self.offer(PendingCommand {
-            node,
-            inputs,
-            outputs,
-            cancel: cancel.clone(),
-        })?;
-        tokio::spawn(
-            self.clone()
-                .relay_input(id, first, incoming, sender, cancel),
-        );
+        let id = self.offer(PendingCommand { node, inputs, outputs, cancel: cancel.clone() })?;
+        tokio::spawn(self.clone().relay_input(id, first, incoming, sender, cancel));
         Ok(Response::new(ReceiverStream::new(reader)))
     }
 
@@ -241,9 +229,7 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         let state = self.store.state();
         let service = control::crud::find(state.services(), &request.get_ref().service_id);
         let service = service.or_status()?;
-        principal(&state)?
-            .require_service(&state, service)
-            .or_status()?;
+        principal(&state)?.require_service(&state, service).or_status()?;
         self.one_offs.renew(service.id);
         Ok(Response::new(pb::RenewLeaseResponse {}))
     }
@@ -269,15 +255,8 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
             return Err(Status::invalid_argument("the first message names no offer"));
         };
         let mut inner = self.inner();
-        let is_for_node = inner
-            .offered
-            .get(&id)
-            .is_some_and(|offered| offered.node == node);
-        let offered = if is_for_node {
-            inner.offered.remove(&id)
-        } else {
-            None
-        };
+        let is_for_node = inner.offered.get(&id).is_some_and(|offered| offered.node == node);
+        let offered = if is_for_node { inner.offered.remove(&id) } else { None };
         drop(inner);
         let offered = offered.ok_or_else(|| Status::not_found(format!("no command {id}")))?;
         tokio::spawn(relay_output(incoming, offered.outputs, offered.cancel));

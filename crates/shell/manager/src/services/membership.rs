@@ -26,11 +26,7 @@ pub struct MembershipApi {
 impl MembershipApi {
     /// Creates the service.
     pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
-        Self {
-            store,
-            quorum,
-            forks: Arc::new(forks),
-        }
+        Self { store, quorum, forks: Arc::new(forks) }
     }
 
     /// Checks that a manager that supports level `known` can read all entries, including those in
@@ -61,9 +57,7 @@ fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
 pub(crate) fn is_reachable(addr: &str) -> bool {
     let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
-    let is_unspecified = addr
-        .parse::<SocketAddr>()
-        .is_ok_and(|a| a.ip().is_unspecified());
+    let is_unspecified = addr.parse::<SocketAddr>().is_ok_and(|a| a.ip().is_unspecified());
     port.is_some_and(|port| port != 0) && !is_unspecified
 }
 
@@ -109,11 +103,7 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
         check_may_join(&self.store.state(), node)?;
         let known = crate::feature_level::caller_level(&request);
         self.check_level(known).await?;
-        let joined = self
-            .quorum
-            .join(node, addr)
-            .await
-            .map_err(Status::failed_precondition)?;
+        let joined = self.quorum.join(node, addr).await.map_err(Status::failed_precondition)?;
         // Check again, because the level may have risen during the join. A rejected member never
         // learns its raft ID, so it cannot start even if the removal fails.
         if let Err(refusal) = self.check_level(known).await {
@@ -142,9 +132,7 @@ impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
         let members = self.quorum.members();
         let own = member_of(&members, node);
         let Some(member) = own.filter(|m| asked.raft_id == 0 || asked.raft_id == m.raft_id) else {
-            return Err(Status::permission_denied(
-                "a manager can take only itself out",
-            ));
+            return Err(Status::permission_denied("a manager can take only itself out"));
         };
         if !has_quorum_without(&members, node) {
             let text = "the remaining managers would have no quorum; promote another node first";
@@ -187,14 +175,8 @@ impl rpc::api::health_server::Health for MembershipApi {
             "Raft" => !self.quorum.members().is_empty(),
             other => return Err(Status::not_found(format!("unknown service {other:?}"))),
         };
-        let status = if serving {
-            ServingStatus::Serving
-        } else {
-            ServingStatus::NotServing
-        };
-        Ok(Response::new(api::HealthCheckResponse {
-            status: status.into(),
-        }))
+        let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+        Ok(Response::new(api::HealthCheckResponse { status: status.into() }))
     }
 }
 
@@ -206,10 +188,7 @@ mod tests {
     fn replaces_an_unspecified_host_with_the_callers_ip() {
         let from = "10.1.2.3:55".parse().ok();
         assert_eq!(with_host("0.0.0.0:2377", from), "10.1.2.3:2377");
-        assert_eq!(
-            with_host("[::]:2377", "[fd00::1]:9".parse().ok()),
-            "[fd00::1]:2377"
-        );
+        assert_eq!(with_host("[::]:2377", "[fd00::1]:9".parse().ok()), "[fd00::1]:2377");
         assert_eq!(with_host("10.0.0.1:2377", from), "10.0.0.1:2377");
         assert_eq!(with_host("manager:2377", from), "manager:2377");
         assert_eq!(with_host("0.0.0.0:2377", None), "0.0.0.0:2377");

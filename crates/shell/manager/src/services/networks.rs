@@ -57,12 +57,7 @@ impl NetworksApi {
         store: Arc<ReplicatedStore>,
         control: ControlApi,
     ) -> Self {
-        Self {
-            registry,
-            receipts: watch::Sender::default(),
-            store,
-            control,
-        }
+        Self { registry, receipts: watch::Sender::default(), store, control }
     }
 
     /// Waits until the allocator has assigned an address to an attachment, or has failed.
@@ -154,15 +149,9 @@ async fn stream_updates(
         let known = registry.borrow_and_update().clone();
         let news = sent.updates(&known);
         let is_new = is_first || !news.is_empty();
-        let more = |news| pb::NetworkNews {
-            more: true,
-            ..pb::NetworkNews::from(&news)
-        };
+        let more = |news| pb::NetworkNews { more: true, ..pb::NetworkNews::from(&news) };
         // An empty message with the version ends the batch.
-        let last = is_new.then(|| pb::NetworkNews {
-            version: known.version(),
-            ..<_>::default()
-        });
+        let last = is_new.then(|| pb::NetworkNews { version: known.version(), ..<_>::default() });
         listener.record_sent(known.version(), is_new);
         for message in news.into_iter().map(more).chain(last) {
             if out.send(Ok(message)).await.is_err() {
@@ -255,10 +244,7 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
             let _or_the_reaper = self.control.edit(detach).await;
         }
         let (addr, state) = (outcome.or_status()?, self.control.read().await?);
-        let dual = state
-            .networks()
-            .get(wanted.network)
-            .and_then(|n| n.dual_stack());
+        let dual = state.networks().get(wanted.network).and_then(|n| n.dual_stack());
         let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::ipv4_without_prefix(&addr)?));
         Ok(Response::new(pb::AttachContainerResponse {
             task_id: task.to_string(),

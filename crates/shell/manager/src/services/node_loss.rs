@@ -35,10 +35,7 @@ struct Prediction {
 
 impl NodeLossApi {
     pub(crate) fn new(control: ControlApi) -> Self {
-        Self {
-            control,
-            latest: Mutex::default(),
-        }
+        Self { control, latest: Mutex::default() }
     }
 
     async fn managers(&self, state: &State, request: &pb::WhatIfRequest) -> Managers {
@@ -67,12 +64,7 @@ impl rpc::v1::node_loss_server::NodeLoss for NodeLossApi {
         }
         let response = blocking(|| what_if::predict(&state, &managers, &request, clock::now()));
         let response = response.or_status()?;
-        *latest = Some(Prediction {
-            state: key,
-            managers,
-            request,
-            response: response.clone(),
-        });
+        *latest = Some(Prediction { state: key, managers, request, response: response.clone() });
         Ok(Response::new(response))
     }
 

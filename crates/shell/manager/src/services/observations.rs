@@ -32,12 +32,7 @@ pub struct Observations {
 
 impl Observations {
     pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, own: NodeId) -> Self {
-        Self {
-            store,
-            scaling,
-            own,
-            user_ports: Mutex::default(),
-        }
+        Self { store, scaling, own, user_ports: Mutex::default() }
     }
 
     fn user_ports(&self) -> MutexGuard<'_, UserPorts> {

@@ -26,11 +26,7 @@ pub(crate) struct ReleasesApi {
 
 impl ReleasesApi {
     pub(crate) fn new(control: ControlApi, store: Arc<ReplicatedStore>) -> Self {
-        Self {
-            control,
-            store,
-            leases: Mutex::default(),
-        }
+        Self { control, store, leases: Mutex::default() }
     }
 }
 

@@ -33,10 +33,7 @@ struct Inner {
 
 impl Default for Inner {
     fn default() -> Self {
-        Self {
-            controller: Controller::default(),
-            clock: MonotonicClock::at(clock::now()),
-        }
+        Self { controller: Controller::default(), clock: MonotonicClock::at(clock::now()) }
     }
 }
 
@@ -119,9 +116,7 @@ impl rpc::v1::scaling_server::Scaling for ScalingApi {
     ) -> Reply<Self::ListAutoscalersStream> {
         let state = self.control.read().await?;
         let list = || control::service::scaling::list(&state, &self.scaling.inner().controller);
-        let all = blocking_if_large(state.tasks().len(), list)
-            .into_iter()
-            .map(Ok);
+        let all = blocking_if_large(state.tasks().len(), list).into_iter().map(Ok);
         Ok(Response::new(Box::pin(tokio_stream::iter(all))))
     }
 

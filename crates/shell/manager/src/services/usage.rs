@@ -20,10 +20,7 @@ pub struct UsageTable {
 
 impl Default for UsageTable {
     fn default() -> Self {
-        Self {
-            known: Arc::default(),
-            start: Instant::now(),
-        }
+        Self { known: Arc::default(), start: Instant::now() }
     }
 }
 
@@ -57,14 +54,7 @@ impl rpc::v1::usage_server::Usage for UsageApi {
         &self,
         request: Request<pb::GetUsageRequest>,
     ) -> Result<Response<pb::GetUsageResponse>, Status> {
-        let read = || {
-            self.0
-                .known()
-                .get(self.0.start.elapsed(), request.get_ref())
-        };
-        Ok(Response::new(blocking_if_large(
-            self.1.state().tasks().len(),
-            read,
-        )))
+        let read = || self.0.known().get(self.0.start.elapsed(), request.get_ref());
+        Ok(Response::new(blocking_if_large(self.1.state().tasks().len(), read)))
     }
 }

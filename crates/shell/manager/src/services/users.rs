@@ -49,9 +49,7 @@ impl rpc::v1::users_server::Users for UsersApi {
         &self,
         request: Request<pb::RevokeCredentialRequest>,
     ) -> Reply<pb::UserSummary> {
-        self.0
-            .edit(|draft| users::revoke(draft, request.get_ref()))
-            .await
+        self.0.edit(|draft| users::revoke(draft, request.get_ref())).await
     }
 
     async fn log_in(&self, request: Request<pb::LogInRequest>) -> Reply<pb::LogInResponse> {
@@ -60,16 +58,12 @@ impl rpc::v1::users_server::Users for UsersApi {
     }
 
     async fn grant(&self, request: Request<pb::GrantRequest>) -> Reply<pb::StackGrants> {
-        self.0
-            .edit(|draft| users::grant(draft, request.get_ref()))
-            .await
+        self.0.edit(|draft| users::grant(draft, request.get_ref())).await
     }
 
     async fn who_am_i(&self, _: Request<pb::WhoAmIRequest>) -> Reply<pb::UserSummary> {
         let state = self.0.read_unmasked().await?;
         let user = transport::current_login()?.and_then(|login| state.user_of(login, clock::now()));
-        Ok(Response::new(
-            user.map(|user| users::summary(user)).unwrap_or_default(),
-        ))
+        Ok(Response::new(user.map(|user| users::summary(user)).unwrap_or_default()))
     }
 }

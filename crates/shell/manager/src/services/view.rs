@@ -31,13 +31,7 @@ impl View {
         access_changes: watch::Receiver<u64>,
         unknown_nodes: Arc<UnknownNodes>,
     ) -> Self {
-        Self {
-            cluster_id,
-            store,
-            leader,
-            access_changes,
-            unknown_nodes,
-        }
+        Self { cluster_id, store, leader, access_changes, unknown_nodes }
     }
 }
 
@@ -81,11 +75,7 @@ fn leader(status: &Status, ready: bool) -> Leader {
     let member = status.leader.as_ref();
     let found = member.and_then(|m| Some((m.node_id.parse().ok()?, m.addr.clone())));
     found.map_or(Leader::Unknown, |(node_id, addr)| {
-        Leader::Elsewhere(LeaderAddress {
-            node_id,
-            addr,
-            term: status.term,
-        })
+        Leader::Elsewhere(LeaderAddress { node_id, addr, term: status.term })
     })
 }
 

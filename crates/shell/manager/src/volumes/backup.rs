@@ -142,9 +142,7 @@ impl rpc::v1::backups_server::Backups for BackupsApi {
     ) -> Reply<Self::ListHealthStream> {
         let state = self.control.read().await?;
         let rows = state.services().len() + state.claims().len();
-        Ok(stream(blocking_if_large(rows, || {
-            backup::health(&state, clock::now())
-        })))
+        Ok(stream(blocking_if_large(rows, || backup::health(&state, clock::now()))))
     }
 
     async fn watch(

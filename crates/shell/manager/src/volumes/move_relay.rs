@@ -33,11 +33,7 @@ impl Transfers {
         incoming: Streaming<TransferFrame>,
     ) -> Frames {
         let (outgoing, frames) = mpsc::channel(QUEUE);
-        let new = End {
-            is_source,
-            incoming,
-            outgoing,
-        };
+        let new = End { is_source, incoming, outgoing };
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.retain(|_, end| !end.outgoing.is_closed());
         match waiting.remove(&id).filter(|end| end.is_source != is_source) {

@@ -69,9 +69,7 @@ impl Words {
         };
         let labels = spec.and_then(|spec| Some(&spec.annotations.as_ref()?.labels));
         let stopped = labels.and_then(|labels| labels.get(types::options::STOPPED_LABEL));
-        self.each("image", image)
-            .each("replicas", replicas)
-            .each("stopped", stopped)
+        self.each("image", image).each("replicas", replicas).each("stopped", stopped)
     }
 
     fn release(&mut self, request: &pb::StartReleaseRequest) -> &mut Self {
@@ -92,10 +90,7 @@ impl Words {
 
     fn node(&mut self, spec: &api::NodeSpec) -> &mut Self {
         self.value("role", &spec.desired_role().as_str_name().to_lowercase())
-            .value(
-                "availability",
-                &spec.availability().as_str_name().to_lowercase(),
-            )
+            .value("availability", &spec.availability().as_str_name().to_lowercase())
     }
 
     fn exec(&mut self, input: pb::exec_input::Input) -> &mut Self {
@@ -128,9 +123,7 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
         "Users/Issue" => words.credential(&Message::decode(bytes).ok()?),
         "Users/Add" => {
             let request = pb::AddUserRequest::decode(bytes).ok()?;
-            words
-                .value("role", &request.role)
-                .each("stack", &request.stacks)
+            words.value("role", &request.role).each("stack", &request.stacks)
         }
         "Users/Revoke" => words.value("id", &pb::RevokeCredentialRequest::decode(bytes).ok()?.id),
         "Volumes/Pin" => {
@@ -141,9 +134,7 @@ pub(super) fn of(call: &str, bytes: &[u8]) -> Option<String> {
         }
         "Volumes/Release" => {
             let request = pb::ReleaseVolumeRequest::decode(bytes).ok()?;
-            words
-                .value("node", &request.node_id)
-                .flag("force", request.force);
+            words.value("node", &request.node_id).flag("force", request.force);
             words.flag("dry-run", request.dry_run)
         }
         "NodeLoss/Recover" => {

@@ -36,10 +36,8 @@ const TEXT_BYTES_MAX: usize = 256;
 const DETAIL_BYTES_MAX: usize = 4_096;
 
 /// The calls that admit a node when they are made without a certificate.
-const JOINS: [&str; 2] = [
-    "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate",
-    "/swarm.v1.Authority/ComeBack",
-];
+const JOINS: [&str; 2] =
+    ["/docker.swarmkit.v1.NodeCA/IssueNodeCertificate", "/swarm.v1.Authority/ComeBack"];
 
 /// Wraps a server's authorization layer in [`Audit`].
 #[derive(Clone, Default)]
@@ -97,10 +95,7 @@ impl<S> Layer<S> for AuditLayer {
     type Service = Audit<S>;
 
     fn layer(&self, inner: S) -> Audit<S> {
-        Audit {
-            inner,
-            refusals: self.0.clone(),
-        }
+        Audit { inner, refusals: self.0.clone() }
     }
 }
 
@@ -193,9 +188,7 @@ impl Call {
             }
             PeerInfo::Local { uid: Some(uid) } => format!("uid:{uid}"),
             PeerInfo::Local { uid: None } => "local".to_owned(),
-            PeerInfo::User {
-                name: Some(name), ..
-            } => format!("user:{name}"),
+            PeerInfo::User { name: Some(name), .. } => format!("user:{name}"),
             PeerInfo::User { name: None, .. } => "unknown-user".to_owned(),
         }
     }
@@ -217,10 +210,7 @@ impl Drop for Call {
         if !is_refused && !joins && request.is_none() {
             return;
         }
-        let from = self
-            .peer
-            .addr()
-            .map_or_else(|| "socket".to_owned(), |addr| addr.to_string());
+        let from = self.peer.addr().map_or_else(|| "socket".to_owned(), |addr| addr.to_string());
         let (who, call) = (self.who(), object::short_name(self.method));
         let outcome = format!("{code:?}");
         let object = request.and_then(|first| locked(first).object(self.method));
@@ -237,10 +227,7 @@ impl Drop for Call {
         let Some(omitted) = locked(&self.refusals).admit() else {
             return;
         };
-        let reason = self
-            .answer
-            .as_ref()
-            .map(|status| truncate_text(status.message()));
+        let reason = self.answer.as_ref().map(|status| truncate_text(status.message()));
         tracing::warn!(
             target: AUDIT_TARGET, who, from, call, object, detail, outcome, reason, omitted,
             "refusal"

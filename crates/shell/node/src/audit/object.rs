@@ -22,10 +22,7 @@ pub(super) fn is_change(row: &Row) -> bool {
     }
     row.serve == Serve::Leader
         && !row.callers.contains(&CallerKind::Worker)
-        && !matches!(
-            short_name(row.method),
-            "Logs/SubscribeLogs" | "ImageStore/Upload"
-        )
+        && !matches!(short_name(row.method), "Logs/SubscribeLogs" | "ImageStore/Upload")
 }
 
 /// Strips the package from a method's path, which leaves `Service/Method`.
@@ -88,9 +85,7 @@ impl FirstMessage {
             }
             "Control/RemoveNetwork" => {
                 let request = api::RemoveNetworkRequest::decode(bytes).ok()?;
-                [request.network_id, request.name]
-                    .into_iter()
-                    .find(|text| !text.is_empty())?
+                [request.network_id, request.name].into_iter().find(|text| !text.is_empty())?
             }
             name if name.starts_with("Control/") => ById::decode(bytes).ok()?.id,
             "Cluster/TransferLeadership"

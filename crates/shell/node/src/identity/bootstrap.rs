@@ -35,11 +35,7 @@ fn failed(error: impl std::fmt::Display) -> NodeError {
 /// If key generation fails or the files cannot be written.
 pub fn create_cluster(dir: &StateDir, availability: Availability) -> Result<NewCluster, NodeError> {
     let new_cluster = generate(availability)?;
-    key_files::write(
-        dir.key_store(),
-        ROOT_KEY_FILE,
-        new_cluster.seed.root_key.expose(),
-    )?;
+    key_files::write(dir.key_store(), ROOT_KEY_FILE, new_cluster.seed.root_key.expose())?;
     files::store(dir, &new_cluster.node)?;
     dir.bind_cluster(&new_cluster.seed.cluster_id.to_string())?;
     Ok(new_cluster)
@@ -102,9 +98,7 @@ pub(crate) async fn self_issue(
     state: &cluster_state::State,
     node: NodeId,
 ) -> Result<NodeCredentials, NodeError> {
-    let cluster = state
-        .cluster()
-        .ok_or_else(|| failed("the replicated log holds no cluster"))?;
+    let cluster = state.cluster().ok_or_else(|| failed("the replicated log holds no cluster"))?;
     let mut cluster = Cluster::clone(cluster);
     if !Signer::of(&cluster.root_ca).key.is_empty() {
         cluster.spec.ca.external_cas.clear();
@@ -159,10 +153,8 @@ pub(crate) fn finish(dir: &StateDir) -> Result<(), NodeError> {
     if !path.exists() {
         return Ok(());
     }
-    std::fs::remove_file(&path).map_err(|source| NodeError::File {
-        file: path.display().to_string(),
-        source,
-    })
+    std::fs::remove_file(&path)
+        .map_err(|source| NodeError::File { file: path.display().to_string(), source })
 }
 
 #[cfg(test)]

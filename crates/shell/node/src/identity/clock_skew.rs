@@ -45,10 +45,7 @@ impl Clocks {
     /// Reads the manager's time from response metadata, if it is present.
     pub(crate) fn of(metadata: &MetadataMap) -> Option<Self> {
         let other = metadata.get(MANAGER_TIME_KEY)?.to_str().ok()?;
-        Some(Self {
-            own: clock::now(),
-            other: Timestamp(other.parse().ok()?),
-        })
+        Some(Self { own: clock::now(), other: Timestamp(other.parse().ok()?) })
     }
 
     fn error(&self, who: &'static str) -> ClockSkewError {
@@ -154,10 +151,7 @@ mod tests {
 
     fn clocks(own_hours: u64, other_hours: u64) -> Clocks {
         let at = |hours: u64| Timestamp::from_secs(1_700_000_000 + hours * 3600);
-        Clocks {
-            own: at(own_hours),
-            other: at(other_hours),
-        }
+        Clocks { own: at(own_hours), other: at(other_hours) }
     }
 
     #[test]
@@ -174,14 +168,8 @@ mod tests {
         let (right, wrong) = (clocks(1, 1), clocks(6, 1));
         assert!(check_majority(&[]).is_ok());
         assert!(check_majority(&[wrong]).is_err());
-        assert!(
-            check_majority(&[wrong, right]).is_ok(),
-            "one word against another"
-        );
+        assert!(check_majority(&[wrong, right]).is_ok(), "one word against another");
         assert!(check_majority(&[wrong, wrong, right]).is_err());
-        assert!(
-            check_majority(&[wrong, clocks(1, 6)]).is_ok(),
-            "they do not agree"
-        );
+        assert!(check_majority(&[wrong, clocks(1, 6)]).is_ok(), "they do not agree");
     }
 }

@@ -69,10 +69,7 @@ async fn with_timeout<T>(
         Ok(Err(status)) => Err(refused(addr, &status)),
         Err(_) => Err(NodeError::Refused {
             addr: addr.to_owned(),
-            text: format!(
-                "no answer within {} s; is it a manager?",
-                CALL_TIMEOUT.as_secs()
-            ),
+            text: format!("no answer within {} s; is it a manager?", CALL_TIMEOUT.as_secs()),
             transient: true,
         }),
     }
@@ -124,9 +121,7 @@ async fn download_root(
     let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
     let root = reply.into_inner().certificate;
-    token
-        .check_root(&root)
-        .map_err(|e| NodeError::Token(e.to_string()))?;
+    token.check_root(&root).map_err(|e| NodeError::Token(e.to_string()))?;
     if let Some(clocks) = clocks {
         clocks.check().map_err(NodeError::Clock)?;
     }
@@ -134,10 +129,7 @@ async fn download_root(
 }
 
 async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, NodeError> {
-    let failed = |source| NodeError::Dial {
-        addr: addr.to_owned(),
-        source,
-    };
+    let failed = |source| NodeError::Dial { addr: addr.to_owned(), source };
     dialer.connect(addr).await.map_err(failed)
 }
 
@@ -152,9 +144,8 @@ pub async fn first(
     availability: Availability,
     network: Option<Arc<dyn Network>>,
 ) -> Result<NodeCredentials, NodeError> {
-    let parsed: JoinToken = token
-        .parse()
-        .map_err(|e: pki::TokenError| NodeError::Token(e.to_string()))?;
+    let parsed: JoinToken =
+        token.parse().map_err(|e: pki::TokenError| NodeError::Token(e.to_string()))?;
     let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
@@ -185,10 +176,7 @@ pub(crate) async fn renew(
     roots: &RootBundle,
 ) -> Result<NodeCredentials, NodeError> {
     let keys = Csr::generate().map_err(identity)?;
-    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
-        csr,
-        ..Default::default()
-    };
+    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest { csr, ..Default::default() };
     let renewed = match dialer.connect(addr).await {
         Ok(channel) => obtain(addr, channel, roots, &keys, request).await,
         Err(error) => return Err(not_renewed(addr, error.to_string())),
@@ -200,10 +188,7 @@ pub(crate) async fn renew(
 }
 
 fn not_renewed(addr: &str, why: String) -> NodeError {
-    NodeError::NotRenewed {
-        addr: addr.to_owned(),
-        why,
-    }
+    NodeError::NotRenewed { addr: addr.to_owned(), why }
 }
 
 async fn obtain(
@@ -221,20 +206,14 @@ async fn obtain(
     let issued = with_timeout(addr, client.issue_node_certificate(asked)).await?;
     let issued = issued.into_inner();
     for _ in 0..STATUS_ROUNDS_MAX {
-        let asked = api::NodeCertificateStatusRequest {
-            node_id: issued.node_id.clone(),
-        };
+        let asked = api::NodeCertificateStatusRequest { node_id: issued.node_id.clone() };
         let reply = with_timeout(addr, client.node_certificate_status(asked)).await?;
         if let Some(chain) = issued_chain(addr, reply.into_inner(), &csr)? {
             return verify_credentials(roots, &chain, key.clone());
         }
     }
     let text = "the certificate was not signed in time; try again".to_owned();
-    Err(NodeError::Refused {
-        addr: addr.to_owned(),
-        text,
-        transient: true,
-    })
+    Err(NodeError::Refused { addr: addr.to_owned(), text, transient: true })
 }
 
 /// Returns the chain if it was issued for `csr`.
@@ -247,16 +226,12 @@ fn issued_chain(
     let status = reply.status.unwrap_or_default();
     let certificate = reply.certificate.unwrap_or_default();
     match status.state() {
-        State::Issued | State::Rotate if certificate.csr == csr => Ok(Some(
-            String::from_utf8_lossy(&certificate.certificate).into_owned(),
-        )),
+        State::Issued | State::Rotate if certificate.csr == csr => {
+            Ok(Some(String::from_utf8_lossy(&certificate.certificate).into_owned()))
+        }
         State::Failed => {
             let text = format!("the certificate was refused: {}", status.err);
-            Err(NodeError::Refused {
-                addr: addr.to_owned(),
-                text,
-                transient: false,
-            })
+            Err(NodeError::Refused { addr: addr.to_owned(), text, transient: false })
         }
         _ => Ok(None),
     }

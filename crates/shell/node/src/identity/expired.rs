@@ -34,19 +34,14 @@ pub(crate) async fn request_from_leader(
     own: &NodeCredentials,
     managers: Vec<String>,
 ) -> Result<Option<NodeCredentials>, NodeError> {
-    let (end, now) = (
-        clock_skew::format_time(own.identity.not_after),
-        clock_skew::format_time(clock::now()),
-    );
+    let (end, now) =
+        (clock_skew::format_time(own.identity.not_after), clock_skew::format_time(clock::now()));
     if clock_skew::check_manager(managers.clone()).await.is_err() {
         return Err(NodeError::Expired { end, now });
     }
     let csr =
         pki::expired_renewal::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
-    let request = ComeBackRequest {
-        chain: own.chain.pem().to_owned(),
-        csr: csr.pem().to_owned(),
-    };
+    let request = ComeBackRequest { chain: own.chain.pem().to_owned(), csr: csr.pem().to_owned() };
     let dialer = Dialer::first_certificate(own.roots.clone())?;
     // Ask all managers concurrently, since most may be down. Every issued certificate is for the
     // node's existing key, so any response can be used.

@@ -28,9 +28,7 @@ pub(crate) const STAGED_CHAIN_FILE: &str = "swarm-node.crt.next";
 pub(crate) fn must_exist(state_dir: &Path) -> Result<(), NodeError> {
     match state_dir.exists() {
         true => Ok(()),
-        false => Err(NodeError::NotMember {
-            dir: state_dir.display().to_string(),
-        }),
+        false => Err(NodeError::NotMember { dir: state_dir.display().to_string() }),
     }
 }
 
@@ -52,10 +50,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
 /// # Errors
 /// If the file cannot be written.
 pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeError> {
-    let failed = |source| NodeError::File {
-        file: path.display().to_string(),
-        source,
-    };
+    let failed = |source| NodeError::File { file: path.display().to_string(), source };
     // Each file has its own temporary name, so that it never inherits the mode of another's
     // leftover.
     let mut temporary = path.as_os_str().to_owned();
@@ -73,10 +68,7 @@ pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeEr
 fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
     let dir = to.parent().unwrap_or(Path::new("."));
     let renamed = fs::rename(from, to).and_then(|()| disk_storage::sync_dir(dir));
-    renamed.map_err(|source| NodeError::File {
-        file: to.display().to_string(),
-        source,
-    })
+    renamed.map_err(|source| NodeError::File { file: to.display().to_string(), source })
 }
 
 /// Stores the roots, the chain and the key, unless they are unchanged. Two files cannot be replaced
@@ -144,10 +136,7 @@ pub(crate) fn image_dir(dir: &StateDir) -> std::path::PathBuf {
 /// # Errors
 /// If a file cannot be removed.
 pub(crate) fn remove_retired_logs(dir: &StateDir) -> Result<(), NodeError> {
-    let failed = |path: &Path, source| NodeError::File {
-        file: path.display().to_string(),
-        source,
-    };
+    let failed = |path: &Path, source| NodeError::File { file: path.display().to_string(), source };
     let root = dir.root();
     for path in disk_storage::retired_logs(root).map_err(|e| failed(root, e))? {
         fs::remove_dir_all(&path).map_err(|e| failed(&path, e))?;
@@ -176,12 +165,10 @@ pub(crate) fn load(dir: &StateDir) -> Result<StoredFiles, NodeError> {
 
 /// Returns the unverified identity in the stored chain, even if the other files are lost.
 pub(crate) fn unverified_identity(dir: &StateDir) -> Option<Identity> {
-    [CHAIN_FILE, STAGED_CHAIN_FILE]
-        .into_iter()
-        .find_map(|name| {
-            let chain = fs::read_to_string(dir.certificates().join(name)).ok()?;
-            NodeChain::parse(&chain).ok()?.claimed_identity().ok()
-        })
+    [CHAIN_FILE, STAGED_CHAIN_FILE].into_iter().find_map(|name| {
+        let chain = fs::read_to_string(dir.certificates().join(name)).ok()?;
+        NodeChain::parse(&chain).ok()?.claimed_identity().ok()
+    })
 }
 
 fn read_with(dir: &StateDir, chain: &str) -> Result<StoredFiles, NodeError> {
@@ -215,9 +202,7 @@ impl StoredFiles {
     /// # Errors
     /// If the files do not match, or the certificate is not valid yet.
     pub(crate) fn check_ignoring_expiry(self) -> Result<NodeCredentials, NodeError> {
-        let end = self
-            .unverified_identity()
-            .map(|identity| identity.not_after);
+        let end = self.unverified_identity().map(|identity| identity.not_after);
         let now = manager::clock::now();
         self.check(end.map_or(now, |end| end.min(now)))
     }
@@ -249,14 +234,10 @@ impl StoredFiles {
 fn validity_error(claimed: &Identity, now: Timestamp) -> NodeError {
     let format_time = crate::identity::clock_skew::format_time;
     match now < claimed.not_before {
-        true => NodeError::NotYetValid {
-            begin: format_time(claimed.not_before),
-            now: format_time(now),
-        },
-        false => NodeError::Expired {
-            end: format_time(claimed.not_after),
-            now: format_time(now),
-        },
+        true => {
+            NodeError::NotYetValid { begin: format_time(claimed.not_before), now: format_time(now) }
+        }
+        false => NodeError::Expired { end: format_time(claimed.not_after), now: format_time(now) },
     }
 }
 

@@ -23,11 +23,7 @@ fn sealing_key(key_store: &KeyStore) -> Option<Key> {
 /// Stores a key.
 pub(crate) fn write(key_store: &KeyStore, name: &str, pem: &[u8]) -> Result<(), NodeError> {
     let _turn = key_store.write_lock();
-    put(
-        &key_store.root().join(DIRECTORY).join(name),
-        pem,
-        sealing_key(key_store),
-    )
+    put(&key_store.root().join(DIRECTORY).join(name), pem, sealing_key(key_store))
 }
 
 fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
@@ -52,9 +48,7 @@ pub(crate) fn read(key_store: &KeyStore, name: &str) -> Result<Vec<u8>, NodeErro
 }
 
 fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
-    Opener::new(keys)
-        .open(MAGIC, stored.strip_prefix(MAGIC)?)
-        .ok()
+    Opener::new(keys).open(MAGIC, stored.strip_prefix(MAGIC)?).ok()
 }
 
 /// Encrypts or decrypts the key files to match the key store's autolock setting and current key.
@@ -77,17 +71,12 @@ pub(crate) fn release(key_store: &KeyStore) -> Result<(), NodeError> {
 
 /// Removes the key store, which makes all data encrypted with its keys unreadable.
 pub(crate) fn discard(key_store: &KeyStore) -> Result<(), NodeError> {
-    key_store
-        .remove()
-        .map_err(|source| failed(key_store, source))
+    key_store.remove().map_err(|source| failed(key_store, source))
 }
 
 /// Returns the error for a key store that cannot be written.
 pub(crate) fn failed(key_store: &KeyStore, source: std::io::Error) -> NodeError {
-    NodeError::File {
-        file: key_store.root().join(KEYS_FILE).display().to_string(),
-        source,
-    }
+    NodeError::File { file: key_store.root().join(KEYS_FILE).display().to_string(), source }
 }
 
 fn convert(key_store: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {

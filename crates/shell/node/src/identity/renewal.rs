@@ -28,11 +28,7 @@ impl Renewal {
         let random = SystemEntropy.next_u64();
         let at = pki::renew_at(identity.not_before, identity.not_after, random);
         let at = Instant::now() + at.since(clock::now());
-        Self {
-            at,
-            at_if_wanted: at,
-            failures: 0,
-        }
+        Self { at, at_if_wanted: at, failures: 0 }
     }
 
     /// Returns the time of the next attempt. `wanted` means that the cluster has requested a
@@ -66,11 +62,7 @@ impl Renewal {
     pub(crate) fn clock_jumped(&mut self, identity: &Identity) {
         *self = match self.failures {
             0 => Self::plan(identity),
-            _ => Self {
-                at: Instant::now(),
-                at_if_wanted: Instant::now(),
-                failures: 0,
-            },
+            _ => Self { at: Instant::now(), at_if_wanted: Instant::now(), failures: 0 },
         };
     }
 }

@@ -64,8 +64,7 @@ impl ImageCopier {
     async fn pass(&mut self) {
         let state = self.store.state();
         let due = control::image::copies_due(&state);
-        self.failures
-            .retain(|image, _| due.contains_key(image.as_str()));
+        self.failures.retain(|image, _| due.contains_key(image.as_str()));
         for (image, spec) in due {
             let last = self.failures.get(image);
             let is_backing_off = |f: &Failure| f.at.elapsed() < RETRY_BACKOFF.delay(f.retries);
@@ -76,8 +75,7 @@ impl ImageCopier {
             if let Err(why) = Box::pin(self.copy(spec)).await {
                 tracing::warn!(image, error = why, "cannot keep a copy of the image");
                 let at = Instant::now();
-                self.failures
-                    .insert(image.to_owned(), Failure { why, at, retries });
+                self.failures.insert(image.to_owned(), Failure { why, at, retries });
             }
             let errors = self.failures.iter();
             let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));

@@ -18,9 +18,7 @@ pub(crate) struct Images {
 
 impl Images {
     pub(crate) fn new(executor: &Arc<dyn Executor>) -> Self {
-        Self {
-            executor: Arc::downgrade(executor),
-        }
+        Self { executor: Arc::downgrade(executor) }
     }
 }
 
@@ -30,10 +28,7 @@ impl rpc::v1::images_server::Images for Images {
         &self,
         request: Request<pb::ResolveImageRequest>,
     ) -> Result<Response<pb::ResolveImageResponse>, Status> {
-        let pb::ResolveImageRequest {
-            image,
-            registry_auth,
-        } = request.into_inner();
+        let pb::ResolveImageRequest { image, registry_auth } = request.into_inner();
         let login = PullOptions { registry_auth };
         let executor = self.executor.upgrade();
         let executor = executor.ok_or_else(|| Status::unavailable("this node is stopping"))?;

@@ -49,12 +49,7 @@ impl ManagerImageSource {
         connect: Arc<dyn Connect>,
         facts: watch::Receiver<Option<SessionFacts>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            node,
-            connect,
-            facts,
-            last: watch::Sender::new(None),
-        })
+        Arc::new(Self { node, connect, facts, last: watch::Sender::new(None) })
     }
 
     /// Orders the managers, the local one first. The rest are rotated by node ID to spread the
@@ -71,10 +66,7 @@ impl ManagerImageSource {
     }
 
     async fn client(&self, peer: &Peer) -> Result<Client, Status> {
-        let own = self
-            .connect
-            .local()
-            .filter(|_| peer.node == Some(self.node));
+        let own = self.connect.local().filter(|_| peer.node == Some(self.node));
         let channel = match own {
             Some(channel) => Ok(channel),
             None => self.connect.connect(peer).await,

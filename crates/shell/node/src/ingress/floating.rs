@@ -41,10 +41,7 @@ pub(super) struct Feed<'a>(pub(super) &'a watch::Sender<Assignments>);
 impl Feed<'_> {
     pub(super) fn send(&self, list: Vec<wire::swarm::v1::AddressAssignment>) {
         let list = list.into_iter().filter_map(|one| one.try_into().ok());
-        self.0.send_replace(Assignments {
-            list: Some(list.collect()),
-            is_current: true,
-        });
+        self.0.send_replace(Assignments { list: Some(list.collect()), is_current: true });
     }
 }
 

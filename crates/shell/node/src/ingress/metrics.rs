@@ -21,12 +21,7 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
     let labels = |total: &Total| format!("route=\"{}\",service=\"{}\"", total.route, total.service);
     let rows: Vec<_> = totals.iter().map(|total| (labels(total), total)).collect();
     let name = "swarm_route_requests_total";
-    head(
-        out,
-        name,
-        "counter",
-        "Requests by the class of their status.",
-    );
+    head(out, name, "counter", "Requests by the class of their status.");
     for (labels, total) in &rows {
         for (class, count) in (1..).zip(total.counts.classes) {
             writeln!(out, "{name}{{{labels},code=\"{class}xx\"}} {count}")?;

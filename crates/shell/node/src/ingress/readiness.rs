@@ -22,9 +22,7 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     let port = route.port;
     let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await;
     let Ok(Ok(stream)) = connected else {
-        return Err(format!(
-            "waiting for port {port} to accept connections on all addresses"
-        ));
+        return Err(format!("waiting for port {port} to accept connections on all addresses"));
     };
     let Some(path) = &route.check else {
         return Ok(());
@@ -37,12 +35,8 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
     };
     match timeout(PROBE_TIMEOUT, Box::pin(check)).await {
         Ok(Ok(status)) if status.is_success() || status.is_redirection() => Ok(()),
-        Ok(Ok(status)) => Err(format!(
-            "waiting for the check {path}, which answers {status}"
-        )),
-        _ => Err(format!(
-            "waiting for the check {path}, which does not answer"
-        )),
+        Ok(Ok(status)) => Err(format!("waiting for the check {path}, which answers {status}")),
+        _ => Err(format!("waiting for the check {path}, which does not answer")),
     }
 }
 
@@ -56,9 +50,7 @@ async fn fetch(
     let response = if route.h2c {
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = request
-            .uri(format!("http://{host}{path}"))
-            .body(String::new())?;
+        let request = request.uri(format!("http://{host}{path}")).body(String::new())?;
         sender.send_request(request).await?
     } else {
         let (mut sender, connection) = http1::handshake(io).await?;

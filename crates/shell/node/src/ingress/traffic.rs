@@ -85,12 +85,7 @@ impl Inner {
         for (route, owner) in routes.chain([<_>::default()]) {
             let key = (route.clone(), owner.id);
             let counts = before.remove(&key).unwrap_or_default().counts;
-            let total = Total {
-                route,
-                service: owner.name,
-                counts,
-                open: 0,
-            };
+            let total = Total { route, service: owner.name, counts, open: 0 };
             self.totals.insert(key, total);
         }
     }
@@ -120,10 +115,7 @@ impl Inner {
             }
             for (task, responses, errors) in figures.tasks {
                 let sum = unsent.tasks.entry(task).or_default();
-                *sum = (
-                    sum.0.saturating_add(responses),
-                    sum.1.saturating_add(errors),
-                );
+                *sum = (sum.0.saturating_add(responses), sum.1.saturating_add(errors));
             }
         }
     }
@@ -149,11 +141,7 @@ impl From<Unsent> for pb::TrafficReport {
                 errors: counts.errors(),
             }
         };
-        let task = |(task_id, (responses, errors))| pb::TaskTraffic {
-            task_id,
-            responses,
-            errors,
-        };
+        let task = |(task_id, (responses, errors))| pb::TaskTraffic { task_id, responses, errors };
         Self {
             routes: unsent.routes.into_iter().map(route).collect(),
             tasks: unsent.tasks.into_iter().map(task).collect(),
@@ -203,12 +191,7 @@ impl Traffic {
             let taken = tokio::task::spawn_blocking(move || take(&dir)).await;
             self.record(entry, taken.unwrap_or_default());
             let is_quick = entry.has_access_log || entry.routes.iter().any(|r| r.is_asleep());
-            sleep(if is_quick {
-                FAST_SAMPLE_INTERVAL
-            } else {
-                SAMPLE_INTERVAL
-            })
-            .await;
+            sleep(if is_quick { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL }).await;
         }
     }
 
@@ -216,11 +199,7 @@ impl Traffic {
         let mut inner = self.inner();
         inner.sync_routes(entry);
         inner.add(figures);
-        if entry
-            .routes
-            .iter()
-            .any(|route| route.is_asleep() && inner.has_requests(route))
-        {
+        if entry.routes.iter().any(|route| route.is_asleep() && inner.has_requests(route)) {
             self.wake_requested.notify_one();
         }
     }

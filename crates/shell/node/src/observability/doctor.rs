@@ -112,9 +112,7 @@ impl Doctor {
         if self.config.plane.get().is_none() {
             return (None, Vec::new());
         }
-        let port = u16::try_from(request.data_path_port)
-            .ok()
-            .filter(|p| *p != 0);
+        let port = u16::try_from(request.data_path_port).ok().filter(|p| *p != 0);
         let port = port.unwrap_or(overlay::VXLAN_PORT_DEFAULT);
         let settings = dataplane::KernelSettings::read(port);
         let kernel = pb::KernelFacts {

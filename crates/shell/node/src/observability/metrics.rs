@@ -92,13 +92,8 @@ pub(crate) async fn serve(
             // Wait until its file descriptor is closed.
             let _cancelled = oldest.await;
         }
-        let reader = answer(
-            stream,
-            subject,
-            store_watch.clone(),
-            running_manager.clone(),
-            traffic.clone(),
-        );
+        let reader =
+            answer(stream, subject, store_watch.clone(), running_manager.clone(), traffic.clone());
         readers.push_back(tokio::spawn(reader));
     }
 }
@@ -111,13 +106,7 @@ async fn answer(
     traffic: Arc<Traffic>,
 ) {
     let service = service_fn(move |request| {
-        std::future::ready(respond(
-            &request,
-            subject,
-            &store_watch,
-            &running_manager,
-            &traffic,
-        ))
+        std::future::ready(respond(&request, subject, &store_watch, &running_manager, &traffic))
     });
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
@@ -150,9 +139,7 @@ fn respond<B>(
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = http::StatusCode::from_u16(status).unwrap_or_default();
     let kind = http::HeaderValue::from_static("text/plain; version=0.0.4");
-    response
-        .headers_mut()
-        .insert(http::header::CONTENT_TYPE, kind);
+    response.headers_mut().insert(http::header::CONTENT_TYPE, kind);
     Ok(response)
 }
 
@@ -167,49 +154,27 @@ fn render(subject: Subject, store: Option<&ReplicatedStore>) -> String {
         [(format!("{{swarm_id=\"{cluster}\",node_id=\"{node}\"}}"), 1)],
     );
     let is_manager = usize::from(store.is_some());
-    gauge(
-        &mut out,
-        "swarm_node_manager",
-        "1 on managers.",
-        [(String::new(), is_manager)],
-    );
+    gauge(&mut out, "swarm_node_manager", "1 on managers.", [(String::new(), is_manager)]);
     let Some(store) = store else { return out };
     let leads = usize::from(store.leadership().is_some());
-    gauge(
-        &mut out,
-        "swarm_manager_leader",
-        "1 on the leader.",
-        [(String::new(), leads)],
-    );
+    gauge(&mut out, "swarm_manager_leader", "1 on the leader.", [(String::new(), leads)]);
     let state = store.state();
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
     crate::volumes::metrics::render(&mut out, &state);
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
     let help = "Transactions applied to the cluster state.";
-    gauge(
-        &mut out,
-        "swarm_store_version",
-        help,
-        [(String::new(), version)],
-    );
+    gauge(&mut out, "swarm_store_version", help, [(String::new(), version)]);
     out
 }
 
 fn health(out: &mut String, store: &ReplicatedStore, mut problems: Vec<Problem>) {
     problems.extend(store.diverged_since().map(Problem::StateDiverged));
-    let kinds = problems
-        .iter()
-        .map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
+    let kinds = problems.iter().map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
     let help = "1 for each problem that this manager has; `swarmctl cluster status` explains it.";
     gauge(out, "swarm_manager_problem", help, kinds);
     let level = [(String::new(), store.state().feature_level() as usize)];
-    gauge(
-        out,
-        "swarm_manager_feature_level",
-        "Feature level of the cluster.",
-        level,
-    );
+    gauge(out, "swarm_manager_feature_level", "Feature level of the cluster.", level);
 }
 
 fn nodes_and_tasks(out: &mut String, state: &State) {
@@ -218,26 +183,13 @@ fn nodes_and_tasks(out: &mut String, state: &State) {
         let count = nodes.filter(|n| n.status.state == wanted).count();
         (format!("{{state=\"{}\"}}", wanted.name()), count)
     };
-    let states = [
-        NodeState::Unknown,
-        NodeState::Down,
-        NodeState::Ready,
-        NodeState::Disconnected,
-    ];
+    let states = [NodeState::Unknown, NodeState::Down, NodeState::Ready, NodeState::Disconnected];
     let help = "Nodes by state.";
     gauge(out, "swarm_manager_nodes", help, states.map(of_state));
-    let up = state
-        .nodes()
-        .iter()
-        .filter(|n| n.status.state != NodeState::Down);
+    let up = state.nodes().iter().filter(|n| n.status.state != NodeState::Down);
     let unhealthy = up.filter_map(|n| types::network_status::problem(n)).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
-    gauge(
-        out,
-        "swarm_manager_nodes_network_trouble",
-        help,
-        [(String::new(), unhealthy)],
-    );
+    gauge(out, "swarm_manager_nodes_network_trouble", help, [(String::new(), unhealthy)]);
     let tasks = ALL_STATES.map(|s| (format!("{{state=\"{s}\"}}"), state.tasks().count(s)));
     let help = "Tasks by observed state.";
     gauge(out, "swarm_manager_tasks_total", help, tasks);
@@ -261,15 +213,9 @@ mod tests {
 
     #[test]
     fn worker_reports_that_it_is_not_a_manager() {
-        let subject = Subject {
-            cluster: ClusterId::MIN,
-            node: NodeId::MIN,
-        };
+        let subject = Subject { cluster: ClusterId::MIN, node: NodeId::MIN };
         let text = render(subject, None);
         assert!(text.contains("swarm_node_manager 0\n"));
-        assert!(
-            text.lines()
-                .all(|l| l.starts_with('#') || l.split(' ').count() == 2)
-        );
+        assert!(text.lines().all(|l| l.starts_with('#') || l.split(' ').count() == 2));
     }
 }

@@ -35,10 +35,7 @@ pub(crate) async fn run(
     if !executor.is_local() {
         return std::future::pending().await;
     }
-    let mut sampler = Sampler {
-        are_containers: executor.name() == "docker",
-        ..Sampler::default()
-    };
+    let mut sampler = Sampler { are_containers: executor.name() == "docker", ..Sampler::default() };
     let (start, mut wants_history) = (Instant::now(), false);
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -98,8 +95,7 @@ impl Sampler {
             };
             self.tasks.extend(counters.map(|new| (task.id, new)));
             if let Some(reading) = rate(before.get(&task.id).copied(), counters, elapsed) {
-                self.history
-                    .add_task(now, task.id, task.service_id, reading);
+                self.history.add_task(now, task.id, task.service_id, reading);
                 report.tasks.push(reading.of(&task.id));
             }
         }
@@ -112,8 +108,5 @@ impl Sampler {
 fn rate(old: Option<Counters>, new: Option<Counters>, elapsed: Duration) -> Option<Reading> {
     let used = new?.cpu_ns.checked_sub(old?.cpu_ns)?;
     let nano_cpus = (u128::from(used) * 1_000_000_000).checked_div(elapsed.as_nanos())?;
-    Some(Reading {
-        nano_cpus: nano_cpus.try_into().ok()?,
-        memory_bytes: new?.memory_bytes,
-    })
+    Some(Reading { nano_cpus: nano_cpus.try_into().ok()?, memory_bytes: new?.memory_bytes })
 }

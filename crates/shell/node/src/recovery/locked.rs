@@ -21,12 +21,8 @@ pub struct Locked {
 /// Returns whether a directory needs the unlock key. A key store without a cluster is only a
 /// leftover of an interrupted `init` or `restore`.
 fn needs_key(dir: &StateDir) -> bool {
-    let is_unused = |cluster| {
-        matches!(
-            cluster,
-            Ok(None) | Err(NodeError::RestoreInterrupted { .. })
-        )
-    };
+    let is_unused =
+        |cluster| matches!(cluster, Ok(None) | Err(NodeError::RestoreInterrupted { .. }));
     dir.key_store().is_locked() && !is_unused(repair::cluster(dir))
 }
 
@@ -35,9 +31,7 @@ pub(crate) fn unlock(dir: &StateDir, key: Option<&Key>) -> Result<(), NodeError>
     match key {
         _ if !needs_key(dir) => Ok(()),
         Some(key) => Ok(dir.key_store().unlock(key)?),
-        None => Err(NodeError::Locked {
-            dir: dir.root().display().to_string(),
-        }),
+        None => Err(NodeError::Locked { dir: dir.root().display().to_string() }),
     }
 }
 

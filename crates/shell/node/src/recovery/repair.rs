@@ -24,18 +24,13 @@ use crate::saved_state::{STATE_FILE, SavedState};
 pub(super) const MARKER_FILE: &str = "restore-in-progress";
 
 fn replay(dir: &StateDir) -> Result<Option<ReplayedLog>, manager::StartError> {
-    dir.raft_log()
-        .exists()
-        .then(|| ReplayedLog::read(dir))
-        .transpose()
+    dir.raft_log().exists().then(|| ReplayedLog::read(dir)).transpose()
 }
 
 /// Rejects a directory with an unfinished restore.
 fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
     match dir.root().join(MARKER_FILE).exists() {
-        true => Err(NodeError::RestoreInterrupted {
-            dir: dir.root().display().to_string(),
-        }),
+        true => Err(NodeError::RestoreInterrupted { dir: dir.root().display().to_string() }),
         false => Ok(()),
     }
 }
@@ -51,10 +46,7 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
         read => return Ok(read?),
     };
     let of_log = || Some(replay(dir).ok()??.state.cluster()?.id);
-    if let Some(id) = files::unverified_identity(dir)
-        .map(|own| own.cluster_id)
-        .or_else(of_log)
-    {
+    if let Some(id) = files::unverified_identity(dir).map(|own| own.cluster_id).or_else(of_log) {
         dir.unbind_cluster()?;
         dir.bind_cluster(&id.to_string())?;
         tracing::warn!(cluster = %id, "the file `cluster` was missing or damaged and is rebuilt");
@@ -62,9 +54,7 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
     }
     let knows_managers = !SavedState::load(dir)?.managers.is_empty();
     if knows_managers || files::has_raft_state(dir) || dir.certificates().join(KEY_FILE).exists() {
-        return Err(NodeError::UnidentifiedCluster {
-            dir: dir.root().display().to_string(),
-        });
+        return Err(NodeError::UnidentifiedCluster { dir: dir.root().display().to_string() });
     }
     Ok(stated?)
 }
@@ -72,9 +62,7 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
 /// Returns the directory's node ID, without reading the log.
 pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
     let remembered = || SavedState::load(dir).ok()?.node_id.parse().ok();
-    files::unverified_identity(dir)
-        .map(|own| own.node_id)
-        .or_else(remembered)
+    files::unverified_identity(dir).map(|own| own.node_id).or_else(remembered)
 }
 
 /// Loads the saved state of a resuming node, or rebuilds it from the log if it is lost.
@@ -83,9 +71,7 @@ pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
 /// If the directory belongs to no cluster or cannot be read.
 pub(crate) fn saved(dir: &StateDir) -> Result<SavedState, NodeError> {
     if cluster(dir)?.is_none() {
-        return Err(NodeError::NotMember {
-            dir: dir.root().display().to_string(),
-        });
+        return Err(NodeError::NotMember { dir: dir.root().display().to_string() });
     }
     let mut saved = SavedState::load(dir)?;
     if saved != SavedState::default() {
@@ -123,9 +109,7 @@ pub(crate) async fn credentials(
         return Err(error);
     };
     let is_member = |own: &NodeId| log.managers().any(|(id, _)| id == own.to_string());
-    let own = log
-        .node_of(&dir.raft())
-        .or_else(|| node(dir).filter(is_member));
+    let own = log.node_of(&dir.raft()).or_else(|| node(dir).filter(is_member));
     let credentials = bootstrap::self_issue(&log.state, own.ok_or(error)?).await?;
     tracing::warn!("{lost}; this manager has made new certificate files from its log");
     Ok(credentials)
@@ -142,10 +126,7 @@ pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
         return Ok(());
     }
     let path = raft.join(MEMBER_FILE);
-    let failed = |source| NodeError::File {
-        file: path.display().to_string(),
-        source,
-    };
+    let failed = |source| NodeError::File { file: path.display().to_string(), source };
     if let Some(log) = replay(dir)?
         && log.write_member_file(&raft, own).map_err(failed)?
     {
@@ -181,11 +162,7 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
         Some(mark) => format!(
             "continue without what is missing: `rm {}` and `swarmd run{}`",
             mark.display(),
-            if has_peers {
-                " --force-new-cluster"
-            } else {
-                ""
-            }
+            if has_peers { " --force-new-cluster" } else { "" }
         ),
         None => {
             let give_up = "give the cluster up: `swarmd leave --force` and `swarmd init`";

@@ -61,12 +61,7 @@ impl StateBackup {
 
     /// Returns a human-readable summary.
     pub fn describe(&self) -> String {
-        let Header {
-            taken_at,
-            version,
-            managers,
-            ..
-        } = &self.header;
+        let Header { taken_at, version, managers, .. } = &self.header;
         let (taken_at, managers) = (clock_skew::format_time(*taken_at), managers.join(", "));
         let state = describe(&self.state);
         format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}")
@@ -88,12 +83,7 @@ impl StateBackup {
         let (own, seed, availability, kept) = if options.drill {
             // Drain the node, because the restored tasks would contact production systems.
             let new_cluster = bootstrap::generate(Availability::Drain)?;
-            (
-                new_cluster.node,
-                Some(new_cluster.seed),
-                Availability::Drain,
-                None,
-            )
+            (new_cluster.node, Some(new_cluster.seed), Availability::Drain, None)
         } else {
             former.extend(self.header.managers.iter().cloned());
             former.extend(saved.peers().map(|peer| peer.addr));
@@ -101,9 +91,7 @@ impl StateBackup {
             if !options.allow_second_cluster {
                 self.require_lost(&former).await?;
             }
-            let remembered = before
-                .remembered
-                .filter(|id| self.state.nodes().contains(*id));
+            let remembered = before.remembered.filter(|id| self.state.nodes().contains(*id));
             let stated = before.node.or(remembered);
             let kept = identity::of_machine(&self.state, stated, config).await?;
             let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
@@ -157,9 +145,8 @@ impl StateBackup {
         let Some(former) = former.map(|node| node.id) else {
             return Ok(());
         };
-        let dialer = Dialer::member(Credentials::new(
-            bootstrap::self_issue(&self.state, former).await?,
-        )?);
+        let dialer =
+            Dialer::member(Credentials::new(bootstrap::self_issue(&self.state, former).await?)?);
         match force_new_cluster::objection(&dialer, addrs, former).await {
             None => Ok(()),
             Some(alive) => Err(NodeError::NotLost(alive)),
@@ -177,9 +164,7 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
     locked::unlock(&dir, key)?;
     let (last, log) = (last_entry(&dir)?, ReplayedLog::read(&dir)?);
     let named = |(id, addr): (String, String)| {
-        let name = id
-            .parse()
-            .map_or(id, |id| peer_status::name(&log.state, id));
+        let name = id.parse().map_or(id, |id| peer_status::name(&log.state, id));
         format!("{name} ({addr})").escape_debug().to_string()
     };
     let managers: Vec<_> = log.managers().map(named).collect();
@@ -197,10 +182,7 @@ fn describe(state: &State) -> String {
     format!(
         "Cluster:   {}, feature level {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} networks, {} secrets, {} configs",
-        state
-            .cluster()
-            .map(|cluster| cluster.id.to_string())
-            .unwrap_or_default(),
+        state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
         state.feature_level(),
         state.nodes().len(),
         state.services().len(),

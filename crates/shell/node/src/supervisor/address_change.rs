@@ -17,9 +17,7 @@ impl Supervisor {
         let own = self.credentials.identity().node_id;
         // A manager that was stopped right after joining knows its peers only from its log.
         let managing = self.managing.iter();
-        let members: Vec<_> = managing
-            .flat_map(|m| m.manager.quorum().members())
-            .collect();
+        let members: Vec<_> = managing.flat_map(|m| m.manager.quorum().members()).collect();
         let addrs: BTreeSet<_> = self
             .config
             .managers
@@ -28,8 +26,7 @@ impl Supervisor {
             .chain(members.iter().map(|member| &member.addr))
             .collect();
         for addr in addrs {
-            self.discovery
-                .probe(Dialer::member(self.credentials.clone()), own, addr.clone());
+            self.discovery.probe(Dialer::member(self.credentials.clone()), own, addr.clone());
         }
     }
 
@@ -54,11 +51,7 @@ impl Supervisor {
         let Some(new) = resolved.filter(|new| new.advertise != *old) else {
             return false;
         };
-        tracing::warn!(
-            old,
-            new = new.advertise,
-            "the address of this machine has changed"
-        );
+        tracing::warn!(old, new = new.advertise, "the address of this machine has changed");
         new.save_to(&mut self.saved);
         self.addresses = new;
         self.save();

@@ -13,12 +13,8 @@ pub(crate) fn render(out: &mut String, state: &State) {
 fn replication(out: &mut String, state: &State) {
     let all = control::monitoring::replication::figures(state);
     let label = |volume: &str| format!("{{volume=\"{volume}\"}}");
-    let states = (all.iter()).map(|v| {
-        (
-            format!("{{volume=\"{}\",state=\"{}\"}}", v.volume, v.state),
-            1,
-        )
-    });
+    let states =
+        (all.iter()).map(|v| (format!("{{volume=\"{}\",state=\"{}\"}}", v.volume, v.state), 1));
     let help = "1 for the state of each replicated volume.";
     gauge(out, "swarm_volume_replication_state", help, states);
     let copies = all.iter().map(|v| (label(v.volume), v.current_copies));
@@ -46,12 +42,7 @@ fn backups(out: &mut String, state: &State) {
         (format!("{{{}}}", labels(health)), secs as usize)
     });
     let help = "When the last successful backup began; 0 if there is none.";
-    gauge(
-        out,
-        "swarm_backup_last_success_timestamp_seconds",
-        help,
-        times,
-    );
+    gauge(out, "swarm_backup_last_success_timestamp_seconds", help, times);
     let unhealthy = all.iter().filter(|health| !health.problem.is_empty());
     let problems = unhealthy.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
     let help = "1 for each backup that has a problem, such as a failure or damage.";

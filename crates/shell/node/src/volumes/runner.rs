@@ -54,9 +54,9 @@ fn dial(agent: &Agent, connect: Arc<dyn Connect>) -> Dial {
         Box::pin(async move {
             match state {
                 AgentState::Connected { manager: None } => connect.local(),
-                AgentState::Connected {
-                    manager: Some(addr),
-                } => connect.connect(&Peer { node: None, addr }).await.ok(),
+                AgentState::Connected { manager: Some(addr) } => {
+                    connect.connect(&Peer { node: None, addr }).await.ok()
+                }
                 _ => None,
             }
         })

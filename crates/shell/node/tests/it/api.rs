@@ -25,10 +25,7 @@ async fn rejects_invalid_services_without_creating_them() {
         ("replicated.replicas", |s| s.mode = spec("", u64::MAX).mode),
         ("constraint", |s| {
             let constraints = vec!["node.id ~ x".into()];
-            let placement = api::Placement {
-                constraints,
-                ..Default::default()
-            };
+            let placement = api::Placement { constraints, ..Default::default() };
             s.task.as_mut().expect("a task").placement = Some(placement);
         }),
         ("secret", |s| {
@@ -51,11 +48,7 @@ async fn rejects_invalid_services_without_creating_them() {
         assert_refused(result, Code::InvalidArgument, field);
     }
     let request = api::CreateServiceRequest { spec: None };
-    assert_refused(
-        control.create_service(request).await,
-        Code::InvalidArgument,
-        "spec",
-    );
+    assert_refused(control.create_service(request).await, Code::InvalidArgument, "spec");
     let listed = control.list_services(api::ListServicesRequest::default());
     assert!(listed.await.unwrap().into_inner().services.is_empty());
 }
@@ -66,17 +59,9 @@ async fn enforces_unique_names_versions_and_immutable_fields() {
     let mut control = cluster.control().await;
     let first = create(&mut control, spec("web", 0)).await.unwrap();
     let taken = create(&mut control, spec("WEB", 0)).await;
-    assert_refused(
-        taken,
-        Code::AlreadyExists,
-        "name conflicts with an existing object",
-    );
+    assert_refused(taken, Code::AlreadyExists, "name conflicts with an existing object");
     let no_previous_spec = rollback(&mut control, &first).await;
-    assert_refused(
-        no_previous_spec,
-        Code::FailedPrecondition,
-        "does not have a previous spec",
-    );
+    assert_refused(no_previous_spec, Code::FailedPrecondition, "does not have a previous spec");
     let second = update(&mut control, &first, spec("web", 1)).await.unwrap();
     let stale = update(&mut control, &first, spec("web", 2)).await;
     assert_refused(stale, Code::FailedPrecondition, "update out of sequence");
@@ -120,34 +105,23 @@ async fn secret_data_is_never_returned_and_used_secrets_cannot_be_removed() {
         data: b"canary-7f3a".to_vec().into(),
         ..Default::default()
     };
-    let request = api::CreateSecretRequest {
-        spec: Some(secret_spec.clone()),
-    };
+    let request = api::CreateSecretRequest { spec: Some(secret_spec.clone()) };
     let made = control.create_secret(request).await.unwrap().into_inner();
     let secret = made.secret.expect("the secret");
     let mut using = spec("web", 0);
-    let file = api::FileTarget {
-        name: "key".into(),
-        uid: "0".into(),
-        gid: "0".into(),
-        mode: 0o400,
-    };
+    let file =
+        api::FileTarget { name: "key".into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };
     container(&mut using).secrets.push(api::SecretReference {
         secret_id: secret.id.clone(),
         secret_name: "key".into(),
         target: Some(api::secret_reference::Target::File(file)),
     });
     let service = create(&mut control, using).await.unwrap();
-    let get = api::GetSecretRequest {
-        secret_id: secret.id.clone(),
-    };
+    let get = api::GetSecretRequest { secret_id: secret.id.clone() };
     let shown = format!(
         "{secret:?} {:?} {:?}",
         control.get_secret(get).await.unwrap(),
-        control
-            .list_secrets(api::ListSecretsRequest::default())
-            .await
-            .unwrap(),
+        control.list_secrets(api::ListSecretsRequest::default()).await.unwrap(),
     );
     assert!(!shown.contains("canary"), "{shown}");
     let mut other_data = secret_spec.clone();
@@ -158,23 +132,15 @@ async fn secret_data_is_never_returned_and_used_secrets_cannot_be_removed() {
         spec: Some(other_data),
     };
     let changed = control.update_secret(changed).await;
-    assert_refused(
-        changed,
-        Code::InvalidArgument,
-        "only updates to Labels are allowed",
-    );
-    let remove = api::RemoveSecretRequest {
-        secret_id: secret.id,
-    };
+    assert_refused(changed, Code::InvalidArgument, "only updates to Labels are allowed");
+    let remove = api::RemoveSecretRequest { secret_id: secret.id };
     let in_use = control.remove_secret(remove.clone()).await;
     assert_refused(
         in_use,
         Code::InvalidArgument,
         "secret 'key' is in use by the following service: web",
     );
-    let request = api::RemoveServiceRequest {
-        service_id: service.id,
-    };
+    let request = api::RemoveServiceRequest { service_id: service.id };
     control.remove_service(request).await.unwrap();
     control.remove_secret(remove).await.unwrap();
 }
@@ -194,9 +160,7 @@ async fn cluster_object_hides_keys_and_validates_updates() {
             let expiry = s.ca_config.get_or_insert_default();
             expiry.node_cert_expiry = Some(wire::convert::duration(Duration::from_secs(60)));
         }),
-        (Code::InvalidArgument, "name", |s| {
-            s.annotations = Some(annotations("other"))
-        }),
+        (Code::InvalidArgument, "name", |s| s.annotations = Some(annotations("other"))),
         (Code::InvalidArgument, "without its certificate", |s| {
             s.ca_config.get_or_insert_default().signing_ca_key = b"key".to_vec();
         }),
@@ -226,11 +190,7 @@ async fn oversized_change_does_not_cause_an_election() {
     let before = term().await;
     let mut huge = spec("web", 1);
     container(&mut huge).env = vec![format!("A={}", "x".repeat(3 << 20))];
-    assert_refused(
-        create(&mut control, huge).await,
-        Code::InvalidArgument,
-        "in the log",
-    );
+    assert_refused(create(&mut control, huge).await, Code::InvalidArgument, "in the log");
     create(&mut control, spec("web", 1)).await.unwrap();
     assert_eq!(term().await, before);
 }
@@ -241,16 +201,9 @@ async fn a_node_that_runs_is_removed_only_by_force_and_the_last_manager_stays() 
     let mut control = cluster.control().await;
     let (worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let id = ready.node_id.to_string();
-    let request = api::RemoveNodeRequest {
-        node_id: id.clone(),
-        force: false,
-    };
+    let request = api::RemoveNodeRequest { node_id: id.clone(), force: false };
     let running = control.remove_node(request).await;
-    assert_refused(
-        running,
-        Code::FailedPrecondition,
-        "is not down and can't be removed",
-    );
+    assert_refused(running, Code::FailedPrecondition, "is not down and can't be removed");
     let own = cluster.ready.node_id.to_string();
     let last = support::set_role(&mut control, &own, NodeRole::Worker).await;
     assert_refused(last, Code::FailedPrecondition, "last manager");

@@ -27,9 +27,7 @@ async fn run(
         ..ExecCommand::default()
     };
     let (sender, inputs) = mpsc::channel(16);
-    let data = read
-        .iter()
-        .map(|text| Input::Data((*text).to_owned().into()));
+    let data = read.iter().map(|text| Input::Data((*text).to_owned().into()));
     let inputs_of_it = std::iter::once(Input::Command(command)).chain(data);
     for input in inputs_of_it.chain([Input::End(true)]) {
         let sender = sender.try_send(ExecInput { input: Some(input) });
@@ -70,9 +68,7 @@ async fn exec_works_through_any_manager() {
             assert_eq!((&*text, end), ("say it\nab", Some(Output::ExitCode(0))));
         }
     }
-    let (_, end) = run(&second, &tasks[0].id, &["exit", "7"], &[])
-        .await
-        .unwrap();
+    let (_, end) = run(&second, &tasks[0].id, &["exit", "7"], &[]).await.unwrap();
     assert_eq!(end, Some(Output::ExitCode(7)));
 
     let away = ready.node_id.to_string();

@@ -19,10 +19,7 @@ async fn wrong_tokens_and_addresses_are_refused_in_one_sentence() {
     let error = machine.fails(join(cut, first)).await;
     assert!(error.starts_with("cannot join: "), "{error}");
     let error = machine.fails(join(&other.worker_token, first)).await;
-    assert!(
-        error.contains("another cluster") || error.contains("root"),
-        "{error}"
-    );
+    assert!(error.contains("another cluster") || error.contains("root"), "{error}");
     let mut wrong = token.clone().into_bytes();
     let last = wrong.last_mut().unwrap();
     *last = if *last == b'0' { b'1' } else { b'0' };
@@ -46,19 +43,14 @@ async fn rotation_replaces_only_the_selected_token() {
         cluster_id: found.id,
         cluster_version: found.meta.and_then(|m| m.version),
         spec: found.spec,
-        rotation: Some(api::KeyRotation {
-            worker_join_token: true,
-            ..Default::default()
-        }),
+        rotation: Some(api::KeyRotation { worker_join_token: true, ..Default::default() }),
     };
     let updated = control.update_cluster(request).await.unwrap().into_inner();
     let root = updated.cluster.unwrap().root_ca.unwrap();
     let tokens = root.join_tokens.unwrap();
     assert_eq!(tokens.manager, cluster.manager_token);
     let mut machine = Machine::new("w1");
-    let error = machine
-        .fails(join(&cluster.worker_token, &cluster.first))
-        .await;
+    let error = machine.fails(join(&cluster.worker_token, &cluster.first)).await;
     assert!(error.contains("valid join token"), "{error}");
     machine.start(join(&tokens.worker, &cluster.first)).await;
 }
@@ -70,9 +62,7 @@ fn request(csr: &pki::Csr) -> tonic::Request<api::IssueNodeCertificateRequest> {
         ..Default::default()
     });
     let label = types::node::OWN_AGENT_LABEL;
-    request
-        .metadata_mut()
-        .insert(label, "1".parse().expect("text"));
+    request.metadata_mut().insert(label, "1".parse().expect("text"));
     request
 }
 
@@ -88,29 +78,15 @@ async fn renews_a_certificate_without_a_token_until_the_node_is_removed() {
     let id = ready.node_id.to_string();
     let issued = ca.issue_node_certificate(request(&csr)).await.unwrap();
     assert_eq!(issued.into_inner().node_id, id);
-    let asked = api::NodeCertificateStatusRequest {
-        node_id: id.clone(),
-    };
-    let status = ca
-        .node_certificate_status(asked)
-        .await
-        .unwrap()
-        .into_inner();
+    let asked = api::NodeCertificateStatusRequest { node_id: id.clone() };
+    let status = ca.node_certificate_status(asked).await.unwrap().into_inner();
     assert_eq!(status.certificate.unwrap().csr, csr.pem().as_bytes());
     remove_node(&mut control, &id).await.unwrap();
     let again = ca.issue_node_certificate(request(&csr)).await;
-    assert_refused(
-        again,
-        Code::PermissionDenied,
-        "was removed from the cluster",
-    );
+    assert_refused(again, Code::PermissionDenied, "was removed from the cluster");
     let mut dispatcher = DispatcherClient::new(channel);
     let session = dispatcher.session(api::SessionRequest::default()).await;
-    assert_refused(
-        session,
-        Code::PermissionDenied,
-        "was removed from the cluster",
-    );
+    assert_refused(session, Code::PermissionDenied, "was removed from the cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,9 +100,7 @@ async fn demoted_manager_cannot_rejoin_with_its_old_certificate() {
     set_role(&mut control, &id, NodeRole::Worker).await.unwrap();
     cluster.voters(&cluster.first, 1).await;
     let mut members = RaftMembershipClient::new(cluster.dial(stolen).await);
-    let back = members.join(api::JoinRequest {
-        addr: second.listen.to_string(),
-    });
+    let back = members.join(api::JoinRequest { addr: second.listen.to_string() });
     let status = back.await.expect_err("it must not come back");
     // The message depends on whether the role manager has updated the role yet.
     assert_eq!(status.code(), Code::PermissionDenied);

@@ -14,11 +14,7 @@ use crate::support::{
 
 fn logging_spec(name: &str, replicas: u64) -> api::ServiceSpec {
     let mut spec = spec(name, replicas);
-    let labels = &mut spec
-        .annotations
-        .as_mut()
-        .expect("the spec has a name")
-        .labels;
+    let labels = &mut spec.annotations.as_mut().expect("the spec has a name").labels;
     labels.insert("sim.log".into(), "hello".into());
     spec
 }
@@ -34,10 +30,7 @@ async fn subscribe(
             service_ids: vec![service.to_owned()],
             ..Default::default()
         }),
-        options: Some(api::LogSubscriptionOptions {
-            follow,
-            ..Default::default()
-        }),
+        options: Some(api::LogSubscriptionOptions { follow, ..Default::default() }),
     };
     Ok(logs.subscribe_logs(request).await?.into_inner())
 }
@@ -103,10 +96,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     let mut seen = Vec::new();
     let mut lines = async |count: usize| {
         while seen.len() < count {
-            let message = with_timeout("a line", stream.message())
-                .await
-                .unwrap()
-                .unwrap();
+            let message = with_timeout("a line", stream.message()).await.unwrap().unwrap();
             let of = message.messages.into_iter().filter_map(|m| m.context);
             seen.extend(of.map(|context| context.task_id));
             seen = sorted(std::mem::take(&mut seen));
@@ -114,9 +104,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     };
     lines(1).await;
     let found = service(&mut control, &web.id).await;
-    update(&mut control, &found, logging_spec("web", 3))
-        .await
-        .unwrap();
+    update(&mut control, &found, logging_spec("web", 3)).await.unwrap();
     lines(3).await;
     let mut client = cluster.first.cluster().await;
     let request = wire::swarm::v1::TransferLeadershipRequest::default();
@@ -148,10 +136,7 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
                 node_ids: vec![ready.node_id.to_string()],
                 ..Default::default()
             }),
-            options: Some(api::LogSubscriptionOptions {
-                follow: true,
-                ..Default::default()
-            }),
+            options: Some(api::LogSubscriptionOptions { follow: true, ..Default::default() }),
         };
         logs.subscribe_logs(request).await.unwrap().into_inner()
     };
@@ -187,10 +172,7 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
     let cut = with_timeout("the end of the lines", open).await.unwrap();
     // Either the authorization layer or the broker ends the stream.
     let cut = cut.expect_err("the lines of a removed node must be refused");
-    assert!(
-        [Code::Aborted, Code::PermissionDenied].contains(&cut.code()),
-        "{cut}"
-    );
+    assert!([Code::Aborted, Code::PermissionDenied].contains(&cut.code()), "{cut}");
     assert!(cut.message().contains("removed"), "{cut}");
     match with_timeout("the end of the subscriptions", listening.message()).await {
         Ok(None) => {}

@@ -44,24 +44,12 @@ async fn demotion_denies_manager_calls_and_ends_open_streams() {
     let mut watching = WatchClient::new(channel.clone());
     let watch = watching.watch(api::WatchRequest::default()).await;
     let watch = watch.unwrap().into_inner();
-    let selector = api::LogSelector {
-        service_ids: vec![web.id.clone()],
-        ..Default::default()
-    };
-    let options = api::LogSubscriptionOptions {
-        follow: true,
-        ..Default::default()
-    };
-    let request = api::SubscribeLogsRequest {
-        selector: Some(selector),
-        options: Some(options),
-    };
+    let selector = api::LogSelector { service_ids: vec![web.id.clone()], ..Default::default() };
+    let options = api::LogSubscriptionOptions { follow: true, ..Default::default() };
+    let request = api::SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
     let mut logs = LogsClient::new(channel.clone());
     let lines = logs.subscribe_logs(request).await.unwrap().into_inner();
-    let request = pb::WatchServiceRequest {
-        service_id: web.id,
-        ..Default::default()
-    };
+    let request = pb::WatchServiceRequest { service_id: web.id, ..Default::default() };
     let mut progress = ClusterClient::new(channel.clone());
     let progress = progress.watch_service(request).await.unwrap().into_inner();
 
@@ -94,10 +82,7 @@ async fn removal_ends_the_nodes_open_streams() {
     remove_node(&mut control, &id).await.unwrap();
     let end = end_of(session).await;
     let output = end.message();
-    assert!(
-        output.contains("removed") || output.contains("not part of the cluster"),
-        "{end}"
-    );
+    assert!(output.contains("removed") || output.contains("not part of the cluster"), "{end}");
 }
 
 /// Returns a node's stored certificate and its issuance state.
@@ -114,9 +99,7 @@ async fn certificate(
 async fn rotate(manager: &Machine, id: &str) {
     let mut control = manager.control().await;
     let old = certificate(&mut control, id).await;
-    let request = pb::RotateCertificateRequest {
-        node_id: id.to_owned(),
-    };
+    let request = pb::RotateCertificateRequest { node_id: id.to_owned() };
     let mut client = manager.cluster().await;
     let asked = client.rotate_certificate(request).await;
     asked.expect("the manager asks it");
@@ -141,10 +124,7 @@ async fn certificate_rotation_does_not_restart_tasks() {
     }
     let stored = certificate(&mut control, &ready.node_id.to_string()).await;
     eventually("it uses the new certificate", async || {
-        let chain = worker
-            .state_dir()
-            .join("certificates")
-            .join(pki::files::CHAIN_FILE);
+        let chain = worker.state_dir().join("certificates").join(pki::files::CHAIN_FILE);
         (std::fs::read(chain).ok()? == stored.0).then_some(())
     })
     .await;
@@ -224,11 +204,7 @@ async fn task_summary_omits_the_spec() {
     let web = create(&mut control, spec("web", 3)).await.unwrap();
     running(&mut control, &web.id, 3).await;
     for summary in [false, true] {
-        let request = pb::StreamTasksRequest {
-            summary,
-            page_size: 2,
-            ..Default::default()
-        };
+        let request = pb::StreamTasksRequest { summary, page_size: 2, ..Default::default() };
         let mut client = cluster.first.cluster().await;
         let mut pages = client.stream_tasks(request).await.unwrap().into_inner();
         let mut tasks = Vec::new();

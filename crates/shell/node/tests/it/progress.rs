@@ -11,10 +11,7 @@ use crate::support::{Cluster, create, eventually, service, spec, update, with_ti
 
 fn constrained_spec(name: &str, replicas: u64, constraint: &str) -> api::ServiceSpec {
     let mut spec = spec(name, replicas);
-    let placement = api::Placement {
-        constraints: vec![constraint.into()],
-        ..Default::default()
-    };
+    let placement = api::Placement { constraints: vec![constraint.into()], ..Default::default() };
     spec.task.as_mut().expect("the spec has a task").placement = Some(placement);
     spec
 }
@@ -64,23 +61,12 @@ async fn reports_why_a_task_is_unschedulable_until_it_is_scheduled() {
         }
     };
     let blocked = with_timeout("a reason", blocked).await;
-    assert!(
-        blocked.blocked_by.contains("constraint"),
-        "{}",
-        blocked.blocked_by
-    );
+    assert!(blocked.blocked_by.contains("constraint"), "{}", blocked.blocked_by);
     assert_eq!((blocked.tasks_desired, blocked.tasks_running), (2, 0));
-    let explain = pb::ExplainRequest {
-        task_id: blocked.tasks[0].task_id.clone(),
-        examples_max: 0,
-    };
+    let explain = pb::ExplainRequest { task_id: blocked.tasks[0].task_id.clone(), examples_max: 0 };
     let explained = watcher.explain(explain).await.unwrap().into_inner();
     assert_eq!((explained.nodes_total, explained.nodes_fit), (1, 0));
-    assert!(
-        explained.summary.starts_with("pending: "),
-        "{}",
-        explained.summary
-    );
+    assert!(explained.summary.starts_with("pending: "), "{}", explained.summary);
     assert_eq!(explained.waiting_for(), pb::Stage::Scheduler);
     assert_eq!(explained.filters[0].examples[0].hostname, "m1");
     let web = service(&mut control, &web.id).await;
@@ -148,11 +134,7 @@ async fn service_fails_only_after_its_last_restart_attempt() {
         }
     };
     let last = with_timeout("the last attempt to end", not_converged).await;
-    assert_eq!(
-        last.phase(),
-        pb::service_progress::Phase::Failed,
-        "{last:?}"
-    );
+    assert_eq!(last.phase(), pb::service_progress::Phase::Failed, "{last:?}");
     assert_eq!(last.tasks_failed, 3, "the first attempt and two more");
 }
 
@@ -163,10 +145,7 @@ async fn tasks_are_read_in_pages_without_gaps() {
     let web = create(&mut control, spec("web", 25)).await.unwrap();
     let tasks = crate::support::running(&mut control, &web.id, 25).await;
     let mut client = cluster.first.cluster().await;
-    let request = pb::StreamTasksRequest {
-        page_size: 10,
-        ..Default::default()
-    };
+    let request = pb::StreamTasksRequest { page_size: 10, ..Default::default() };
     let mut stream = client.stream_tasks(request).await.unwrap().into_inner();
     let (mut ids, mut pages) = (Vec::new(), 0);
     while let Some(page) = stream.message().await.unwrap() {
@@ -176,10 +155,7 @@ async fn tasks_are_read_in_pages_without_gaps() {
     let mut all: Vec<_> = tasks.into_iter().map(|t| t.id).collect();
     all.sort();
     assert_eq!((ids, pages), (all, 3));
-    let request = pb::StreamTasksRequest {
-        brief: true,
-        ..Default::default()
-    };
+    let request = pb::StreamTasksRequest { brief: true, ..Default::default() };
     let mut stream = client.stream_tasks(request).await.unwrap().into_inner();
     let brief = stream.message().await.unwrap().unwrap().tasks.remove(0);
     assert_eq!(brief.service_annotations, None);

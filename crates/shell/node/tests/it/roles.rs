@@ -37,28 +37,16 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
         transport::connect_local(&second.socket()).await.ok()
     })
     .await;
-    let refusal = second
-        .control()
-        .await
-        .list_nodes(api::ListNodesRequest::default())
-        .await;
-    assert_refused(
-        refusal,
-        Code::FailedPrecondition,
-        "this node is not a manager",
-    );
+    let refusal = second.control().await.list_nodes(api::ListNodesRequest::default()).await;
+    assert_refused(refusal, Code::FailedPrecondition, "this node is not a manager");
     for ready in [&two, &three] {
         let id = ready.node_id.to_string();
-        set_role(&mut control, &id, NodeRole::Manager)
-            .await
-            .unwrap();
+        set_role(&mut control, &id, NodeRole::Manager).await.unwrap();
     }
     cluster.voters(&cluster.first, 3).await;
     let first_id = cluster.ready.node_id.to_string();
     let before = running(&mut control, &web.id, 6).await;
-    set_role(&mut control, &first_id, NodeRole::Worker)
-        .await
-        .unwrap();
+    set_role(&mut control, &first_id, NodeRole::Worker).await.unwrap();
     cluster.voters(&second, 2).await;
     let mut control = second.control().await;
     eventually("the former leader is a worker", async || {
@@ -73,19 +61,14 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
         };
         let refusal = client.list_nodes(api::ListNodesRequest::default()).await;
         let refusal = refusal.err()?;
-        refusal
-            .message()
-            .contains("this node is not a manager")
-            .then_some(())
+        refusal.message().contains("this node is not a manager").then_some(())
     })
     .await;
     no_log_is_left(&cluster.first).await;
     let after = running(&mut control, &web.id, 6).await;
     let ids = |tasks: &[api::Task]| tasks.iter().map(|t| t.id.clone()).collect::<Vec<_>>();
     assert_eq!(ids(&before), ids(&after), "no task moved");
-    set_role(&mut control, &first_id, NodeRole::Manager)
-        .await
-        .unwrap();
+    set_role(&mut control, &first_id, NodeRole::Manager).await.unwrap();
     cluster.voters(&second, 3).await;
     for machine in [&mut cluster.first, &mut second, &mut third] {
         machine.stop().await;
@@ -118,14 +101,8 @@ async fn leadership_transfer_preserves_services_tasks_and_tokens() {
     let before = running(&mut control, &web.id, 6).await;
     let to = two.node_id.to_string();
     let mut client = cluster.first.cluster().await;
-    let request = pb::TransferLeadershipRequest {
-        node_id: to.clone(),
-    };
-    let moved = client
-        .transfer_leadership(request)
-        .await
-        .unwrap()
-        .into_inner();
+    let request = pb::TransferLeadershipRequest { node_id: to.clone() };
+    let moved = client.transfer_leadership(request).await.unwrap().into_inner();
     assert_eq!(moved.leader_node_id, to);
     // Read through the former leader, which forwards, and through the new one.
     for machine in [&cluster.first, &second] {
@@ -141,9 +118,7 @@ async fn leadership_transfer_preserves_services_tasks_and_tokens() {
         let tokens = found.root_ca.unwrap().join_tokens.unwrap();
         assert_eq!(tokens.worker, cluster.worker_token);
     }
-    let unknown = pb::TransferLeadershipRequest {
-        node_id: types::NodeId::MIN.to_string(),
-    };
+    let unknown = pb::TransferLeadershipRequest { node_id: types::NodeId::MIN.to_string() };
     let unknown = client.transfer_leadership(unknown).await;
     assert_refused(unknown, Code::NotFound, "not a voting manager");
 }
@@ -291,12 +266,7 @@ async fn full_cluster_restart_preserves_tasks() {
     for machine in [&mut worker, &mut third, &mut second, &mut cluster.first] {
         machine.stop().await;
     }
-    tokio::join!(
-        worker.resume(),
-        cluster.first.resume(),
-        second.resume(),
-        third.resume()
-    );
+    tokio::join!(worker.resume(), cluster.first.resume(), second.resume(), third.resume());
     let mut control = cluster.control().await;
     let after = running(&mut control, &web.id, 8).await;
     let ids = |tasks: &[api::Task]| tasks.iter().map(|t| t.id.clone()).collect::<Vec<_>>();

@@ -65,10 +65,8 @@ async fn tasks_default_to_the_clusters_log_driver() {
     assert_eq!(tasks[0].log_driver.as_ref(), Some(&driver));
 
     let mut own = spec("own", 1);
-    own.task.as_mut().unwrap().log_driver = Some(api::Driver {
-        name: "none".to_owned(),
-        ..Default::default()
-    });
+    own.task.as_mut().unwrap().log_driver =
+        Some(api::Driver { name: "none".to_owned(), ..Default::default() });
     let own = create(&mut control, own).await.unwrap();
     let tasks = running(&mut control, &own.id, 1).await;
     assert_eq!(tasks[0].log_driver, None, "its spec says it");

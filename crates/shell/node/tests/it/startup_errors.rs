@@ -31,16 +31,10 @@ async fn a_directory_belongs_to_one_cluster_and_one_process() {
     let error = first.fails(Start::Init).await;
     assert_message(&error, &["cannot init", &id, "swarmd run", "swarmd leave"]);
     let token = cluster.worker_token.clone();
-    let to_itself = Start::Join {
-        token,
-        addr: first.listen.to_string(),
-    };
+    let to_itself = Start::Join { token, addr: first.listen.to_string() };
     assert_message(&first.fails(to_itself).await, &["cannot join", &id]);
     let error = Machine::new("new").fails(run(false)).await;
-    assert_message(
-        &error,
-        &["belongs to no cluster", "swarmd init", "swarmd join"],
-    );
+    assert_message(&error, &["belongs to no cluster", "swarmd init", "swarmd join"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,10 +52,7 @@ async fn detects_address_conflicts_before_creating_state() {
     };
     assert_message(&error.to_string(), &["--metrics-addr"]);
     let socket = tokio::net::UnixListener::bind(machine.socket()).unwrap();
-    assert_message(
-        &machine.fails(Start::Init).await,
-        &["another process answers there"],
-    );
+    assert_message(&machine.fails(Start::Init).await, &["another process answers there"]);
     drop(socket);
     // The failed starts left nothing behind.
     machine.start(Start::Init).await;
@@ -101,21 +92,12 @@ async fn startup_errors_report_damaged_or_missing_files() {
     machine.resume().await;
     let machine = &mut cluster.first;
     machine.stop().await;
-    fs::rename(
-        machine.state_dir().join("raft/log"),
-        machine.state_dir().join("raft/elsewhere"),
-    )
-    .unwrap();
-    assert_message(
-        &machine.fails(run(false)).await,
-        &["its log is gone", "from a backup"],
-    );
+    fs::rename(machine.state_dir().join("raft/log"), machine.state_dir().join("raft/elsewhere"))
+        .unwrap();
+    assert_message(&machine.fails(run(false)).await, &["its log is gone", "from a backup"]);
     fs::remove_dir_all(machine.state_dir().join("raft/log")).ok();
-    fs::rename(
-        machine.state_dir().join("raft/elsewhere"),
-        machine.state_dir().join("raft/log"),
-    )
-    .unwrap();
+    fs::rename(machine.state_dir().join("raft/elsewhere"), machine.state_dir().join("raft/log"))
+        .unwrap();
     machine.resume().await;
 }
 
@@ -156,10 +138,7 @@ async fn a_node_that_stopped_right_after_it_had_joined_finds_the_managers_again(
     let dir = disk_storage::StateDir::open(&second.state_dir()).unwrap();
     let saved = SavedState::load(&dir).unwrap();
     assert_eq!(saved.joined_through, cluster.first.listen.to_string());
-    let early = SavedState {
-        managers: Default::default(),
-        ..saved
-    };
+    let early = SavedState { managers: Default::default(), ..saved };
     early.store(&dir).unwrap();
     drop(dir);
     second.resume().await;
@@ -196,14 +175,10 @@ async fn worker_can_leave_and_rejoin_but_manager_needs_force_to_leave() {
     worker.leave(false).await.unwrap();
     let none = worker.leave(false).await.unwrap_err();
     assert_message(&none.to_string(), &["belongs to no cluster"]);
-    let again = worker
-        .start(join(&cluster.worker_token, &cluster.first))
-        .await;
+    let again = worker.start(join(&cluster.worker_token, &cluster.first)).await;
     assert_ne!(again.node_id, ready.node_id);
     let id = again.node_id.to_string();
-    set_role(&mut control, &id, NodeRole::Manager)
-        .await
-        .unwrap();
+    set_role(&mut control, &id, NodeRole::Manager).await.unwrap();
     cluster.voters(&cluster.first, 2).await;
     worker.stop().await;
     let error = worker.leave(false).await.unwrap_err();

@@ -78,10 +78,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(name: &str) -> Self {
-        let config = SimConfig {
-            hostname: name.to_owned(),
-            ..SimConfig::default()
-        };
+        let config = SimConfig { hostname: name.to_owned(), ..SimConfig::default() };
         Self {
             name: name.to_owned(),
             dir: tempfile::tempdir().expect("a directory"),
@@ -186,17 +183,11 @@ impl Machine {
 }
 
 pub(crate) fn run(force_new_cluster: bool) -> Start {
-    Start::Run {
-        force_new_cluster,
-        allow_second_cluster: false,
-    }
+    Start::Run { force_new_cluster, allow_second_cluster: false }
 }
 
 pub(crate) fn join(token: &str, through: &Machine) -> Start {
-    Start::Join {
-        token: token.to_owned(),
-        addr: through.listen.to_string(),
-    }
+    Start::Join { token: token.to_owned(), addr: through.listen.to_string() }
 }
 
 /// A cluster's first node and its join tokens.
@@ -212,12 +203,7 @@ impl Cluster {
         let mut first = Machine::new("m1");
         let ready = first.start(Start::Init).await;
         let (worker_token, manager_token) = ready.join_tokens.clone().expect("join tokens");
-        Self {
-            first,
-            ready,
-            worker_token,
-            manager_token,
-        }
+        Self { first, ready, worker_token, manager_token }
     }
 
     pub(crate) async fn control(&self) -> ControlClient<Channel> {
@@ -239,11 +225,8 @@ impl Cluster {
         eventually("all managers vote", async || {
             // The socket is recreated when the node's role changes.
             let channel = transport::connect_local(&seen_by.socket()).await.ok()?;
-            let status = ClusterClient::new(channel)
-                .status(pb::StatusRequest {})
-                .await
-                .ok()?
-                .into_inner();
+            let status =
+                ClusterClient::new(channel).status(pb::StatusRequest {}).await.ok()?.into_inner();
             let voters: Vec<_> = status
                 .members
                 .into_iter()
@@ -264,28 +247,20 @@ impl Cluster {
 
 /// A service of `replicas` tasks with a name.
 pub(crate) fn spec(name: &str, replicas: u64) -> api::ServiceSpec {
-    let container = api::ContainerSpec {
-        image: "busybox:latest".to_owned(),
-        ..Default::default()
-    };
+    let container = api::ContainerSpec { image: "busybox:latest".to_owned(), ..Default::default() };
     api::ServiceSpec {
         annotations: Some(annotations(name)),
         task: Some(api::TaskSpec {
             runtime: Some(api::task_spec::Runtime::Container(container)),
             ..Default::default()
         }),
-        mode: Some(api::service_spec::Mode::Replicated(
-            api::ReplicatedService { replicas },
-        )),
+        mode: Some(api::service_spec::Mode::Replicated(api::ReplicatedService { replicas })),
         ..Default::default()
     }
 }
 
 pub(crate) fn annotations(name: &str) -> api::Annotations {
-    api::Annotations {
-        name: name.to_owned(),
-        ..Default::default()
-    }
+    api::Annotations { name: name.to_owned(), ..Default::default() }
 }
 
 pub(crate) fn container(spec: &mut api::ServiceSpec) -> &mut api::ContainerSpec {
@@ -320,18 +295,13 @@ pub(crate) async fn update(
 }
 
 pub(crate) async fn service(control: &mut ControlClient<Channel>, id: &str) -> api::Service {
-    let request = api::GetServiceRequest {
-        service_id: id.to_owned(),
-        ..Default::default()
-    };
+    let request = api::GetServiceRequest { service_id: id.to_owned(), ..Default::default() };
     let reply = control.get_service(request).await.expect("the service");
     reply.into_inner().service.expect("the service")
 }
 
 pub(crate) async fn node(control: &mut ControlClient<Channel>, id: &str) -> api::Node {
-    let request = api::GetNodeRequest {
-        node_id: id.to_owned(),
-    };
+    let request = api::GetNodeRequest { node_id: id.to_owned() };
     let reply = control.get_node(request).await.expect("the node");
     reply.into_inner().node.expect("the node")
 }
@@ -371,10 +341,7 @@ pub(crate) async fn remove_node(
     control: &mut ControlClient<Channel>,
     id: &str,
 ) -> Result<(), Status> {
-    let request = api::RemoveNodeRequest {
-        node_id: id.to_owned(),
-        force: true,
-    };
+    let request = api::RemoveNodeRequest { node_id: id.to_owned(), force: true };
     control.remove_node(request).await.map(drop)
 }
 
@@ -389,9 +356,7 @@ pub(crate) async fn running(
         desired_states: vec![api::TaskState::Running as i32],
         ..Default::default()
     };
-    let request = api::ListTasksRequest {
-        filters: Some(filters),
-    };
+    let request = api::ListTasksRequest { filters: Some(filters) };
     eventually("the tasks run", async || {
         let reply = control.list_tasks(request.clone()).await.ok()?;
         let mut tasks = reply.into_inner().tasks;

@@ -21,11 +21,7 @@ async fn watch(machine: &Machine, request: api::WatchRequest) -> Streaming<api::
     let mut client: WatchClient<Channel> = WatchClient::new(machine.channel().await);
     let mut stream = client.watch(request).await.expect("a watch").into_inner();
     let first = next(&mut stream).await;
-    assert_eq!(
-        first,
-        api::WatchMessage::default(),
-        "the first message is empty"
-    );
+    assert_eq!(first, api::WatchMessage::default(), "the first message is empty");
     stream
 }
 
@@ -57,22 +53,14 @@ async fn delivers_changes_in_order_and_resumes_from_a_version() {
     let first = create(&mut control, spec("a", 0)).await.unwrap();
     create(&mut control, spec("b", 0)).await.unwrap();
     let mut changed = spec("a", 0);
-    changed
-        .annotations
-        .as_mut()
-        .unwrap()
-        .labels
-        .insert("k".into(), "v".into());
+    changed.annotations.as_mut().unwrap().labels.insert("k".into(), "v".into());
     update(&mut control, &first, changed).await.unwrap();
     let mut seen = Vec::new();
     for _ in 0..3 {
         seen.push(event_of(&next(&mut stream).await));
     }
     let order: Vec<_> = seen.iter().map(|(n, a, _)| (n.as_str(), *a)).collect();
-    let (create, update) = (
-        Action::WatchActionCreate as i32,
-        Action::WatchActionUpdate as i32,
-    );
+    let (create, update) = (Action::WatchActionCreate as i32, Action::WatchActionUpdate as i32);
     assert_eq!(order, [("a", create), ("b", create), ("a", update)]);
     let mut request = services();
     request.resume_from = Some(api::Version { index: seen[0].2 });
@@ -101,9 +89,5 @@ async fn compacted_version_is_out_of_range() {
     }
     let mut unknown = services();
     unknown.entries[0].kind = "daemon".into();
-    assert_refused(
-        client.watch(unknown).await,
-        Code::InvalidArgument,
-        "unknown kind",
-    );
+    assert_refused(client.watch(unknown).await, Code::InvalidArgument, "unknown kind");
 }

@@ -79,11 +79,9 @@ impl AddressBook {
         let members: Addresses = membership.members.iter().map(addr_of).collect();
         let before = std::mem::replace(&mut self.members, members);
         let members = &self.members;
-        self.moved
-            .retain(|id, _| members.contains_key(id) && members.get(id) == before.get(id));
+        self.moved.retain(|id, _| members.contains_key(id) && members.get(id) == before.get(id));
         self.hints.clear();
-        self.learned
-            .retain(|id, _| !membership.removed.contains(id));
+        self.learned.retain(|id, _| !membership.removed.contains(id));
     }
 }
 
@@ -99,17 +97,11 @@ mod tests {
 
     fn membership(members: &[(u64, &str)]) -> Membership {
         let member = |(n, addr): &(u64, &str)| {
-            let member = Member {
-                raft_id: id(*n),
-                node_id: format!("n{n}"),
-                addr: (*addr).to_owned(),
-            };
+            let member =
+                Member { raft_id: id(*n), node_id: format!("n{n}"), addr: (*addr).to_owned() };
             (id(*n), member)
         };
-        Membership {
-            members: members.iter().map(member).collect(),
-            ..Membership::default()
-        }
+        Membership { members: members.iter().map(member).collect(), ..Membership::default() }
     }
 
     fn found(book: &AddressBook, n: u64) -> Option<&str> {

@@ -69,34 +69,14 @@ pub fn from_wire(message: proto::RaftMessage) -> Result<Message, ConvertError> {
 
 /// Converts a snapshot file's ID to protobuf.
 pub fn snapshot_id_to_wire(id: SnapshotId) -> proto::RaftSnapshotId {
-    let SnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    } = id;
-    proto::RaftSnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    }
+    let SnapshotId { term, index, file_bytes, checksum } = id;
+    proto::RaftSnapshotId { term, index, file_bytes, checksum }
 }
 
 /// Converts a snapshot file's ID from protobuf.
 pub fn snapshot_id_from_wire(id: &proto::RaftSnapshotId) -> SnapshotId {
-    let proto::RaftSnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    } = *id;
-    SnapshotId {
-        term,
-        index,
-        file_bytes,
-        checksum,
-    }
+    let proto::RaftSnapshotId { term, index, file_bytes, checksum } = *id;
+    SnapshotId { term, index, file_bytes, checksum }
 }
 
 fn kind_to_wire(kind: MessageKind) -> proto::RaftMessageKind {
@@ -136,12 +116,7 @@ fn entry_to_wire(entry: Entry) -> proto::RaftEntry {
         EntryKind::Normal => proto::RaftEntryKind::Normal,
         EntryKind::ConfChange => proto::RaftEntryKind::ConfChange,
     };
-    proto::RaftEntry {
-        term: entry.term,
-        index: entry.index,
-        kind: kind.into(),
-        data: entry.data,
-    }
+    proto::RaftEntry { term: entry.term, index: entry.index, kind: kind.into(), data: entry.data }
 }
 
 fn entry_from_wire(entry: proto::RaftEntry) -> Result<Entry, ConvertError> {
@@ -152,38 +127,20 @@ fn entry_from_wire(entry: proto::RaftEntry) -> Result<Entry, ConvertError> {
             return Err(ConvertError::UnknownEntryKind(entry.kind));
         }
     };
-    Ok(Entry {
-        term: entry.term,
-        index: entry.index,
-        kind,
-        data: entry.data,
-    })
+    Ok(Entry { term: entry.term, index: entry.index, kind, data: entry.data })
 }
 
 fn snapshot_to_wire(meta: SnapshotMeta) -> proto::RaftSnapshotMeta {
-    let Membership {
-        voters,
-        learners,
-        members,
-        removed,
-    } = meta.membership;
+    let Membership { voters, learners, members, removed } = meta.membership;
     let wire_members = |ids: &BTreeSet<RaftId>| {
-        ids.iter()
-            .filter_map(|id| members.get(id))
-            .cloned()
-            .map(member_to_wire)
-            .collect()
+        ids.iter().filter_map(|id| members.get(id)).cloned().map(member_to_wire).collect()
     };
     let group = proto::RaftGroup {
         voters: wire_members(&voters),
         learners: wire_members(&learners),
         removed: removed.into_iter().map(RaftId::get).collect(),
     };
-    proto::RaftSnapshotMeta {
-        index: meta.index,
-        term: meta.term,
-        membership: Some(group),
-    }
+    proto::RaftSnapshotMeta { index: meta.index, term: meta.term, membership: Some(group) }
 }
 
 fn snapshot_from_wire(meta: proto::RaftSnapshotMeta) -> Result<SnapshotMeta, ConvertError> {
@@ -193,39 +150,20 @@ fn snapshot_from_wire(meta: proto::RaftSnapshotMeta) -> Result<SnapshotMeta, Con
     let learners = group.learners.into_iter().map(|member| (member, false));
     for (member, votes) in voters.chain(learners) {
         let raft_id = id(member.raft_id, "member")?;
-        let ids = if votes {
-            &mut membership.voters
-        } else {
-            &mut membership.learners
-        };
+        let ids = if votes { &mut membership.voters } else { &mut membership.learners };
         ids.insert(raft_id);
-        let member = Member {
-            raft_id,
-            node_id: member.node_id,
-            addr: member.addr,
-        };
+        let member = Member { raft_id, node_id: member.node_id, addr: member.addr };
         if membership.members.insert(raft_id, member).is_some() {
             return Err(ConvertError::Twice(raft_id));
         }
     }
-    let removed = group
-        .removed
-        .into_iter()
-        .map(|removed| id(removed, "removed member"));
+    let removed = group.removed.into_iter().map(|removed| id(removed, "removed member"));
     membership.removed = removed.collect::<Result<_, _>>()?;
-    Ok(SnapshotMeta {
-        index: meta.index,
-        term: meta.term,
-        membership,
-    })
+    Ok(SnapshotMeta { index: meta.index, term: meta.term, membership })
 }
 
 fn member_to_wire(member: Member) -> proto::RaftMember {
-    proto::RaftMember {
-        raft_id: member.raft_id.get(),
-        node_id: member.node_id,
-        addr: member.addr,
-    }
+    proto::RaftMember { raft_id: member.raft_id.get(), node_id: member.node_id, addr: member.addr }
 }
 
 fn id(id: u64, what: &'static str) -> Result<RaftId, ConvertError> {
@@ -256,17 +194,9 @@ mod tests {
     }
 
     fn message(kind: MessageKind) -> Message {
-        let entry = |index, kind| Entry {
-            term: 2,
-            index,
-            kind,
-            data: Bytes::from("data"),
-        };
-        let member = Member {
-            raft_id: raft_id(9),
-            node_id: "node".to_owned(),
-            addr: "host:1".to_owned(),
-        };
+        let entry = |index, kind| Entry { term: 2, index, kind, data: Bytes::from("data") };
+        let member =
+            Member { raft_id: raft_id(9), node_id: "node".to_owned(), addr: "host:1".to_owned() };
         let membership = Membership {
             voters: BTreeSet::from([raft_id(9)]),
             removed: BTreeSet::from([raft_id(4)]),
@@ -283,11 +213,7 @@ mod tests {
             entries: vec![entry(6, EntryKind::Normal), entry(7, EntryKind::ConfChange)],
             commit: 8,
             commit_term: 9,
-            snapshot: Some(SnapshotMeta {
-                index: 10,
-                term: 11,
-                membership,
-            }),
+            snapshot: Some(SnapshotMeta { index: 10, term: 11, membership }),
             reject: true,
             reject_hint: 12,
             context: Bytes::from("context"),

@@ -30,17 +30,8 @@ pub(super) struct CallMetadata {
 
 impl CallMetadata {
     pub(super) fn new(own: &Identity, to: RaftId) -> Result<Self, InvalidMetadataValue> {
-        let Identity {
-            cluster_id,
-            raft_id,
-            addr,
-        } = own;
-        Ok(Self {
-            cluster_id: cluster_id.parse()?,
-            addr: addr.parse()?,
-            from: *raft_id,
-            to,
-        })
+        let Identity { cluster_id, raft_id, addr } = own;
+        Ok(Self { cluster_id: cluster_id.parse()?, addr: addr.parse()?, from: *raft_id, to })
     }
 
     /// Builds a request with this metadata.
@@ -87,16 +78,13 @@ pub(super) fn notice(status: &Status, by: RaftId) -> Option<Event> {
     let text = |name| status.metadata().get(name)?.to_str().ok();
     let fork = || {
         let (term, index) = text(FORK)?.split_once('/')?;
-        Some(LogPosition {
-            term: term.parse().ok()?,
-            index: index.parse().ok()?,
-        })
+        Some(LogPosition { term: term.parse().ok()?, index: index.parse().ok()? })
     };
     match status.code() {
         Code::NotFound => text(REMOVED).map(|_| Event::RemovalNotice { by, fork: fork() }),
-        Code::AlreadyExists => Some(Event::DuplicateNotice {
-            original: text(ORIGINAL)?.to_owned(),
-        }),
+        Code::AlreadyExists => {
+            Some(Event::DuplicateNotice { original: text(ORIGINAL)?.to_owned() })
+        }
         _ => None,
     }
 }

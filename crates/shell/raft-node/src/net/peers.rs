@@ -59,9 +59,7 @@ struct Link {
 
 impl std::fmt::Debug for GrpcPeers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GrpcPeers")
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
+        f.debug_struct("GrpcPeers").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
@@ -96,12 +94,7 @@ impl GrpcPeers {
     /// Checks a caller that advertises the new address `addr`. If the member still runs at its old
     /// address, the caller is a duplicate, and that old address is returned.
     pub(super) async fn original(&self, member: RaftId, addr: &str) -> Option<String> {
-        let known = self
-            .table()
-            .book
-            .find(member)
-            .cloned()
-            .filter(|known| known != addr)?;
+        let known = self.table().book.find(member).cloned().filter(|known| known != addr)?;
         let ProbeResult::Member(there) = probe(&*self.dial, &known).await else {
             return None;
         };
@@ -111,11 +104,7 @@ impl GrpcPeers {
         }
         let before = self.table().copies.insert(member, addr.to_owned());
         if before.as_deref() != Some(addr) {
-            tracing::warn!(
-                original = known,
-                copy = addr,
-                "a copy of a running manager is refused"
-            );
+            tracing::warn!(original = known, copy = addr, "a copy of a running manager is refused");
         }
         Some(known)
     }
@@ -180,21 +169,12 @@ impl GrpcPeers {
         let Some(addr) = table.book.find(to).cloned() else {
             return false;
         };
-        if table
-            .links
-            .get(&to)
-            .is_none_or(|link| link.context.addr != addr)
-        {
+        if table.links.get(&to).is_none_or(|link| link.context.addr != addr) {
             let Ok(metadata) = CallMetadata::new(&self.identity, to) else {
                 return false;
             };
             let (dial, reports) = (self.dial.clone(), reports.clone());
-            let context = LinkContext {
-                metadata,
-                addr,
-                dial,
-                reports,
-            };
+            let context = LinkContext { metadata, addr, dial, reports };
             table.links.insert(to, Link::start(&self.runtime, context));
         }
         table.links.get_mut(&to).map(act).is_some()
@@ -257,8 +237,7 @@ impl Peers for GrpcPeers {
     fn notify_removed(&self, member: RaftId) {
         // `RaftService` watches this set, and sends the notice on the removed member's incoming
         // stream.
-        self.notifiable
-            .send_if_modified(|notifiable| notifiable.insert(member));
+        self.notifiable.send_if_modified(|notifiable| notifiable.insert(member));
     }
 
     fn close(&self) {
@@ -272,11 +251,7 @@ impl Link {
     fn start(runtime: &Runtime, context: LinkContext) -> Self {
         let (queue, receiver) = mpsc::channel(QUEUE_MESSAGES);
         runtime.spawn(link::run(context.clone(), receiver));
-        Self {
-            context,
-            queue,
-            snapshot: None,
-        }
+        Self { context, queue, snapshot: None }
     }
 }
 
@@ -289,9 +264,7 @@ impl Drop for Link {
         {
             snapshot.abort();
             // Raft sends the member nothing else until it knows the snapshot's outcome.
-            self.context
-                .reports
-                .snapshot(self.context.metadata.to, false);
+            self.context.reports.snapshot(self.context.metadata.to, false);
         }
     }
 }
@@ -334,30 +307,19 @@ mod tests {
     #[tokio::test]
     async fn a_transfer_that_ends_because_its_receiver_moved_is_reported_as_failed() {
         let id = |n| RaftId::new(n).unwrap();
-        let identity = Identity {
-            cluster_id: "c".to_owned(),
-            raft_id: id(1),
-            addr: "a".to_owned(),
-        };
+        let identity =
+            Identity { cluster_id: "c".to_owned(), raft_id: id(1), addr: "a".to_owned() };
         let peers = GrpcPeers::new(identity, Arc::new(HangingDial)).unwrap();
         let (events, mut reported) = events::channel();
         peers.attach(PeerReports { events });
-        let receiver = Member {
-            raft_id: id(2),
-            node_id: "n2".to_owned(),
-            addr: "b".to_owned(),
-        };
+        let receiver = Member { raft_id: id(2), node_id: "n2".to_owned(), addr: "b".to_owned() };
         let mut membership = Membership::default();
         membership.members.insert(id(2), receiver);
         peers.membership(&membership);
 
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(dir.path()).unwrap();
-        let meta = SnapshotMeta {
-            index: 7,
-            term: 1,
-            membership,
-        };
+        let meta = SnapshotMeta { index: 7, term: 1, membership };
         let info = snapshotter::write_file(&store, meta, &EmptySnapshot).unwrap();
         let message = |kind| Message::empty(kind, id(1), id(2), 1);
         let file = store.file(&info).unwrap();

@@ -24,14 +24,8 @@ pub(super) async fn probe(dial: &dyn Dial, addr: &str) -> ProbeResult {
         let Ok(channel) = dial.dial(addr).await else {
             return ProbeResult::Unreachable;
         };
-        let answer = RaftTransportClient::new(channel)
-            .identify(RaftIdentifyRequest {})
-            .await;
-        answer.map_or(ProbeResult::Unknown, |answer| {
-            ProbeResult::Member(answer.into_inner())
-        })
+        let answer = RaftTransportClient::new(channel).identify(RaftIdentifyRequest {}).await;
+        answer.map_or(ProbeResult::Unknown, |answer| ProbeResult::Member(answer.into_inner()))
     };
-    tokio::time::timeout(PROBE_TIMEOUT, ask)
-        .await
-        .unwrap_or(ProbeResult::Unknown)
+    tokio::time::timeout(PROBE_TIMEOUT, ask).await.unwrap_or(ProbeResult::Unknown)
 }

@@ -59,9 +59,7 @@ pub struct RaftService {
 
 impl std::fmt::Debug for RaftService {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftService")
-            .field("cluster_id", &self.cluster_id)
-            .finish_non_exhaustive()
+        f.debug_struct("RaftService").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
     }
 }
 
@@ -85,10 +83,7 @@ impl RaftService {
     /// Includes the fork position in the removal notices for these members.
     #[must_use]
     pub fn with_forks(self, forks: Forks) -> Self {
-        Self {
-            forks: Arc::new(forks),
-            ..self
-        }
+        Self { forks: Arc::new(forks), ..self }
     }
 
     /// The service with the message limit that peers rely on.
@@ -161,9 +156,7 @@ impl RaftService {
         let message =
             convert::from_wire(message).map_err(|e| Status::invalid_argument(e.to_string()))?;
         if message.from != from || message.to != self.handle.id() {
-            return Err(Status::invalid_argument(
-                "the message names other members than its call",
-            ));
+            return Err(Status::invalid_argument("the message names other members than its call"));
         }
         Ok(message)
     }
@@ -181,10 +174,7 @@ impl RaftTransport for RaftService {
         _: Request<RaftIdentifyRequest>,
     ) -> Result<Response<RaftIdentity>, Status> {
         let own = self.peers.identity();
-        Ok(Response::new(RaftIdentity {
-            raft_id: own.raft_id.get(),
-            addr: own.addr.clone(),
-        }))
+        Ok(Response::new(RaftIdentity { raft_id: own.raft_id.get(), addr: own.addr.clone() }))
     }
 
     async fn messages(
@@ -226,27 +216,15 @@ impl RaftTransport for RaftService {
         let from = from.await?;
         let mut chunks = request.into_inner();
         let head = chunks.message().await?;
-        let Some(RaftSnapshotChunk {
-            id: Some(id),
-            message: Some(message),
-            offset,
-            data,
-        }) = head
+        let Some(RaftSnapshotChunk { id: Some(id), message: Some(message), offset, data }) = head
         else {
-            return Err(Status::invalid_argument(
-                "the first chunk lacks the snapshot's identity",
-            ));
+            return Err(Status::invalid_argument("the first chunk lacks the snapshot's identity"));
         };
         let id = convert::snapshot_id_from_wire(&id);
         let message = self.accept(message, from)?;
-        let announced = message
-            .snapshot
-            .as_ref()
-            .map(|meta| (meta.term, meta.index));
+        let announced = message.snapshot.as_ref().map(|meta| (meta.term, meta.index));
         if announced != Some((id.term, id.index)) {
-            return Err(Status::invalid_argument(
-                "the message announces another snapshot",
-            ));
+            return Err(Status::invalid_argument("the message announces another snapshot"));
         }
         let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
@@ -257,43 +235,30 @@ impl RaftTransport for RaftService {
             let receiver = receive(receiver, offset, data, &mut chunks).await?;
             if !receiver.is_complete() {
                 let offset = receiver.offset();
-                return Ok(Response::new(RaftSnapshotProgress {
-                    offset,
-                    installed: false,
-                }));
+                return Ok(Response::new(RaftSnapshotProgress { offset, installed: false }));
             }
             blocking(move || receiver.finish()).await?;
         }
         self.step(message).await?;
-        Ok(Response::new(RaftSnapshotProgress {
-            offset: id.file_bytes,
-            installed: true,
-        }))
+        Ok(Response::new(RaftSnapshotProgress { offset: id.file_bytes, installed: true }))
     }
 
     async fn snapshot_status(
         &self,
         request: Request<RaftSnapshotId>,
     ) -> Result<Response<RaftSnapshotProgress>, Status> {
-        self.check_member(request.metadata(), request.extensions())
-            .await?;
+        self.check_member(request.metadata(), request.extensions()).await?;
         let id = convert::snapshot_id_from_wire(request.get_ref());
         if self.find(id)?.is_some() {
             let offset = id.file_bytes;
-            return Ok(Response::new(RaftSnapshotProgress {
-                offset,
-                installed: false,
-            }));
+            return Ok(Response::new(RaftSnapshotProgress { offset, installed: false }));
         }
         let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let snapshots = self.snapshots.clone();
         let offset = blocking(move || snapshots.receive(id).map(|r| r.offset())).await?;
-        Ok(Response::new(RaftSnapshotProgress {
-            offset,
-            installed: false,
-        }))
+        Ok(Response::new(RaftSnapshotProgress { offset, installed: false }))
     }
 }
 

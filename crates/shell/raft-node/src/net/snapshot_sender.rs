@@ -60,11 +60,8 @@ impl TransferProgress {
 }
 
 async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<SnapshotFile>) -> bool {
-    let mut transfer = TransferProgress {
-        backoff: reconnect::backoff(),
-        furthest: None,
-        failures: 0,
-    };
+    let mut transfer =
+        TransferProgress { backoff: reconnect::backoff(), furthest: None, failures: 0 };
     while transfer.failures < ATTEMPTS_WITHOUT_PROGRESS {
         match attempt(context, &message, &file, &mut transfer).await {
             Ok(true) => return true,
@@ -91,17 +88,10 @@ async fn attempt(
     transfer: &mut TransferProgress,
 ) -> Result<bool, tonic::Status> {
     let unavailable = |e: super::DialError| tonic::Status::unavailable(e.to_string());
-    let channel = context
-        .dial
-        .dial(&context.addr)
-        .await
-        .map_err(unavailable)?;
+    let channel = context.dial.dial(&context.addr).await.map_err(unavailable)?;
     let mut client = RaftTransportClient::new(channel);
     let id = convert::snapshot_id_to_wire(file.id());
-    let status = client
-        .snapshot_status(context.metadata.request(id))
-        .await?
-        .into_inner();
+    let status = client.snapshot_status(context.metadata.request(id)).await?.into_inner();
     transfer.reached(status.offset);
     let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
     let reader = read_chunks(file.clone(), message.clone(), status.offset, chunks);
@@ -141,12 +131,7 @@ async fn read_chunks(
         }
         let (id, message) = head.take().unzip();
         let length = data.len() as u64;
-        let chunk = RaftSnapshotChunk {
-            id,
-            message,
-            offset,
-            data: data.into(),
-        };
+        let chunk = RaftSnapshotChunk { id, message, offset, data: data.into() };
         match tokio::time::timeout(STALL_TIMEOUT, chunks.send(chunk)).await {
             Ok(Ok(())) => offset += length,
             // The call has ended; its answer says why.
@@ -219,10 +204,7 @@ mod tests {
             }
             let offset = receiver.offset();
             receiver.finish().unwrap();
-            Ok(Response::new(RaftSnapshotProgress {
-                offset,
-                installed: true,
-            }))
+            Ok(Response::new(RaftSnapshotProgress { offset, installed: true }))
         }
 
         async fn snapshot_status(
@@ -252,10 +234,8 @@ mod tests {
     async fn serve(peer: FlakyPeer) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let serving = Server::builder().serve_with_incoming(
-            RaftTransportServer::new(peer),
-            TcpListenerStream::new(listener),
-        );
+        let serving = Server::builder()
+            .serve_with_incoming(RaftTransportServer::new(peer), TcpListenerStream::new(listener));
         tokio::spawn(serving);
         addr
     }
@@ -266,29 +246,18 @@ mod tests {
         let store = |name: &str| SnapshotStore::open(&dir.path().join(name)).unwrap();
         let (from, to) = (store("from"), store("to"));
         let mut writer = from
-            .create(SnapshotMeta {
-                index: 7,
-                term: 1,
-                membership: Membership::default(),
-            })
+            .create(SnapshotMeta { index: 7, term: 1, membership: Membership::default() })
             .unwrap();
         writer.write_all(&vec![7; 4 << 20]).unwrap();
         let info = writer.finish().unwrap();
 
         let id = |n| RaftId::new(n).unwrap();
-        let identity = Identity {
-            cluster_id: "c".to_owned(),
-            raft_id: id(1),
-            addr: "a".to_owned(),
-        };
+        let identity =
+            Identity { cluster_id: "c".to_owned(), raft_id: id(1), addr: "a".to_owned() };
         let (events, _reported) = events::channel();
         let context = LinkContext {
             metadata: metadata::CallMetadata::new(&identity, id(2)).unwrap(),
-            addr: serve(FlakyPeer {
-                store: to.clone(),
-                streams: AtomicU32::new(0),
-            })
-            .await,
+            addr: serve(FlakyPeer { store: to.clone(), streams: AtomicU32::new(0) }).await,
             dial: Arc::new(PlainDial),
             reports: PeerReports { events },
         };

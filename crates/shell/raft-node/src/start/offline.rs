@@ -31,11 +31,7 @@ impl Storage {
             .entries
             .into_iter()
             .filter(|e| e.index > index && e.kind == EntryKind::Normal && !e.data.is_empty())
-            .map(|e| Applied {
-                index: e.index,
-                term: e.term,
-                data: e.data,
-            });
+            .map(|e| Applied { index: e.index, term: e.term, data: e.data });
         machine.apply(&later.collect::<Vec<_>>());
         Ok(membership)
     }

@@ -24,21 +24,14 @@ pub(crate) struct Net {
 
 impl Net {
     pub(crate) fn peers(&self, own: u64) -> Arc<NetPeers> {
-        Arc::new(NetPeers {
-            own: raft_id(own),
-            net: self.clone(),
-            reports: OnceLock::new(),
-        })
+        Arc::new(NetPeers { own: raft_id(own), net: self.clone(), reports: OnceLock::new() })
     }
 
     /// Connects a raft node to the network.
     pub(crate) fn plug(&self, handle: &Handle) {
         let (sender, mut queue) = mpsc::unbounded_channel();
         self.routes.lock().unwrap().insert(handle.id(), sender);
-        self.handles
-            .lock()
-            .unwrap()
-            .insert(handle.id(), handle.clone());
+        self.handles.lock().unwrap().insert(handle.id(), handle.clone());
         let handle = handle.clone();
         tokio::spawn(async move {
             while let Some(message) = queue.recv().await {
@@ -65,9 +58,7 @@ impl Net {
             return false;
         }
         let routes = self.routes.lock().unwrap();
-        routes
-            .get(&message.to)
-            .is_some_and(|route| route.send(message).is_ok())
+        routes.get(&message.to).is_some_and(|route| route.send(message).is_ok())
     }
 }
 
@@ -79,11 +70,7 @@ pub(crate) struct NetPeers {
 
 impl Peers for NetPeers {
     fn attach(&self, reports: PeerReports) {
-        self.net
-            .reports
-            .lock()
-            .unwrap()
-            .insert(self.own, reports.clone());
+        self.net.reports.lock().unwrap().insert(self.own, reports.clone());
         assert!(self.reports.set(reports).is_ok());
     }
 
@@ -149,12 +136,7 @@ pub(crate) enum Begin {
 impl Cluster {
     pub(crate) fn empty(tune: fn(&mut Config)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self {
-            net: Net::default(),
-            nodes: BTreeMap::new(),
-            tune,
-            dir,
-        }
+        Self { net: Net::default(), nodes: BTreeMap::new(), tune, dir }
     }
 
     /// A cluster of `size` voters.
@@ -182,10 +164,8 @@ impl Cluster {
 
     pub(crate) fn storage(&self, id: u64) -> (Storage, DiskFaults) {
         let dir = self.raft_dir(id);
-        let log = EngineLogConfig {
-            budget: DiskBudget::NONE,
-            ..EngineLogConfig::new(dir.join("log"))
-        };
+        let log =
+            EngineLogConfig { budget: DiskBudget::NONE, ..EngineLogConfig::new(dir.join("log")) };
         let faults = log.faults.clone();
         (Storage::open_with(&dir, raft_id(id), log).unwrap(), faults)
     }
@@ -193,11 +173,8 @@ impl Cluster {
     pub(crate) fn begin(&mut self, id: u64, begin: Begin) {
         let (storage, faults) = self.storage(id);
         let recorded = Recorded::default();
-        let (config, machine, peers) = (
-            self.config(id),
-            Recorder(recorded.clone()),
-            self.net.peers(id),
-        );
+        let (config, machine, peers) =
+            (self.config(id), Recorder(recorded.clone()), self.net.peers(id));
         let started = match begin {
             Begin::Start => RaftNode::start(config, machine, storage, peers),
             Begin::Bootstrap => {
@@ -208,11 +185,7 @@ impl Cluster {
             }
         };
         let handle = started.unwrap();
-        self.adopt(Node {
-            handle,
-            recorded,
-            faults,
-        });
+        self.adopt(Node { handle, recorded, faults });
     }
 
     /// Adds a raft node that the test started itself, with peers from [`Net::peers`].
@@ -264,9 +237,7 @@ impl Cluster {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(TIMEOUT, proposed)
-            .await
-            .expect("nobody takes a proposal")
+        tokio::time::timeout(TIMEOUT, proposed).await.expect("nobody takes a proposal")
     }
 
     /// Proposes until the leader, which keeps three snapshots, has compacted its log past `index`.
@@ -282,9 +253,7 @@ impl Cluster {
                 }
             }
         };
-        tokio::time::timeout(TIMEOUT, compacted)
-            .await
-            .expect("the log is not shortened")
+        tokio::time::timeout(TIMEOUT, compacted).await.expect("the log is not shortened")
     }
 
     /// Waits until every member has applied `index`, then checks that all saw the same.

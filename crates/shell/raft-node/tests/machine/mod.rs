@@ -18,11 +18,7 @@ pub(crate) fn raft_id(id: u64) -> RaftId {
 }
 
 pub(crate) fn member(id: u64, addr: &str) -> Member {
-    Member {
-        raft_id: raft_id(id),
-        node_id: format!("node{id}"),
-        addr: addr.to_owned(),
-    }
+    Member { raft_id: raft_id(id), node_id: format!("node{id}"), addr: addr.to_owned() }
 }
 
 /// What a state machine has seen.
@@ -52,10 +48,7 @@ impl StateMachine for Recorder {
     fn apply(&mut self, committed: &[Applied]) {
         let mut entries = self.0.entries.lock().unwrap();
         for Applied { index, data, .. } in committed {
-            assert!(
-                entries.last().is_none_or(|(last, _)| last < index),
-                "applied twice"
-            );
+            assert!(entries.last().is_none_or(|(last, _)| last < index), "applied twice");
             assert_ne!(data, "panic");
             entries.push((*index, data.clone()));
         }

@@ -41,9 +41,7 @@ fn apply(store: &ReplicatedStore, term: u64, decode: impl FnOnce() -> Transactio
 
 fn commit_one(log: &HeldLog, store: &ReplicatedStore) {
     let (term, done) = lock(&log.0).pop_front().expect("something was proposed");
-    apply(store, term, || {
-        panic!("the leader does not decode its own entries")
-    });
+    apply(store, term, || panic!("the leader does not decode its own entries"));
     done.send(Ok(())).expect("the writer waits");
 }
 
@@ -54,9 +52,7 @@ fn create(draft: &mut Draft, name: &str) -> Result<(), cluster_state::StepError>
         annotations: Annotations::named(name),
         description: String::new(),
     };
-    draft.add(cluster_state::Step::unguarded(Action::Create(
-        extension.into(),
-    )))
+    draft.add(cluster_state::Step::unguarded(Action::Create(extension.into())))
 }
 
 /// Drafts without waiting for the outcome.
@@ -74,9 +70,8 @@ fn draft(
 async fn a_writer_waits_while_too_much_is_in_flight() {
     let (log, store) = setup();
     store.become_leader(FIRST);
-    let held: Vec<_> = (0..IN_FLIGHT_MAX)
-        .map(|n| draft(&store, &format!("n{n}")).unwrap())
-        .collect();
+    let held: Vec<_> =
+        (0..IN_FLIGHT_MAX).map(|n| draft(&store, &format!("n{n}")).unwrap()).collect();
     let writer = tokio::spawn({
         let store = store.clone();
         async move { store.write(|draft| create(draft, "last")).await }
@@ -193,9 +188,7 @@ fn spawn_write(
     let store = store.clone();
     tokio::spawn(async move {
         let confirm = |_| std::future::ready(confirmed);
-        store
-            .write_confirmed(|draft| create(draft, name), confirm)
-            .await
+        store.write_confirmed(|draft| create(draft, name), confirm).await
     })
 }
 
@@ -287,13 +280,8 @@ async fn a_cursor_gets_every_commit_once_and_in_order() {
         apply(&store, term, || unreachable!());
         held.push(done);
     }
-    let Some(FeedItem::Commits(commits, state)) = cursor.next().await else {
-        panic!("kept")
-    };
-    assert_eq!(
-        commits.iter().map(|c| c.version).collect::<Vec<_>>(),
-        [1, 2, 3]
-    );
+    let Some(FeedItem::Commits(commits, state)) = cursor.next().await else { panic!("kept") };
+    assert_eq!(commits.iter().map(|c| c.version).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(state.extensions().len(), 3);
     assert!(cursor.try_next().is_none());
     store.restore(State::default());
@@ -304,12 +292,7 @@ async fn a_cursor_gets_every_commit_once_and_in_order() {
 #[should_panic(expected = "cannot be applied")]
 fn panics_on_an_inapplicable_entry() {
     let (_, store) = setup();
-    let tx = Transaction {
-        digest: None,
-        version: 7,
-        at: Timestamp::ZERO,
-        actions: Vec::new(),
-    };
+    let tx = Transaction { digest: None, version: 7, at: Timestamp::ZERO, actions: Vec::new() };
     apply(&store, 1, || tx.clone());
 }
 
@@ -425,10 +408,7 @@ async fn evicts_only_mass_removals_from_the_feed_after_a_delay() {
     let (_, store) = setup();
     let (shrunk, mut times) = tokio::sync::mpsc::unbounded_channel();
     let compact = move || std::future::ready(shrunk.send(()));
-    tokio::spawn(crate::compaction::evict_mass_removals(
-        store.clone(),
-        compact,
-    ));
+    tokio::spawn(crate::compaction::evict_mass_removals(store.clone(), compact));
     let is_kept = |after| matches!(store.history(after, u64::MAX), Resume::Commits(_));
     let pass = |secs| tokio::time::sleep(Duration::from_secs(secs));
     make_and_remove(&store, 1_000);

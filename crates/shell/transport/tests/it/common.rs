@@ -41,9 +41,7 @@ pub(crate) const SUBSCRIBE_LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs"
 pub(crate) const HEALTH: &str = "/docker.swarmkit.v1.Health/Check";
 
 pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("after 1970");
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     Timestamp::ZERO.plus(since)
 }
 
@@ -67,20 +65,11 @@ pub(crate) struct CertificateSpec {
 
 pub(crate) fn worker(number: u128) -> CertificateSpec {
     let role = NodeRole::Worker;
-    CertificateSpec {
-        node: number,
-        role,
-        cluster: CLUSTER,
-        from: now(),
-        validity: HOUR,
-    }
+    CertificateSpec { node: number, role, cluster: CLUSTER, from: now(), validity: HOUR }
 }
 
 pub(crate) fn manager(number: u128) -> CertificateSpec {
-    CertificateSpec {
-        role: NodeRole::Manager,
-        ..worker(number)
-    }
+    CertificateSpec { role: NodeRole::Manager, ..worker(number) }
 }
 
 pub(crate) fn authority() -> RootCa {
@@ -102,12 +91,7 @@ pub(crate) fn credentials(ca: &RootCa, wanted: CertificateSpec) -> NodeCredentia
     };
     let chain = NodeChain::parse(&issue(ca, &order).expect("issue")).expect("chain");
     let identity = chain.claimed_identity().expect("own certificate");
-    NodeCredentials {
-        roots: ca.bundle().clone(),
-        chain,
-        key,
-        identity,
-    }
+    NodeCredentials { roots: ca.bundle().clone(), chain, key, identity }
 }
 
 pub(crate) fn shared(ca: &RootCa, wanted: CertificateSpec) -> Arc<Credentials> {
@@ -132,11 +116,7 @@ impl View {
 
     pub(crate) fn follows(node_number: u128, addr: SocketAddr) -> Leader {
         let addr = addr.to_string();
-        Leader::Elsewhere(LeaderAddress {
-            node_id: node(node_number),
-            addr,
-            term: 1,
-        })
+        Leader::Elsewhere(LeaderAddress { node_id: node(node_number), addr, term: 1 })
     }
 
     /// Sets a node's membership and role.
@@ -255,25 +235,15 @@ where
         + 'static,
 {
     let any = "127.0.0.1:0".parse().expect("address");
-    let listener = Listener::bind(any, credentials.clone())
-        .await
-        .expect("bind");
+    let listener = Listener::bind(any, credentials.clone()).await.expect("bind");
     let addr = listener.local_addr();
     let view = View::new(leader);
     let authorization = AuthorizationLayer::new(credentials.clone(), view.clone());
     let incoming = listener.of_cluster(view.clone()).incoming();
     let closer = incoming.closer();
-    let served = server
-        .layer(authorization)
-        .serve_with_incoming(service, incoming);
+    let served = server.layer(authorization).serve_with_incoming(service, incoming);
     let serving = tokio::spawn(served).abort_handle();
-    Running {
-        addr,
-        credentials,
-        view,
-        closer,
-        serving,
-    }
+    Running { addr, credentials, view, closer, serving }
 }
 
 /// Echoes each request's body, with trailers and with headers that identify the server and the
@@ -287,21 +257,14 @@ pub(crate) fn echo(
     tower::service_fn(move |request: Request<Body>| {
         let name = name.clone();
         async move {
-            let caller = request
-                .extensions()
-                .get::<Caller>()
-                .cloned()
-                .expect("behind a gate");
+            let caller = request.extensions().get::<Caller>().cloned().expect("behind a gate");
             let leaked = transport::FORWARDING_METADATA
                 .iter()
                 .any(|key| request.headers().contains_key(*key));
             let mut trailers = HeaderMap::new();
             trailers.insert("grpc-status", "0".parse().expect("value"));
             trailers.insert("x-kept", "yes".parse().expect("value"));
-            let frames = request
-                .into_body()
-                .into_data_stream()
-                .map(|data| data.map(Frame::data));
+            let frames = request.into_body().into_data_stream().map(|data| data.map(Frame::data));
             let end = futures_util::stream::once(async { Ok(Frame::trailers(trailers)) });
             let body = Body::new(StreamBody::new(frames.chain(end)));
             let subject = caller.subject.map(|subject| subject.node_id.to_string());
@@ -312,13 +275,7 @@ pub(crate) fn echo(
                 .header("x-kind", format!("{:?}", caller.kind))
                 .header("x-node", subject.unwrap_or_default())
                 .header("x-forwarded-by", by.unwrap_or_default())
-                .header(
-                    "x-remote",
-                    caller
-                        .remote_addr
-                        .map(|a| a.to_string())
-                        .unwrap_or_default(),
-                )
+                .header("x-remote", caller.remote_addr.map(|a| a.to_string()).unwrap_or_default())
                 .header("x-leaked", leaked.to_string());
             Ok(response.body(body).expect("valid headers"))
         }
@@ -335,11 +292,7 @@ pub(crate) struct Answer {
 
 impl Answer {
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers
-            .get(name)
-            .expect("header is there")
-            .to_str()
-            .expect("text")
+        self.headers.get(name).expect("header is there").to_str().expect("text")
     }
 }
 
@@ -352,21 +305,13 @@ pub(crate) fn request(method: &str, body: Body) -> Request<Body> {
 }
 
 pub(crate) fn streamed(data: impl Stream<Item = Bytes> + Send + 'static) -> Body {
-    Body::new(StreamBody::new(
-        data.map(|data| Ok::<_, Infallible>(Frame::data(data))),
-    ))
+    Body::new(StreamBody::new(data.map(|data| Ok::<_, Infallible>(Frame::data(data)))))
 }
 
 pub(crate) async fn send(channel: &Channel, request: Request<Body>) -> Result<Answer, Status> {
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
     let mut channel = channel.clone();
-    let response = channel
-        .ready()
-        .await
-        .map_err(failed)?
-        .call(request)
-        .await
-        .map_err(failed)?;
+    let response = channel.ready().await.map_err(failed)?.call(request).await.map_err(failed)?;
     let (head, body) = response.into_parts();
     if let Some(status) = Status::from_header_map(&head.headers) {
         return Err(status);
@@ -375,11 +320,7 @@ pub(crate) async fn send(channel: &Channel, request: Request<Body>) -> Result<An
     let trailers = collected.trailers().cloned().unwrap_or_default();
     match Status::from_header_map(&trailers) {
         Some(status) if status.code() != Code::Ok => Err(status),
-        _ => Ok(Answer {
-            headers: head.headers,
-            body: collected.to_bytes(),
-            trailers,
-        }),
+        _ => Ok(Answer { headers: head.headers, body: collected.to_bytes(), trailers }),
     }
 }
 
@@ -406,10 +347,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
         if let Some(found) = probe().await {
             return found;
         }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "{what} did not happen in time"
-        );
+        assert!(tokio::time::Instant::now() < deadline, "{what} did not happen in time");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -36,10 +36,7 @@ async fn pair(ca: &RootCa) -> (Running, Running) {
 }
 
 async fn dial(ca: &RootCa, wanted: crate::common::CertificateSpec, to: &Running) -> Channel {
-    Dialer::member(shared(ca, wanted))
-        .connect(&to.addr.to_string())
-        .await
-        .expect("connect")
+    Dialer::member(shared(ca, wanted)).connect(&to.addr.to_string()).await.expect("connect")
 }
 
 #[tokio::test]
@@ -48,14 +45,9 @@ async fn a_call_reaches_the_leader_with_its_callers_identity_and_comes_back_whol
     let (_leader, follower) = pair(&ca).await;
     let channel = dial(&ca, worker(7), &follower).await;
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"question")));
-    let answer = send(&channel, request(HEARTBEAT, body))
-        .await
-        .expect("answered");
+    let answer = send(&channel, request(HEARTBEAT, body)).await.expect("answered");
     assert_eq!(answer.body, "question");
-    assert_eq!(
-        answer.trailers.get("x-kept").map(|kept| kept.as_bytes()),
-        Some(&b"yes"[..])
-    );
+    assert_eq!(answer.trailers.get("x-kept").map(|kept| kept.as_bytes()), Some(&b"yes"[..]));
     assert_eq!(answer.header("x-served-by"), node(LEADER).to_string());
     assert_eq!(answer.header("x-node"), node(7).to_string());
     assert_eq!(answer.header("x-kind"), "Worker");
@@ -80,10 +72,7 @@ async fn a_joiner_without_a_certificate_reaches_the_leader_as_anonymous() {
     let ca = authority();
     let (_leader, follower) = pair(&ca).await;
     let dialer = Dialer::first_certificate(ca.bundle().clone()).expect("dialer");
-    let channel = dialer
-        .connect(&follower.addr.to_string())
-        .await
-        .expect("connect");
+    let channel = dialer.connect(&follower.addr.to_string()).await.expect("connect");
     let answer = call(&channel, ISSUE).await.expect("answered");
     assert_eq!(answer.header("x-served-by"), node(LEADER).to_string());
     assert_eq!(answer.header("x-kind"), "Anonymous");
@@ -117,13 +106,7 @@ async fn a_stream_flows_both_ways_while_it_is_open() {
     let mut channel = dial(&ca, worker(7), &follower).await;
     let (sender, receiver) = mpsc::channel(1);
     let request = request(HEARTBEAT, streamed(ReceiverStream::new(receiver)));
-    let response = channel
-        .ready()
-        .await
-        .expect("ready")
-        .call(request)
-        .await
-        .expect("headers");
+    let response = channel.ready().await.expect("ready").call(request).await.expect("headers");
     let mut body = response.into_body();
     for round in 0..100u32 {
         let sent = Bytes::from(round.to_string());
@@ -133,11 +116,7 @@ async fn a_stream_flows_both_ways_while_it_is_open() {
     }
     drop(sender);
     let end = body.frame().await.expect("a frame").expect("whole");
-    assert!(
-        end.into_trailers()
-            .expect("trailers")
-            .contains_key("x-kept")
-    );
+    assert!(end.into_trailers().expect("trailers").contains_key("x-kept"));
 }
 
 #[tokio::test]
@@ -219,9 +198,7 @@ async fn a_large_body_passes_in_both_directions() {
     let channel = dial(&ca, manager(7), &follower).await;
     let chunk = Bytes::from(vec![7; 64 * 1024]);
     let chunks = futures_util::stream::iter(vec![chunk; 200]);
-    let answer = send(&channel, request(LIST_NODES, streamed(chunks)))
-        .await
-        .expect("answered");
+    let answer = send(&channel, request(LIST_NODES, streamed(chunks))).await.expect("answered");
     assert_eq!(answer.body.len(), 200 * 64 * 1024);
 }
 
@@ -251,10 +228,7 @@ async fn call_reports_an_unreachable_leader() {
     let channel = dial(&ca, worker(7), &follower).await;
     let status = call_without_leader(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
-    assert!(
-        status.message().contains("the leader cannot be reached"),
-        "{status}"
-    );
+    assert!(status.message().contains("the leader cannot be reached"), "{status}");
 }
 
 #[tokio::test]
@@ -266,16 +240,10 @@ async fn call_during_an_election_reaches_the_new_leader() {
     let elected = async {
         let watched = || async { (follower.view.leader.receiver_count() > 0).then_some(()) };
         eventually("the call is waiting", watched).await;
-        follower
-            .view
-            .leader
-            .send_replace(View::follows(LEADER, leader.addr));
+        follower.view.leader.send_replace(View::follows(LEADER, leader.addr));
     };
     let (answer, ()) = tokio::join!(call(&channel, HEARTBEAT), elected);
-    assert_eq!(
-        answer.expect("answered").header("x-served-by"),
-        node(LEADER).to_string()
-    );
+    assert_eq!(answer.expect("answered").header("x-served-by"), node(LEADER).to_string());
 }
 
 #[tokio::test]
@@ -288,9 +256,7 @@ async fn once_a_leader_was_found_dead_calls_wait_for_the_next_one() {
     call(&channel, HEARTBEAT).await.expect("answered");
     drop(leader);
     // This call still uses the broken connection.
-    call(&channel, HEARTBEAT)
-        .await
-        .expect_err("nobody is there");
+    call(&channel, HEARTBEAT).await.expect_err("nobody is there");
     let elected = async {
         let watched = || async { (follower.view.leader.receiver_count() > 0).then_some(()) };
         eventually("the call is waiting", watched).await;
@@ -391,16 +357,10 @@ async fn newer_term_of_the_same_leader_triggers_a_retry() {
             panic!("it follows");
         };
         address.term += 1;
-        follower
-            .view
-            .leader
-            .send_replace(Leader::Elsewhere(address));
+        follower.view.leader.send_replace(Leader::Elsewhere(address));
     };
     let (answer, ()) = tokio::join!(call(&channel, LIST_NODES), elected);
-    assert_eq!(
-        answer.expect("answered").header("x-served-by"),
-        node(LEADER).to_string()
-    );
+    assert_eq!(answer.expect("answered").header("x-served-by"), node(LEADER).to_string());
 }
 
 #[tokio::test]
@@ -408,9 +368,7 @@ async fn leader_change_aborts_a_hanging_dial() {
     const NEXT: u128 = 3;
     let ca = authority();
     // This listener accepts connections and never responds, so handshakes time out.
-    let dark = tokio::net::TcpListener::bind("127.0.0.1:0")
-        .await
-        .expect("bind");
+    let dark = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let follows = View::follows(LEADER, dark.local_addr().expect("bound"));
     let follower = serve(shared(&ca, manager(FOLLOWER)), follows).await;
     let next = serve(shared(&ca, manager(NEXT)), Leader::Here).await;
@@ -422,13 +380,8 @@ async fn leader_change_aborts_a_hanging_dial() {
         tokio::time::timeout(Duration::from_secs(2), call(&channel, HEARTBEAT)).await
     };
     let (first, second) = tokio::join!(call(&channel, HEARTBEAT), elected);
-    assert_eq!(
-        first.expect("answered").header("x-served-by"),
-        node(NEXT).to_string()
-    );
-    second
-        .expect("nobody holds up the others")
-        .expect("answered");
+    assert_eq!(first.expect("answered").header("x-served-by"), node(NEXT).to_string());
+    second.expect("nobody holds up the others").expect("answered");
 }
 
 #[tokio::test]
@@ -458,11 +411,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
     let (leader, follower) = pair(&ca).await;
     for via in [&leader, &follower] {
         for (method, gone, expected) in [
-            (
-                SUBSCRIBE_LOGS,
-                NodeMembership::Known(NodeRole::Worker),
-                "is not a manager any more",
-            ),
+            (SUBSCRIBE_LOGS, NodeMembership::Known(NodeRole::Worker), "is not a manager any more"),
             (HEARTBEAT, NodeMembership::Removed, "was removed"),
         ] {
             let channel = dial(&ca, manager(7), via).await;
@@ -473,9 +422,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
             let status = end_of(body).await;
             assert_eq!(status.code(), Code::PermissionDenied);
             assert!(status.message().contains(expected), "{status}");
-            leader
-                .view
-                .set_membership(7, NodeMembership::Known(NodeRole::Manager));
+            leader.view.set_membership(7, NodeMembership::Known(NodeRole::Manager));
         }
     }
 }
@@ -484,21 +431,14 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
 async fn demoted_manager_keeps_only_worker_permissions() {
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
-    leader
-        .view
-        .set_membership(7, NodeMembership::Known(NodeRole::Worker));
+    leader.view.set_membership(7, NodeMembership::Known(NodeRole::Worker));
     for via in [&leader, &follower] {
         let channel = dial(&ca, manager(7), via).await;
         let answer = call(&channel, HEARTBEAT).await.expect("a worker may");
         assert_eq!(answer.header("x-kind"), "Worker");
-        let status = call(&channel, LIST_NODES)
-            .await
-            .expect_err("a worker may not");
+        let status = call(&channel, LIST_NODES).await.expect_err("a worker may not");
         assert_eq!(status.code(), Code::PermissionDenied);
-        assert!(
-            status.message().contains("is not a manager any more"),
-            "{status}"
-        );
+        assert!(status.message().contains("is not a manager any more"), "{status}");
     }
 }
 
@@ -522,17 +462,11 @@ async fn newly_elected_manager_serves_a_waiting_call() {
 async fn two_managers_that_take_each_other_for_the_leader_do_not_loop() {
     let ca = authority();
     let (first, second) = pair(&ca).await;
-    first
-        .view
-        .leader
-        .send_replace(View::follows(FOLLOWER, second.addr));
+    first.view.leader.send_replace(View::follows(FOLLOWER, second.addr));
     let channel = dial(&ca, worker(7), &second).await;
     let status = call_without_leader(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
-    assert!(
-        status.message().contains("forwarded once already"),
-        "{status}"
-    );
+    assert!(status.message().contains("forwarded once already"), "{status}");
 }
 
 /// Opens a stream, and verifies it with one round trip.
@@ -544,18 +478,9 @@ async fn open_stream_of(channel: &Channel, method: &str) -> (mpsc::Sender<Bytes>
     let mut channel = channel.clone();
     let (sender, receiver) = mpsc::channel(1);
     let request = request(method, streamed(ReceiverStream::new(receiver)));
-    let response = channel
-        .ready()
-        .await
-        .expect("ready")
-        .call(request)
-        .await
-        .expect("headers");
+    let response = channel.ready().await.expect("ready").call(request).await.expect("headers");
     let mut body = response.into_body();
-    sender
-        .send(Bytes::from_static(b"open"))
-        .await
-        .expect("open");
+    sender.send(Bytes::from_static(b"open")).await.expect("open");
     body.frame().await.expect("a frame").expect("whole");
     (sender, body)
 }
@@ -591,12 +516,7 @@ async fn open_streams_end_with_a_status_when_the_leader_dies() {
     drop(leader);
     let status = end_of(body).await;
     assert_eq!(status.code(), Code::Unavailable);
-    assert!(
-        status
-            .message()
-            .contains("the connection to the leader broke"),
-        "{status}"
-    );
+    assert!(status.message().contains("the connection to the leader broke"), "{status}");
 }
 
 #[tokio::test]
@@ -632,9 +552,8 @@ async fn local_call_has_the_nodes_identity_even_when_forwarded() {
         let authorization =
             AuthorizationLayer::new(running.credentials.clone(), running.view.clone());
         let service = crate::common::echo(node(LEADER).to_string());
-        let served = server_builder()
-            .layer(authorization)
-            .serve_with_incoming(service, listener.incoming());
+        let served =
+            server_builder().layer(authorization).serve_with_incoming(service, listener.incoming());
         let serving = tokio::spawn(served);
         let channel = connect_local(&path).await.expect("connect");
         let answer = call(&channel, LIST_NODES).await.expect("answered");

@@ -6,11 +6,7 @@ use std::path::Path;
 use transport::{BindError, DialError, LocalListener, connect_local};
 
 fn mode(path: &Path) -> u32 {
-    std::fs::metadata(path)
-        .expect("exists")
-        .permissions()
-        .mode()
-        & 0o777
+    std::fs::metadata(path).expect("exists").permissions().mode() & 0o777
 }
 
 #[tokio::test]
@@ -67,12 +63,7 @@ async fn missing_and_stale_sockets_have_hints() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("s.sock");
     let error = connect_local(&path).await.expect_err("missing");
-    assert!(
-        error
-            .to_string()
-            .contains("is swarmd running, with this socket path"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("is swarmd running, with this socket path"), "{error}");
     drop(std::os::unix::net::UnixListener::bind(&path).expect("bind"));
     let error = connect_local(&path).await.expect_err("silent");
     assert!(matches!(&error, DialError::LocalSocket { .. }), "{error}");

@@ -124,12 +124,7 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T>, cause: &str) {
 
 #[tokio::test]
 async fn a_move_refuses_what_the_destination_has_unless_it_is_an_earlier_copy() {
-    let node = Node::new(&[
-        ("dir", "db"),
-        ("file", "f"),
-        ("below", "f/db"),
-        ("new", "a/b"),
-    ]);
+    let node = Node::new(&[("dir", "db"), ("file", "f"), ("below", "f/db"), ("new", "a/b")]);
     node.write("db/theirs");
     node.write("f");
     let check = |volume| node.paths().check_destination(volume);
@@ -210,10 +205,8 @@ async fn nested_paths_travel_once_and_must_really_be_nested() {
         options: [("type".to_owned(), "tmpfs".to_owned())].into(),
     });
     let names = ["a", "b", "c", "d", "memory", "plain"];
-    let moved = Move {
-        from: types::NodeId::MIN,
-        claims: names.map(|name| (name.to_owned(), 1)).into(),
-    };
+    let moved =
+        Move { from: types::NodeId::MIN, claims: names.map(|name| (name.to_owned(), 1)).into() };
     assert_eq!(node.paths().copied(&moved), ["b", "d", "plain"]);
     node.write("m/film");
     node.write("m2/film");

@@ -16,10 +16,7 @@ struct FakeVolumes {
 
 impl FakeVolumes {
     fn new() -> Self {
-        Self {
-            root: tempfile::tempdir().unwrap(),
-            resumed: Mutex::default(),
-        }
+        Self { root: tempfile::tempdir().unwrap(), resumed: Mutex::default() }
     }
 
     fn dir(&self, name: &str) -> PathBuf {
@@ -42,19 +39,14 @@ impl FakeVolumes {
     /// Cleans up as a restarted daemon does. Returns whether `db` and `spare` still exist.
     async fn recover(&self, stored: UndoRecord) -> Result<[bool; 2]> {
         self.journal().update(|record| *record = stored).await?;
-        self.journal()
-            .clean_up(LocalVolumes::Supported(self))
-            .await?;
+        self.journal().clean_up(LocalVolumes::Supported(self)).await?;
         Ok(["db", "spare"].map(|name| self.dir(name).exists()))
     }
 }
 
 impl Volumes for FakeVolumes {
     fn inspect<'a>(&'a self, name: &'a str) -> Call<'a, Option<Volume>> {
-        let volume = Volume {
-            name: name.into(),
-            storage: VolumeStorage::Local(self.dir(name)),
-        };
+        let volume = Volume { name: name.into(), storage: VolumeStorage::Local(self.dir(name)) };
         Box::pin(async { Ok(self.dir(name).exists().then_some(volume)) })
     }
 
@@ -119,10 +111,7 @@ async fn a_move_removes_only_the_partial_copy_and_an_empty_volume_that_it_create
             spare: "spare".into(),
             inode: if is_swapped { db } else { spare },
         }];
-        let record = UndoRecord {
-            incoming,
-            ..UndoRecord::default()
-        };
+        let record = UndoRecord { incoming, ..UndoRecord::default() };
         assert_eq!(volumes.recover(record).await, Ok(expected));
     }
 }
@@ -130,10 +119,7 @@ async fn a_move_removes_only_the_partial_copy_and_an_empty_volume_that_it_create
 #[tokio::test]
 async fn a_failed_resume_stays_in_the_journal_and_does_not_block_other_containers() {
     let volumes = FakeVolumes::new();
-    let record = UndoRecord {
-        paused: vec!["stuck".into(), "web".into()],
-        ..UndoRecord::default()
-    };
+    let record = UndoRecord { paused: vec!["stuck".into(), "web".into()], ..UndoRecord::default() };
     let error = volumes.recover(record).await.unwrap_err();
     assert_eq!(error, "cannot resume a container: busy");
     assert_eq!(*volumes.resumed.lock().unwrap(), ["web"]);
@@ -145,9 +131,7 @@ async fn a_cluster_state_backup_is_cleaned_up_without_volume_support() {
     let node = FakeVolumes::new();
     let mut journal = node.journal();
     let staging = journal.stage(node.dir("staging")).await.unwrap();
-    let volumes = LocalVolumes::Unsupported {
-        executor: "process",
-    };
+    let volumes = LocalVolumes::Unsupported { executor: "process" };
     journal.clean_up(volumes).await.unwrap();
     assert!(!staging.exists());
 }

@@ -59,17 +59,11 @@ fn hash(value: impl Hash) -> u64 {
 
 /// Scans a volume, and writes the files that changed since an earlier scan to `list`.
 pub(super) fn scan(root: &Path, earlier: Option<&Scan>, list: &Path) -> io::Result<Scan> {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since = i64::try_from(now.saturating_sub(SETTLE_TIME).as_secs()).unwrap_or(0);
     let mut walk = Walk {
         earlier,
-        found: Scan {
-            since,
-            taken: now.as_secs(),
-            ..Scan::default()
-        },
+        found: Scan { since, taken: now.as_secs(), ..Scan::default() },
         list: BufWriter::new(File::create(list)?),
     };
     // Change times are meaningless after the clock was set back.
@@ -138,21 +132,11 @@ impl Walk<'_> {
     }
 
     fn count(&mut self, name: &Path, meta: &Metadata) {
-        let entry = hash((
-            name,
-            meta.ino(),
-            meta.len(),
-            meta.ctime(),
-            meta.ctime_nsec(),
-        ));
+        let entry = hash((name, meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()));
         let found = &mut self.found;
         found.fingerprint = found.fingerprint.wrapping_add(entry);
-        found.disk_bytes += meta.blocks() * 512
-            / if meta.is_file() {
-                meta.nlink().max(1)
-            } else {
-                1
-            };
+        found.disk_bytes +=
+            meta.blocks() * 512 / if meta.is_file() { meta.nlink().max(1) } else { 1 };
         found.hole_bytes += meta.len().saturating_sub(meta.blocks() * 512);
         found.file_bytes += if meta.is_file() { meta.len() } else { 0 };
     }
@@ -181,11 +165,7 @@ mod tests {
         first.since = root.join("a/f").metadata().unwrap().ctime() - 5;
         assert_eq!(listed(&first).0, ["./a/f", "./b/f", "./c/f"]);
         // Simulates files that changed long ago, without making the clock appear to have gone back.
-        let first = Scan {
-            since: i64::MAX,
-            taken: 0,
-            ..scan(&root, None, &list).unwrap()
-        };
+        let first = Scan { since: i64::MAX, taken: 0, ..scan(&root, None, &list).unwrap() };
         assert_eq!(listed(&first), (vec![], true));
         for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {
             fs::rename(root.join(from), root.join(to)).unwrap();

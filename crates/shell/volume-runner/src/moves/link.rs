@@ -59,10 +59,8 @@ impl<'a> Connector<'a> {
         if self.channel.is_none() {
             self.channel = (self.job.node.dial.0)().await;
         }
-        let hello = TransferFrame {
-            operation_id: self.job.operation.id.to_string(),
-            ..<_>::default()
-        };
+        let hello =
+            TransferFrame { operation_id: self.job.operation.id.to_string(), ..<_>::default() };
         let (outgoing, frames) = mpsc::channel(QUEUE);
         for frame in [hello].into_iter().chain(first) {
             outgoing.send(frame).await.ok()?;
@@ -97,10 +95,7 @@ impl Link {
                     break;
                 };
                 sent.fetch_add(count as u64, Ordering::Relaxed);
-                let frame = TransferFrame {
-                    data: data.freeze(),
-                    ..<_>::default()
-                };
+                let frame = TransferFrame { data: data.freeze(), ..<_>::default() };
                 if outgoing.send(frame).await.is_err() {
                     break;
                 }

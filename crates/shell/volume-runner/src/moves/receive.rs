@@ -51,10 +51,7 @@ pub(crate) async fn run(
         previous.extend(exchange(job, journal, index).await?);
     }
     job.host_paths().record_others(moved).await?;
-    Ok(OperationOutcome {
-        previous: previous.join(", "),
-        ..OperationOutcome::default()
-    })
+    Ok(OperationOutcome { previous: previous.join(", "), ..OperationOutcome::default() })
 }
 
 async fn pull_images(job: &Job) -> Result<()> {
@@ -86,9 +83,7 @@ async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathB
     };
     check_unused(job, volume).await?;
     job.host_paths().check_destination(volume).await?;
-    journal
-        .update(|record| record.incoming.push(incoming))
-        .await?;
+    journal.update(|record| record.incoming.push(incoming)).await?;
     let dir = job.host_paths().create_spare(volume, &spare).await?;
     let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&dir));
     recorded.await.map(|()| dir)

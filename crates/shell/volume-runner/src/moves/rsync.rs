@@ -268,11 +268,7 @@ mod tests {
         }
         let mut shell =
             jailed(work.path(), (work.path(), "ro"), &work.path().join("list")).unwrap();
-        shell.args([
-            "sh",
-            "-c",
-            "test -d /volume/to -a ! -w /volume -a ! -w /usr -a ! -e /etc",
-        ]);
+        shell.args(["sh", "-c", "test -d /volume/to -a ! -w /volume -a ! -w /usr -a ! -e /etc"]);
         assert!(shell.status().await.unwrap().success());
     }
 

@@ -75,13 +75,8 @@ pub(crate) async fn run(job: &Job, moved: &Move) -> Result<Infallible> {
     let work = work_directory(job.operation.id);
     disk::create_private(&work)?;
     let progress = Progress::default();
-    let mut sender = Sender {
-        job,
-        connector: Connector::new(job),
-        work,
-        progress: &progress,
-        is_final: false,
-    };
+    let mut sender =
+        Sender { job, connector: Connector::new(job), work, progress: &progress, is_final: false };
     job.unless_canceled(Box::pin(sender.run(moved))).await?
 }
 
@@ -103,10 +98,7 @@ impl Progress {
 }
 
 fn step(step: Step) -> TransferFrame {
-    TransferFrame {
-        step: step.into(),
-        ..<_>::default()
-    }
+    TransferFrame { step: step.into(), ..<_>::default() }
 }
 
 impl Sender<'_> {
@@ -167,10 +159,7 @@ impl Sender<'_> {
         self.check(&volume.name).await?;
         match volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
             true => Ok(()),
-            false => Err(format!(
-                "volume {:?} changed after its tasks had stopped",
-                volume.name
-            )),
+            false => Err(format!("volume {:?} changed after its tasks had stopped", volume.name)),
         }
     }
 
@@ -180,13 +169,7 @@ impl Sender<'_> {
             for volume in &mut *volumes {
                 self.pass(volume).await?;
             }
-            while self
-                .request_step(step(Step::Flush))
-                .await?
-                .next()
-                .await
-                .is_none()
-            {}
+            while self.request_step(step(Step::Flush)).await?.next().await.is_none() {}
             if began.elapsed() < SHORT_PASS {
                 break;
             }
@@ -222,11 +205,7 @@ impl Sender<'_> {
                     return Ok(());
                 }
             }
-            tracing::warn!(
-                volume = volume.name,
-                error = failure,
-                "cannot copy a volume"
-            );
+            tracing::warn!(volume = volume.name, error = failure, "cannot copy a volume");
             sleep(RETRY_DELAY).await;
         }
         Err(format!("cannot copy volume {:?}: {failure}", volume.name))

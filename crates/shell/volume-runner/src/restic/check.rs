@@ -96,10 +96,7 @@ mod tests {
     use super::*;
     use crate::restic::Tags;
 
-    const TAGS: Tags = Tags {
-        is_scheduled: false,
-        is_dump: false,
-    };
+    const TAGS: Tags = Tags { is_scheduled: false, is_dump: false };
 
     /// The pack files of a repository, smallest first: the directories, then the file's data.
     fn packs(repository: &Path) -> Vec<PathBuf> {
@@ -126,11 +123,7 @@ mod tests {
             hostname: "n1".to_owned(),
             ..<_>::default()
         };
-        let restic = Restic {
-            order: &order,
-            lock: tempfile::tempfile().unwrap(),
-            cancel: &cancel,
-        };
+        let restic = Restic { order: &order, lock: tempfile::tempfile().unwrap(), cancel: &cancel };
         let rows: String = (0..100_000).map(|row| format!("{row}\n")).collect();
         fs::create_dir(dir.join("_data")).unwrap();
         fs::write(dir.join("_data/rows"), &rows).unwrap();

@@ -24,11 +24,7 @@ const NOISE: [&str; 8] = [
 const HAS_ERRORS: &str = "repository contains errors";
 
 /// Parts of the errors about a file whose content is wrong.
-const CORRUPTION: [&str; 3] = [
-    "decrypting blob",
-    "decompressing blob",
-    "wrong data returned",
-];
+const CORRUPTION: [&str; 3] = ["decrypting blob", "decompressing blob", "wrong data returned"];
 
 /// What restic has reported. Its size is bounded.
 #[derive(Debug, Default)]
@@ -54,9 +50,7 @@ impl Diagnostics {
         let message = object["message"].as_str();
         let message = message.or(object["error"]["message"].as_str());
         // restic 0.17 omits the message of some errors.
-        let item = object["item"]
-            .as_str()
-            .map(|item| format!("cannot read {item}"));
+        let item = object["item"].as_str().map(|item| format!("cannot read {item}"));
         for line in message.or(item.as_deref()).unwrap_or(line).lines() {
             self.read_text(line.trim());
         }
@@ -67,9 +61,7 @@ impl Diagnostics {
         self.retries += usize::from(retried.is_some());
         let cause = retried.and_then(|(_, rest)| rest.split_once(": "));
         let text = cause.map_or(line, |(_, cause)| cause);
-        let text = text
-            .trim_start_matches("Fatal: ")
-            .trim_start_matches("Warning: ");
+        let text = text.trim_start_matches("Fatal: ").trim_start_matches("Warning: ");
         self.has_damage |= text == HAS_ERRORS;
         self.has_corruption |= CORRUPTION.iter().any(|part| text.contains(part));
         if let Some(pack) = corrupt_pack(text).filter(|_| self.corrupt_packs.len() < PACKS_MAX) {
@@ -80,8 +72,7 @@ impl Diagnostics {
         if !is_noise && self.lines.back().is_none_or(|last| last != text) {
             self.first.get_or_insert_with(|| text.to_owned());
             self.lines.push_back(text.to_owned());
-            self.lines
-                .drain(..self.lines.len().saturating_sub(LINES_MAX));
+            self.lines.drain(..self.lines.len().saturating_sub(LINES_MAX));
         }
     }
 
@@ -144,10 +135,7 @@ mod tests {
             r#"{"message_type":"error","error":{},"during":"archival","item":"/b"}"#,
             r#"{"message_type":"exit_error","code":3,"message":"Warning: not all was read"}"#,
         ]);
-        assert_eq!(
-            found.text(),
-            "open a: denied; cannot read /b; not all was read"
-        );
+        assert_eq!(found.text(), "open a: denied; cannot read /b; not all was read");
         assert_eq!(read(&["7", "[1]", "{\"cut"]).text(), "7; [1]; {\"cut");
     }
 

@@ -38,9 +38,7 @@ pub(super) async fn stage(
                 restored data; or restore into a new volume with --as";
     let data = dir.join(DATA);
     programs.copy(restored, &data, hint).await?;
-    journal
-        .update(|record| record.mirror_restored = disk::inode(&data))
-        .await
+    journal.update(|record| record.mirror_restored = disk::inode(&data)).await
 }
 
 /// Waits until the volume is bound. After a reboot, only then is it known which data it has.
@@ -105,16 +103,9 @@ mod tests {
     async fn the_previous_data_is_saved_before_one_exchange_replaces_it() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
-        let volume = MirrorVolume {
-            home: at("db"),
-            mirror_home: at("mirror/db"),
-        };
+        let volume = MirrorVolume { home: at("db"), mirror_home: at("mirror/db") };
         let (staged, spare) = (at("mirror/db/staged/_data"), at("spare/_data"));
-        for (dir, text) in [
-            (&volume.mirror_data(), "old"),
-            (&staged, "new"),
-            (&spare, "new"),
-        ] {
+        for (dir, text) in [(&volume.mirror_data(), "old"), (&staged, "new"), (&spare, "new")] {
             fs::create_dir_all(dir).unwrap();
             fs::write(dir.join("rows"), text).unwrap();
         }

@@ -106,10 +106,7 @@ impl Drbd {
 
     pub(crate) fn demote(&mut self) -> Result {
         require(self.kernel.requests.is_empty(), "the device is in use")?;
-        require(
-            self.kernel.state.link != Link::Greeting,
-            "in a transient state",
-        )?;
+        require(self.kernel.state.link != Link::Greeting, "in a transient state")?;
         self.change(|state| state.is_primary = false);
         Ok(())
     }

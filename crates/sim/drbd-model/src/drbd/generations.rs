@@ -34,11 +34,7 @@ pub(super) enum Relation {
 
 impl Default for Generations {
     fn default() -> Self {
-        Self {
-            current: JUST_CREATED,
-            bitmap: 0,
-            history: [0; 2],
-        }
+        Self { current: JUST_CREATED, bitmap: 0, history: [0; 2] }
     }
 }
 
@@ -79,10 +75,8 @@ impl Generations {
 
     /// Compares the identifiers, and repairs those of a source that has missed a message.
     pub(super) fn compare(&mut self, peer: &mut Self) -> Relation {
-        let (newer, older) = (
-            |is_full| Relation::Newer { is_full },
-            |is_full| Relation::Older { is_full },
-        );
+        let (newer, older) =
+            (|is_full| Relation::Newer { is_full }, |is_full| Relation::Older { is_full });
         match (self.current, peer.current) {
             (JUST_CREATED, JUST_CREATED) => return Relation::Same,
             (JUST_CREATED, _) => return older(true),

@@ -290,10 +290,7 @@ impl Drbd {
             return;
         }
         // The target takes the identifier before it calls its handler.
-        (
-            self.store.generations.current,
-            self.store.generations.bitmap,
-        ) = (id, 0);
+        (self.store.generations.current, self.store.generations.bitmap) = (id, 0);
         match std::mem::take(&mut self.permits.resync) {
             true => self.change(|state| state.link = Link::SyncTarget),
             false => self.refuse("a resync is refused"),

@@ -110,9 +110,7 @@ impl Drbd {
     }
 
     pub(super) fn resend_requests(&mut self) {
-        let again = self
-            .started()
-            .map(|r| Message::Data(r.id, r.changes.clone()));
+        let again = self.started().map(|r| Message::Data(r.id, r.changes.clone()));
         let again: Vec<_> = again.collect();
         self.kernel.outbox.extend(again);
     }

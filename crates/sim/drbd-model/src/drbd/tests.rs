@@ -4,10 +4,7 @@ use types::NodeId;
 
 use super::{Block, Disk, Drbd, Link, Outcome, State};
 
-const BLOCK: Block = Block {
-    directory: 1,
-    number: 1,
-};
+const BLOCK: Block = Block { directory: 1, number: 1 };
 
 fn state(drbd: &Drbd) -> State {
     drbd.state().unwrap()

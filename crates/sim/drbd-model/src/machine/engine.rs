@@ -51,9 +51,7 @@ pub(crate) struct Engine {
 
 /// Returns the number of a volume's directory in a mirror. 0 is the file system's own.
 pub(crate) fn directory(volume: &str) -> u64 {
-    (volume.bytes()).fold(1, |hash: u64, byte| {
-        hash.wrapping_mul(257) ^ u64::from(byte)
-    })
+    (volume.bytes()).fold(1, |hash: u64, byte| hash.wrapping_mul(257) ^ u64::from(byte))
 }
 
 impl Writer {

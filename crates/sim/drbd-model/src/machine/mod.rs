@@ -95,11 +95,7 @@ impl Machine {
     pub(crate) fn report(&self, bug: Option<Bug>) -> NodeReport {
         let replicas = self.replicas.iter();
         let copies = replicas.filter_map(|(id, one)| Some((*id, one.report(&self.engine, bug)?)));
-        NodeReport {
-            free_bytes: FREE_BYTES,
-            copies: copies.collect(),
-            ..NodeReport::default()
-        }
+        NodeReport { free_bytes: FREE_BYTES, copies: copies.collect(), ..NodeReport::default() }
     }
 
     pub(crate) fn kill_daemon(&mut self, shared: &mut Shared) {

@@ -200,11 +200,8 @@ impl Replica {
             return false;
         }
         (daemon.idle_at, daemon.has_just_stored) = (None, false);
-        for pause in [
-            &mut daemon.control_pause,
-            &mut daemon.connect_pause,
-            &mut daemon.work_pause,
-        ] {
+        for pause in [&mut daemon.control_pause, &mut daemon.connect_pause, &mut daemon.work_pause]
+        {
             *pause = pause.saturating_sub(1);
         }
         if let Some(step) = daemon.control.take() {
@@ -231,10 +228,7 @@ impl Replica {
             Admission::Ignore => return,
             Admission::Known => {}
             Admission::Store { grants_resync } => {
-                self.drbd.permits = Permits {
-                    write: false,
-                    resync: grants_resync,
-                };
+                self.drbd.permits = Permits { write: false, resync: grants_resync };
                 (self.daemon.term, self.daemon.has_just_stored) = (TermProgress::default(), true);
                 if let Some(old) = self.spec.replace(order.spec.clone()) {
                     self.record.advance(&old, &order.spec);

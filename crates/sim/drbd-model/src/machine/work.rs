@@ -11,10 +11,7 @@ use super::{Engine, Peer, Replica, Shared, directory};
 use crate::drbd::{Block, Blocks, Changes, Result, Store};
 
 /// The block that says that there is a file system.
-const SUPERBLOCK: Block = Block {
-    directory: 0,
-    number: 0,
-};
+const SUPERBLOCK: Block = Block { directory: 0, number: 0 };
 
 /// A step of work in flight.
 #[derive(Debug)]
@@ -64,13 +61,7 @@ impl Replica {
             }
             _ => None,
         };
-        Job {
-            work,
-            term,
-            ticks_left,
-            source: source.unwrap_or_default(),
-            io: Io::Due,
-        }
+        Job { work, term, ticks_left, source: source.unwrap_or_default(), io: Io::Due }
     }
 
     pub(super) fn advance_job(&mut self, engine: &mut Engine, peer: &Peer, shared: &mut Shared) {

@@ -35,18 +35,9 @@ impl Pair {
     fn of(mut world: World) -> Self {
         assert_eq!(world.settle("it is paired", World::is_healthy), Ok(()));
         let spec = &world.mirror().expect("it is paired").spec;
-        let index = |node| {
-            world
-                .hosts
-                .iter()
-                .position(|h| Some(h.id) == node)
-                .expect("it is a host")
-        };
-        Self {
-            primary: index(Some(spec.primary)),
-            standby: index(spec.standby),
-            world,
-        }
+        let index =
+            |node| world.hosts.iter().position(|h| Some(h.id) == node).expect("it is a host");
+        Self { primary: index(Some(spec.primary)), standby: index(spec.standby), world }
     }
 
     fn pass(&mut self, secs: u64) -> Verdict {
@@ -134,8 +125,7 @@ fn kills_the_task_of_a_deposed_primary_before_its_writes_complete() {
 fn keeps_a_rebooted_standby_from_thawing_the_primary() {
     check(Bug::ConnectStale, |pair| {
         pair.silence_primary();
-        pair.world
-            .cut_power(pair.standby, pair.world.tick + 10 * TICKS_PER_SEC);
+        pair.world.cut_power(pair.standby, pair.world.tick + 10 * TICKS_PER_SEC);
         let is_thawed = |world: &World| world.marks.contains("a rebooted peer thaws a primary");
         for _ in 0..20 * TICKS_PER_SEC {
             if !is_thawed(&pair.world) {

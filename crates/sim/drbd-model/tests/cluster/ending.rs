@@ -56,9 +56,7 @@ impl World {
     /// Checks that the loss of either node costs no write, and that another node replaces it.
     pub(crate) fn lose_a_node(&mut self) -> Result<(), Violation> {
         let spec = self.mirror().map(|mirror| mirror.spec.clone());
-        let members = spec
-            .iter()
-            .flat_map(|s| s.standby.into_iter().chain([s.primary]));
+        let members = spec.iter().flat_map(|s| s.standby.into_iter().chain([s.primary]));
         let lost = self.dice.pick(&members.collect::<Vec<_>>());
         let at = self.hosts.iter().position(|h| Some(h.id) == lost);
         let at = at.ok_or_else(|| self.stuck("a mirror exists"))?;
@@ -168,22 +166,12 @@ impl World {
         let state = self.state();
         let mirrors = state.mirrors().iter().map(|m| self.describe(m));
         let reports = self.hosts.iter().filter_map(|host| {
-            let report = self
-                .fleet
-                .report(host.id)
-                .filter(|r| !r.copies.is_empty())?;
-            Some(format!(
-                "{} {}",
-                self.name(host.id),
-                hosts::describe(&report)
-            ))
+            let report = self.fleet.report(host.id).filter(|r| !r.copies.is_empty())?;
+            Some(format!("{} {}", self.name(host.id), hosts::describe(&report)))
         });
         let tasks = state.tasks().iter().filter(|task| task.is_runnable());
         let tasks = tasks.map(|task| format!("task {} {}", task.status.state, task.status.err));
         let facts: Vec<_> = mirrors.chain(reports).chain(tasks).collect();
-        Violation {
-            rule: "L1",
-            text: format!("expected that {expectation}: {}", facts.join("; ")),
-        }
+        Violation { rule: "L1", text: format!("expected that {expectation}: {}", facts.join("; ")) }
     }
 }

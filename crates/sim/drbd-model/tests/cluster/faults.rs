@@ -277,10 +277,7 @@ impl World {
         self.cluster.state = backup;
         self.replace_leader(self.tick + 1);
         if let Some(old) = self.state().cluster() {
-            let cluster = Cluster {
-                recoveries: old.recoveries + 1,
-                ..Cluster::clone(old)
-            };
+            let cluster = Cluster { recoveries: old.recoveries + 1, ..Cluster::clone(old) };
             self.commit(Action::Update(cluster.into()));
         }
         let mirror = self.mirror().map(|mirror| self.describe(&mirror));

@@ -64,13 +64,8 @@ impl Host {
     pub(crate) fn go_down(&mut self, until: u64, is_off: bool) {
         (self.is_down, self.down_until) = (true, self.down_until.max(until));
         (self.session, self.assignments) = (None, None);
-        let running = self
-            .tasks
-            .values_mut()
-            .filter(|t| t.0 == TaskState::Running);
-        running
-            .filter(|_| is_off)
-            .for_each(|t| t.0 = TaskState::Failed);
+        let running = self.tasks.values_mut().filter(|t| t.0 == TaskState::Running);
+        running.filter(|_| is_off).for_each(|t| t.0 = TaskState::Failed);
     }
 
     /// Ends the session with a leader that is gone. The next one counts silence from `tick`.

@@ -28,10 +28,7 @@ fn spec(wishes: &Wishes) -> ServiceSpec {
         mount.volume.get_or_insert_default().labels.extend(label);
         mount
     };
-    let mut spec = ServiceSpec {
-        annotations: Annotations::named("db"),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { annotations: Annotations::named("db"), ..ServiceSpec::default() };
     if let Some(container) = spec.task.container_mut() {
         "postgres".clone_into(&mut container.image);
         container.mounts = wishes.iter().map(mount).collect();
@@ -92,11 +89,8 @@ impl World {
 
     /// Asks for another primary. Returns whether the request was accepted.
     pub(crate) fn promote(&mut self, node: NodeId, is_forced: bool) -> bool {
-        let (state, now, request) = (
-            &self.cluster.state,
-            self.cluster.now,
-            (Some(node), is_forced),
-        );
+        let (state, now, request) =
+            (&self.cluster.state, self.cluster.now, (Some(node), is_forced));
         let step = mirrors::promote(state, VOLUMES[0], request, now, &mut self.dice);
         step.is_ok_and(|step| self.cluster.apply(vec![step]) == 0)
     }

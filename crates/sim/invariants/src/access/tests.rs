@@ -24,20 +24,10 @@ fn cluster_state() -> State {
     cluster.root_ca.join_tokens.manager = "manage".into();
     let removed = (node(3).to_string(), Timestamp::from_secs(9));
     cluster.blacklisted_certificates.extend([removed]);
-    let with = |n, desired_role| {
-        Node::new(
-            node(n),
-            NodeSpec {
-                desired_role,
-                ..NodeSpec::default()
-            },
-        )
-    };
-    let objects: [Object; 3] = [
-        cluster.into(),
-        with(1, NodeRole::Manager).into(),
-        with(2, NodeRole::Worker).into(),
-    ];
+    let with =
+        |n, desired_role| Node::new(node(n), NodeSpec { desired_role, ..NodeSpec::default() });
+    let objects: [Object; 3] =
+        [cluster.into(), with(1, NodeRole::Manager).into(), with(2, NodeRole::Worker).into()];
     let mut draft = Draft::new(&State::default(), Timestamp::from_secs(1));
     for object in objects {
         draft.add(Step::unguarded(Action::Create(object))).unwrap();
@@ -46,19 +36,11 @@ fn cluster_state() -> State {
 }
 
 fn subject(n: u128, role: NodeRole) -> Subject {
-    Subject {
-        node_id: node(n),
-        role,
-        cluster_id: cluster_id(7),
-    }
+    Subject { node_id: node(n), role, cluster_id: cluster_id(7) }
 }
 
 fn certificate(serial: u64, n: u128, role: NodeRole) -> Certificate {
-    Certificate {
-        serial,
-        subject: subject(n, role),
-        not_after: Timestamp::from_secs(100),
-    }
+    Certificate { serial, subject: subject(n, role), not_after: Timestamp::from_secs(100) }
 }
 
 fn rule(verdict: Verdict) -> &'static str {
@@ -96,11 +78,7 @@ fn detects_certificate_without_credential() {
         (2, worker, Proof::Certificate(2), late),
         (3, worker, Proof::Certificate(3), now),
     ] {
-        assert_eq!(
-            check_rule(n, role, proof, now),
-            "X2",
-            "{n} {role:?} {proof:?}"
-        );
+        assert_eq!(check_rule(n, role, proof, now), "X2", "{n} {role:?} {proof:?}");
     }
 }
 
@@ -109,10 +87,7 @@ fn detects_unrequested_role_change() {
     let old = cluster_state().nodes().get(node(2)).unwrap().clone();
     let mut new = Node::clone(&old);
     new.role = NodeRole::Manager;
-    let diff = |new: Node| Diff {
-        old: Some(old.clone()),
-        new: Some(new.into()),
-    };
+    let diff = |new: Node| Diff { old: Some(old.clone()), new: Some(new.into()) };
     assert_eq!(rule(check_role_change(&diff(new.clone()))), "X2");
     new.spec.desired_role = NodeRole::Manager;
     assert_eq!(rule(check_role_change(&diff(new))), "");
@@ -144,26 +119,13 @@ fn check_rule(
     caller: Caller,
     method: &str,
 ) -> &'static str {
-    let call = Call {
-        method,
-        peer,
-        forwarded,
-        hops: usize::from(forwarded.is_some()),
-    };
-    let decision = Decision {
-        caller,
-        route: Route::Here,
-        row: row(method).unwrap(),
-    };
+    let call = Call { method, peer, forwarded, hops: usize::from(forwarded.is_some()) };
+    let decision = Decision { caller, route: Route::Here, row: row(method).unwrap() };
     rule(admitted(&cluster_state(), &call, &decision))
 }
 
 fn caller(kind: CallerKind, subject: Subject, forwarded_by: Option<NodeId>) -> Caller {
-    Caller {
-        kind,
-        subject: Some(subject),
-        forwarded_by,
-    }
+    Caller { kind, subject: Some(subject), forwarded_by }
 }
 
 #[test]
@@ -173,17 +135,11 @@ fn detects_removed_or_overprivileged_caller() {
     let direct = |s: Subject, kind| check_rule(Peer::Node(s), None, caller(kind, s, None), SESSION);
     assert_eq!(direct(worker, CallerKind::Worker), "");
     assert_eq!(direct(removed, CallerKind::Worker), "X3");
-    assert_eq!(
-        direct(subject(4, NodeRole::Worker), CallerKind::Worker),
-        "X3"
-    );
+    assert_eq!(direct(subject(4, NodeRole::Worker), CallerKind::Worker), "X3");
     assert_eq!(direct(worker, CallerKind::Manager), "X3");
     assert_eq!(direct(demoted, CallerKind::Worker), "");
     assert_eq!(direct(demoted, CallerKind::Manager), "X3");
-    let stranger = Subject {
-        cluster_id: cluster_id(8),
-        ..worker
-    };
+    let stranger = Subject { cluster_id: cluster_id(8), ..worker };
     assert_eq!(direct(stranger, CallerKind::Worker), "X3");
 }
 
@@ -193,12 +149,7 @@ fn detects_forwarding_by_non_manager() {
     let passed = |peer: Subject, claimed_subject: Subject, kind| {
         let by = Some(peer.node_id);
         let forwarded = Some(Forwarded::Node(claimed_subject));
-        check_rule(
-            Peer::Node(peer),
-            forwarded,
-            caller(kind, claimed_subject, by),
-            CREATE,
-        )
+        check_rule(Peer::Node(peer), forwarded, caller(kind, claimed_subject, by), CREATE)
     };
     assert_eq!(passed(manager, worker, CallerKind::Worker), "");
     assert_eq!(passed(worker, manager, CallerKind::Manager), "X7");
@@ -259,10 +210,7 @@ fn detects_stored_foreign_report() {
     let plan = |text| {
         let status = Box::new(status(text));
         let step = Step::unguarded(Action::Report { task: id, status });
-        Plan {
-            steps: vec![step],
-            ..Plan::default()
-        }
+        Plan { steps: vec![step], ..Plan::default() }
     };
     assert_eq!(rule(foreign_reports.check_plan(&plan("mine"))), "");
     assert_eq!(rule(foreign_reports.check_plan(&plan("theirs"))), "X4");

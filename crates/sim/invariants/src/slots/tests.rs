@@ -35,10 +35,7 @@ fn spec(image: &str) -> Arc<ServiceSpec> {
 impl World {
     /// A service without tasks.
     fn of(spec: &ServiceSpec) -> Self {
-        let mut world = Self {
-            state: State::default(),
-            checker: Checker::new(),
-        };
+        let mut world = Self { state: State::default(), checker: Checker::new() };
         let new = Service::new(service(), spec.clone());
         world.must(vec![Action::Create(Object::from(new))]);
         world
@@ -62,11 +59,8 @@ impl World {
             _ => (spec(image), new.meta.version),
         };
         (new.previous_spec, new.previous_spec_version) = (Some(previous.0), Some(previous.1));
-        new.update_status = Some(UpdateStatus {
-            state,
-            started_at: self.now(),
-            ..UpdateStatus::default()
-        });
+        new.update_status =
+            Some(UpdateStatus { state, started_at: self.now(), ..UpdateStatus::default() });
         Action::Update(Object::from(new))
     }
 
@@ -89,9 +83,7 @@ impl World {
 
     fn apply(&mut self, actions: Vec<Action>) -> Verdict {
         let (commit, after) = applied(&self.state, self.now(), actions);
-        let verdict = self
-            .checker
-            .check((&self.state, &after), &commit, commit.at);
+        let verdict = self.checker.check((&self.state, &after), &commit, commit.at);
         self.state = after;
         verdict
     }
@@ -134,10 +126,8 @@ impl World {
 
 /// A service that never restarts, whose one task was rejected.
 fn rejected_for_good() -> World {
-    let mut world = restarting(RestartPolicy {
-        condition: RestartCondition::None,
-        ..RestartPolicy::default()
-    });
+    let mut world =
+        restarting(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     world.tries(1, TaskState::Rejected);
     world
 }
@@ -145,10 +135,7 @@ fn rejected_for_good() -> World {
 #[test]
 fn replacing_runnable_task_is_not_an_attempt() {
     let tried = || {
-        let mut world = restarting(RestartPolicy {
-            max_attempts: 1,
-            ..RestartPolicy::default()
-        });
+        let mut world = restarting(RestartPolicy { max_attempts: 1, ..RestartPolicy::default() });
         world.must(vec![world.created(1, 1)]);
         world.tries(2, TaskState::Failed);
         world.tries(3, TaskState::Failed);

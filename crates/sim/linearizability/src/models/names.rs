@@ -65,11 +65,7 @@ impl Model for Names {
             return (!possible).then(|| state.clone());
         }
         let mut after = state.clone();
-        let changed = if takes {
-            after.insert(name.clone())
-        } else {
-            after.remove(name)
-        };
+        let changed = if takes { after.insert(name.clone()) } else { after.remove(name) };
         changed.then_some(after)
     }
 

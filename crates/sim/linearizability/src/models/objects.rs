@@ -169,10 +169,7 @@ impl ObjectsState {
     }
 
     fn removed(&self) -> Self {
-        Self {
-            object: None,
-            floor: self.floor,
-        }
+        Self { object: None, floor: self.floor }
     }
 }
 
@@ -276,10 +273,7 @@ impl Objects {
         };
         let other = object.id.but_not(id)?;
         Some(ObjectsState {
-            object: Some(Object {
-                id: other,
-                ..object.clone()
-            }),
+            object: Some(Object { id: other, ..object.clone() }),
             floor: state.floor,
         })
     }
@@ -340,12 +334,9 @@ impl Model for Objects {
     ) -> Option<ObjectsState> {
         match input {
             ObjectsInput::Create { value, .. } => self.create(state, value, output),
-            ObjectsInput::Update {
-                id,
-                expected,
-                value,
-                ..
-            } => self.update(state, (id, *expected, value), output),
+            ObjectsInput::Update { id, expected, value, .. } => {
+                self.update(state, (id, *expected, value), output)
+            }
             ObjectsInput::Remove { id, .. } => Self::remove(state, id, output),
             ObjectsInput::Read { .. } => match output {
                 Some(ObjectsOutput::Found(found)) => self.read(state, found.as_ref()),
@@ -361,18 +352,13 @@ impl Model for Objects {
     fn describe(&self, operation: &Operation<ObjectsInput, ObjectsOutput>) -> String {
         let asked = match &operation.input {
             ObjectsInput::Create { name, value } => format!("create {name} = {value}"),
-            ObjectsInput::Update {
-                name,
-                id,
-                expected,
-                value,
-            } => format!("update {name} ({id}) at version {expected} to {value}"),
+            ObjectsInput::Update { name, id, expected, value } => {
+                format!("update {name} ({id}) at version {expected} to {value}")
+            }
             ObjectsInput::Remove { name, id } => format!("remove {name} ({id})"),
             ObjectsInput::Read { name } => format!("read {name}"),
         };
-        let answered = operation
-            .output()
-            .map_or("unknown".to_owned(), describe_output);
+        let answered = operation.output().map_or("unknown".to_owned(), describe_output);
         format!("{asked}: {answered}")
     }
 

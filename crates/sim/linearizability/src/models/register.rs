@@ -76,12 +76,9 @@ impl Model for Register {
         match (input, output) {
             (In::Read { .. }, Some(Out::Value(value))) => (value == state).then_some(*state),
             (In::Write { value, .. }, Some(Out::Done) | None) => Some(Some(*value)),
-            (
-                In::CompareAndSet {
-                    expected, value, ..
-                },
-                Some(Out::Done) | None,
-            ) => (*state == Some(*expected)).then_some(Some(*value)),
+            (In::CompareAndSet { expected, value, .. }, Some(Out::Done) | None) => {
+                (*state == Some(*expected)).then_some(Some(*value))
+            }
             (In::CompareAndSet { expected, .. }, Some(Out::Mismatch)) => {
                 (*state != Some(*expected)).then_some(*state)
             }
@@ -98,11 +95,9 @@ impl Model for Register {
         let asked = match &operation.input {
             In::Read { key } => format!("read {key}"),
             In::Write { key, value } => format!("write {value} to {key}"),
-            In::CompareAndSet {
-                key,
-                expected,
-                value,
-            } => format!("set {key} from {expected} to {value}"),
+            In::CompareAndSet { key, expected, value } => {
+                format!("set {key} from {expected} to {value}")
+            }
         };
         let answered = match operation.output() {
             None => "unknown".to_owned(),

@@ -53,11 +53,7 @@ impl World {
     pub(crate) fn check_files(&mut self) {
         for at in 0..self.agents.len() {
             let (now, agent) = (self.now, &mut self.agents[at]);
-            let since = agent
-                .link
-                .as_ref()
-                .filter(|l| l.session.is_some())
-                .map(|l| l.since);
+            let since = agent.link.as_ref().filter(|l| l.session.is_some()).map(|l| l.since);
             let steady = since.is_some_and(|s| now >= s + KEEPS_FILE);
             if agent.files.is_empty() || !steady || agent.paused_until > now {
                 agent.idle_files.clear();
@@ -65,9 +61,7 @@ impl World {
             }
             let needed = needed_files(self.oracle.state(), agent.node);
             let held = &agent.files;
-            agent
-                .idle_files
-                .retain(|s, _| held.contains(s) && !needed.contains(s));
+            agent.idle_files.retain(|s, _| held.contains(s) && !needed.contains(s));
             for id in held.difference(&needed) {
                 let since = *agent.idle_files.entry(*id).or_insert(now);
                 if now > since + KEEPS_FILE {
@@ -114,10 +108,7 @@ impl World {
         let side = agent.link.as_ref();
         let current = side.is_some_and(|l| l.id == link && l.generation == generation);
         let replaced = side.is_some_and(|l| l.session.is_some());
-        self.mark_if(
-            !current && replaced,
-            "assignments of a stream that was replaced",
-        );
+        self.mark_if(!current && replaced, "assignments of a stream that was replaced");
         current || self.bug == Some(Bug::OldGeneration)
     }
 
@@ -148,15 +139,11 @@ impl World {
                 let own = Some(self.agents[agent].node);
                 let other = |t: &&Arc<Task>| t.node_id.is_some() && t.node_id != own;
                 let some = view.tasks().iter().find(other).cloned();
-                message
-                    .changes
-                    .extend(some.map(|t| AssignmentChange::Update(Item::Task(t))));
+                message.changes.extend(some.map(|t| AssignmentChange::Update(Item::Task(t))));
             }
             Some(Bug::SecretEarly) => {
                 let some = view.secrets().iter().next().cloned();
-                message
-                    .changes
-                    .extend(some.map(|s| AssignmentChange::Update(Item::Secret(s))));
+                message.changes.extend(some.map(|s| AssignmentChange::Update(Item::Secret(s))));
             }
             _ => {}
         }
@@ -164,10 +151,7 @@ impl World {
 
     pub(crate) fn mark_message(&mut self, message: &Assignments) {
         let complete = message.kind == AssignmentKind::Complete;
-        self.mark_if(
-            complete && !message.changes.is_empty(),
-            "complete set with tasks sent",
-        );
+        self.mark_if(complete && !message.changes.is_empty(), "complete set with tasks sent");
         for change in &message.changes {
             match change {
                 AssignmentChange::Update(Item::Secret(_)) => self.mark("secret sent"),

@@ -46,10 +46,7 @@ struct Writer {
 impl Copies {
     fn read(&self, state: &State, node: NodeId) -> Vec<pb::CopyRecords> {
         let records = |records| pb::CopyRecords {
-            cluster_id: state
-                .cluster()
-                .map(|c| c.id.to_string())
-                .unwrap_or_default(),
+            cluster_id: state.cluster().map(|c| c.id.to_string()).unwrap_or_default(),
             records: wire::generation::records(records),
         };
         self.disks.get(&node).map(records).into_iter().collect()
@@ -59,10 +56,7 @@ impl Copies {
         let updates = wire::generation::read_records(updates.unwrap_or_default().records);
         let disk = self.disks.entry(node).or_default();
         for (key, new) in updates.unwrap_or_default() {
-            if disk
-                .get(&key)
-                .is_none_or(|old| old.generation <= new.generation)
-            {
+            if disk.get(&key).is_none_or(|old| old.generation <= new.generation) {
                 disk.insert(key, new);
             }
         }
@@ -113,9 +107,7 @@ impl World {
                 in_use: self.copies.in_use.get(&node).cloned().unwrap_or_default(),
                 ..<_>::default()
             };
-            self.edit(leader, |draft| {
-                control::volume::report(draft, node, request)
-            });
+            self.edit(leader, |draft| control::volume::report(draft, node, request));
             let answer = generations::record_updates(&state, node);
             self.store_records(node, answer.copies);
         }
@@ -227,10 +219,7 @@ impl World {
         let state = self.oracle.state().clone();
         let is_unconfirmed = old.generation.epoch != state.epoch();
         let has_followed = old.node != new.node && new.generation.epoch != state.epoch();
-        self.mark_if(
-            has_followed && new.generation.number > 0,
-            "a claim follows a newer copy",
-        );
+        self.mark_if(has_followed && new.generation.number > 0, "a claim follows a newer copy");
         let key = (new.volume.clone(), new.slot);
         let Some(last) = self.copies.writers.get(&key) else {
             return;

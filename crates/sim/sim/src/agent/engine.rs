@@ -55,9 +55,7 @@ impl World {
     pub(crate) fn launch(&mut self, at: usize, task: TaskId, new: PendingCommand) {
         let had_effect = self.rng.chance(5_000);
         let (command, attempt) = (name(&new.command), new.attempt);
-        self.note(("a", at), attempt.0, || {
-            format!("{command} {}", short(task))
-        });
+        self.note(("a", at), attempt.0, || format!("{command} {}", short(task)));
         if matches!(new.command, Command::Stop | Command::Kill) {
             self.check_stop(at, task);
         }
@@ -102,10 +100,7 @@ impl World {
     /// Completes a command.
     pub(crate) fn done(&mut self, at: usize, task: TaskId, attempt: Attempt) {
         let agent = &mut self.agents[at];
-        let is_current = agent
-            .pending
-            .get(&task)
-            .is_some_and(|d| d.attempt == attempt);
+        let is_current = agent.pending.get(&task).is_some_and(|d| d.attempt == attempt);
         if !is_current {
             return;
         }
@@ -119,14 +114,7 @@ impl World {
             self.execute(at, task, &pending.command)
         };
         match outcome {
-            Some(outcome) => self.feed_worker(
-                at,
-                Input::Done {
-                    task,
-                    attempt,
-                    outcome,
-                },
-            ),
+            Some(outcome) => self.feed_worker(at, Input::Done { task, attempt, outcome }),
             None => drop(self.agents[at].pending.insert(task, pending)),
         }
     }
@@ -205,10 +193,8 @@ impl World {
         let given_secrets = run.secrets.iter().map(|s| s.id);
         let given_configs = run.configs.iter().map(|c| c.id);
         if !given_secrets.eq(secrets) || !given_configs.eq(configs) {
-            let text = format!(
-                "a{at} gives task {} other secrets or configs than its own",
-                run.task.id
-            );
+            let text =
+                format!("a{at} gives task {} other secrets or configs than its own", run.task.id);
             self.violate("X1", text);
         }
     }
@@ -306,18 +292,11 @@ impl World {
 }
 
 fn container(id: TaskId, exit_code: i32) -> ContainerStatus {
-    ContainerStatus {
-        container_id: format!("c-{id}"),
-        pid: 1,
-        exit_code,
-    }
+    ContainerStatus { container_id: format!("c-{id}"), pid: 1, exit_code }
 }
 
 fn started(id: TaskId) -> CommandOutcome {
-    CommandOutcome::Started(Started {
-        container: container(id, 0),
-        ports: Vec::new(),
-    })
+    CommandOutcome::Started(Started { container: container(id, 0), ports: Vec::new() })
 }
 
 fn ended(id: TaskId, code: i32) -> CommandOutcome {

@@ -184,17 +184,12 @@ impl World {
     fn writers(&self, moved: &Move, counts: impl Fn(ContainerState) -> bool) -> Vec<TaskId> {
         let (state, names) = (self.oracle.state(), moved.volumes());
         let mounts = |id: &TaskId| {
-            let all = state
-                .tasks()
-                .get(*id)
-                .map(|task| volume_claims::uses(state, task));
+            let all = state.tasks().get(*id).map(|task| volume_claims::uses(state, task));
             all.iter().flatten().any(|one| names.contains(&*one.volume))
         };
         let source = self.agents.iter().filter(|agent| agent.node == moved.from);
         let containers = source.flat_map(|agent| &agent.containers);
-        let ids = containers
-            .filter(|(_, t)| counts(t.lifecycle))
-            .map(|(id, _)| *id);
+        let ids = containers.filter(|(_, t)| counts(t.lifecycle)).map(|(id, _)| *id);
         ids.filter(mounts).collect()
     }
 
@@ -215,9 +210,7 @@ impl World {
             outcome: None,
         };
         let mut rng = Rng::new(self.number());
-        self.edit(at, |draft| {
-            control::volume::backup::report(draft, node, request, &mut rng)
-        });
+        self.edit(at, |draft| control::volume::backup::report(draft, node, request, &mut rng));
     }
 
     /// Handles a committed phase change: records coverage, checks a finished move, and sometimes

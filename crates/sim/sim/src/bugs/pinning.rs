@@ -6,10 +6,7 @@ use types::{Task, TaskState};
 /// Assigns tasks that depend on a claim to some other node that accepts tasks.
 pub(super) fn leave(plan: &mut Plan, head: &State) {
     let is_claim = |guard: &Guard| matches!(guard, Guard::Claim { .. });
-    let steps = plan
-        .steps
-        .iter_mut()
-        .filter(|s| s.guards.iter().any(is_claim));
+    let steps = plan.steps.iter_mut().filter(|s| s.guards.iter().any(is_claim));
     for action in steps.flat_map(|step| &mut step.actions) {
         let Action::Assign { task, node, .. } = action else {
             continue;
@@ -19,15 +16,8 @@ pub(super) fn leave(plan: &mut Plan, head: &State) {
             let spec = task.spec();
             spec.placement.is_none() && spec.reservations().is_none() && task.endpoint.is_none()
         };
-        let mut others = head
-            .nodes()
-            .iter()
-            .filter(|n| n.id != *node && n.accepts_tasks());
-        if head
-            .tasks()
-            .get(*task)
-            .is_some_and(|task| fits_anywhere(task))
-        {
+        let mut others = head.nodes().iter().filter(|n| n.id != *node && n.accepts_tasks());
+        if head.tasks().get(*task).is_some_and(|task| fits_anywhere(task)) {
             *node = others.next().map_or(*node, |other| other.id);
         }
     }

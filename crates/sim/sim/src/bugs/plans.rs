@@ -53,11 +53,7 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
                 if let Action::NewTask(new) = action {
                     let job = head.services().get(new.service);
                     let job = job.is_some_and(|s| s.spec.mode.is_job());
-                    new.desired_state = if job {
-                        TaskState::Complete
-                    } else {
-                        TaskState::Running
-                    };
+                    new.desired_state = if job { TaskState::Complete } else { TaskState::Running };
                 }
             }
         }
@@ -119,10 +115,7 @@ fn update_extra_slot(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option
     let mut new = replaced.clone();
     new.id = TaskId::random(rng);
     new.slot = old.slot;
-    let stop = Action::Desire {
-        task: old.id,
-        state: TaskState::Shutdown,
-    };
+    let stop = Action::Desire { task: old.id, state: TaskState::Shutdown };
     Some(Step::together([stop, Action::NewTask(new)]))
 }
 
@@ -154,10 +147,7 @@ fn restart_against_policy(head: &State, rng: &mut dyn Entropy) -> Option<Step> {
             t.spec_version == Some(s.spec_version)
                 && matches!(s.spec.mode, ServiceMode::Replicated { .. })
         });
-        let mut slot = t
-            .service_id
-            .into_iter()
-            .flat_map(|s| head.tasks().of_slot(s, t.slot));
+        let mut slot = t.service_id.into_iter().flat_map(|s| head.tasks().of_slot(s, t.slot));
         let alone = !slot.any(|o| o.is_runnable());
         never && current && alone && t.status.state == TaskState::Failed
     };
@@ -279,10 +269,7 @@ fn allocator(plan: &mut Plan, head: &State, bug: Bug) {
 }
 
 fn address_twice(task: TaskId, addresses: &mut [(NetworkId, String)], head: &State) {
-    let others = head
-        .tasks()
-        .iter()
-        .filter(|t| t.id != task && t.is_active());
+    let others = head.tasks().iter().filter(|t| t.id != task && t.is_active());
     let taken: Vec<_> = others.flat_map(|other| other.networks.iter()).collect();
     for (network, address) in addresses {
         if let Some(other) = taken.iter().find(|a| a.network.id == *network) {
@@ -308,9 +295,7 @@ fn port_twice(service: &mut Arc<Service>, head: &State) {
 /// Returns the service with a different automatically assigned port.
 fn other_port(service: &Arc<Service>, head: &State) -> Option<Arc<Service>> {
     let asked = service.spec.endpoint.iter().flat_map(|e| &e.ports);
-    asked
-        .clone()
-        .find(|p| ingress(p) && p.published_port == 0)?;
+    asked.clone().find(|p| ingress(p) && p.published_port == 0)?;
     let used = head.services().iter().flat_map(mesh);
     let last = used.map(|p| p.published_port).max()?;
     with_endpoint(service, |port| {
@@ -331,10 +316,7 @@ fn with_endpoint(
 ) -> Option<Arc<Service>> {
     let mut endpoint = types::service::Endpoint::clone(service.endpoint.as_ref()?);
     change(endpoint.ports.iter_mut().find(|p| ingress(p))?)?;
-    Some(Arc::new(Service {
-        endpoint: Some(Arc::new(endpoint)),
-        ..service.clone()
-    }))
+    Some(Arc::new(Service { endpoint: Some(Arc::new(endpoint)), ..service.clone() }))
 }
 
 fn ingress(port: &PortConfig) -> bool {

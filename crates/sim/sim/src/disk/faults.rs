@@ -105,11 +105,7 @@ impl World {
         self.crash_manager(at, 0);
         let host = &mut self.hosts[at];
         host.disk = *copy;
-        host.copy = StateCopy::Runs {
-            term,
-            entry,
-            since: self.now,
-        };
+        host.copy = StateCopy::Runs { term, entry, since: self.now };
         self.newest_loss = self.now;
     }
 

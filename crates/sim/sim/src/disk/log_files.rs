@@ -53,10 +53,7 @@ pub(crate) fn after_crash(
 ) -> Result<LoadedLog, String> {
     let mut files = Files::write(before, 1)?;
     files.append(&LogBatch {
-        installed: write.snapshot.as_ref().map(|s| SnapshotMark {
-            index: s.index,
-            term: s.term,
-        }),
+        installed: write.snapshot.as_ref().map(|s| SnapshotMark { index: s.index, term: s.term }),
         entries: &write.entries,
         hard_state: write.hard_state,
     })?;
@@ -118,16 +115,10 @@ impl Files {
         let batches = usize::try_from(batches).unwrap_or(1);
         let size = held.entries.len().div_ceil(batches).max(1);
         for entries in held.entries.chunks(size) {
-            files.append(&LogBatch {
-                entries,
-                ..LogBatch::default()
-            })?;
+            files.append(&LogBatch { entries, ..LogBatch::default() })?;
         }
         files.truncate(held)?;
-        files.append(&LogBatch {
-            hard_state: Some(held.hard_state),
-            ..LogBatch::default()
-        })?;
+        files.append(&LogBatch { hard_state: Some(held.hard_state), ..LogBatch::default() })?;
         Ok(files)
     }
 
@@ -135,18 +126,14 @@ impl Files {
     fn write_snapshot_mark(&mut self, held: &LoadedLog) -> Result<(), String> {
         let first = held.entries.first();
         let mark = match first {
-            Some(entry) if entry.index <= held.snapshot.index => SnapshotMark {
-                index: entry.index - 1,
-                term: entry.term,
-            },
+            Some(entry) if entry.index <= held.snapshot.index => {
+                SnapshotMark { index: entry.index - 1, term: entry.term }
+            }
             _ => held.snapshot,
         };
         match mark.index {
             0 => Ok(()),
-            _ => self.append(&LogBatch {
-                installed: Some(mark),
-                ..LogBatch::default()
-            }),
+            _ => self.append(&LogBatch { installed: Some(mark), ..LogBatch::default() }),
         }
     }
 
@@ -197,10 +184,7 @@ impl Files {
     fn sector(&self, step: usize, at: usize) -> [u8; SECTOR] {
         let mut sector = [0; SECTOR];
         let there = self.bytes(step).iter().skip(at * SECTOR);
-        sector
-            .iter_mut()
-            .zip(there)
-            .for_each(|(to, from)| *to = *from);
+        sector.iter_mut().zip(there).for_each(|(to, from)| *to = *from);
         sector
     }
 
@@ -234,10 +218,7 @@ impl Files {
         let own = self.surviving_sectors(step);
         let lost = pick(rng, own.len());
         let mut gone = |n: usize| n == lost || rng.chance(5_000);
-        let gone: Vec<usize> = (0..own.len())
-            .filter(|n| gone(*n))
-            .map(|n| own[n])
-            .collect();
+        let gone: Vec<usize> = (0..own.len()).filter(|n| gone(*n)).map(|n| own[n]).collect();
         self.without(step, &gone)
     }
 
@@ -314,10 +295,7 @@ fn read_used_sectors(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn config(dir: &Path) -> EngineLogConfig {
-    EngineLogConfig {
-        budget: DiskBudget::NONE,
-        ..EngineLogConfig::new(dir)
-    }
+    EngineLogConfig { budget: DiskBudget::NONE, ..EngineLogConfig::new(dir) }
 }
 
 fn pick(rng: &mut Rng, of: usize) -> usize {
@@ -348,11 +326,7 @@ mod tests {
     }
 
     fn hard_state(commit: u64) -> HardState {
-        HardState {
-            term: 9,
-            vote: RaftId::new(3),
-            commit,
-        }
+        HardState { term: 9, vote: RaftId::new(3), commit }
     }
 
     /// Returns a log that has no snapshot, starts after one, or overlaps one.
@@ -361,10 +335,7 @@ mod tests {
         let entries = entries(first, rng.between(10, 30), rng);
         LoadedLog {
             hard_state: hard_state(first + 9),
-            snapshot: SnapshotMark {
-                index: covered,
-                term: u64::from(covered > 0),
-            },
+            snapshot: SnapshotMark { index: covered, term: u64::from(covered > 0) },
             entries,
         }
     }
@@ -402,9 +373,7 @@ mod tests {
             let mut rng = Rng::new(seed);
             after_damage(&log(&mut rng), &mut rng).unwrap()
         };
-        let reported = (0..30)
-            .filter(|s| outcome(*s) == DamageOutcome::Reported)
-            .count();
+        let reported = (0..30).filter(|s| outcome(*s) == DamageOutcome::Reported).count();
         assert!(reported > 20, "{reported} of 30");
     }
 

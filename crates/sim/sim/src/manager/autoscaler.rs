@@ -12,13 +12,7 @@ use crate::world::{TICK, World};
 /// A task's share of its service's load, give or take a third, in billionths of a core.
 fn cpu(state: &State, task: &Task, now: Timestamp) -> Option<u64> {
     let service = state.services().get(task.service_id?)?;
-    let milli_cpus: u64 = service
-        .spec
-        .annotations
-        .labels
-        .get(LOAD_LABEL)?
-        .parse()
-        .ok()?;
+    let milli_cpus: u64 = service.spec.annotations.labels.get(LOAD_LABEL)?.parse().ok()?;
     let tasks = state.tasks().of_service(service.id);
     let running = tasks.filter(|t| t.is_runnable() && t.status.state == TaskState::Running);
     // Use a separate generator, because a draw from the world's would change all later draws.
@@ -37,9 +31,7 @@ impl World {
         let (state, Some(leading)) = (&process.state, &mut process.leadership) else {
             return;
         };
-        let orders = leading
-            .autoscaler
-            .plan(state, clock, &|task| cpu(state, task, clock));
+        let orders = leading.autoscaler.plan(state, clock, &|task| cpu(state, task, clock));
         for order in orders {
             let Some(mut draft) = self.draft(at) else {
                 return;

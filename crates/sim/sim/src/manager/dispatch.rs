@@ -56,11 +56,7 @@ impl DispatcherDriver {
         view: &State,
         now: Timestamp,
     ) -> Self {
-        let leader_info = LeaderInfo {
-            term,
-            node,
-            managers,
-        };
+        let leader_info = LeaderInfo { term, node, managers };
         Self {
             core: Dispatcher::new(leader_info, view, now),
             view: view.clone(),
@@ -106,10 +102,7 @@ impl World {
             return;
         };
         let (committed, feed) = (process.state.clone(), &process.feed);
-        let Some(leading) = process
-            .leadership
-            .as_mut()
-            .filter(|l| l.leadership.epoch == epoch)
+        let Some(leading) = process.leadership.as_mut().filter(|l| l.leadership.epoch == epoch)
         else {
             return;
         };
@@ -239,11 +232,7 @@ impl World {
         self.check_assignments(agent, &view, &message);
         self.mark_message(&message);
         let version = view.version();
-        let outgoing = ToAgent::Assignments {
-            generation,
-            version,
-            message,
-        };
+        let outgoing = ToAgent::Assignments { generation, version, message };
         self.deliver_to_agent(at, link, outgoing);
     }
 
@@ -295,11 +284,7 @@ impl World {
         leading.dispatch.batches.remove(&batch);
         let epoch = leading.leadership.epoch;
         self.read_feed(at, epoch);
-        let outcome = if good {
-            BatchOutcome::Committed
-        } else {
-            BatchOutcome::Refused
-        };
+        let outcome = if good { BatchOutcome::Committed } else { BatchOutcome::Refused };
         self.feed(at, Input::Settled { batch, outcome });
     }
 
@@ -371,14 +356,7 @@ impl World {
                 let Some((node, call)) = self.new_call(at, link, Call::Heartbeat) else {
                     return;
                 };
-                self.feed(
-                    at,
-                    Input::Heartbeat {
-                        call,
-                        node,
-                        session,
-                    },
-                );
+                self.feed(at, Input::Heartbeat { call, node, session });
             }
             ToManager::Report(session, report, updates) => {
                 let Some((node, call)) = self.new_call(at, link, Call::Report(report)) else {
@@ -387,23 +365,11 @@ impl World {
                 let cluster_state = self.leading(at).map(|l| l.dispatch.view.clone());
                 let cluster_state = cluster_state.unwrap_or_default();
                 // After a restore, a task may belong to a different node.
-                let settled = updates
-                    .chunks(1)
-                    .filter(|u| !self.oracle.is_overtaken(u[0].0));
+                let settled = updates.chunks(1).filter(|u| !self.oracle.is_overtaken(u[0].0));
                 settled.for_each(|update| {
-                    self.identities
-                        .foreign_reports
-                        .record(&cluster_state, node, update)
+                    self.identities.foreign_reports.record(&cluster_state, node, update)
                 });
-                self.feed(
-                    at,
-                    Input::UpdateStatus {
-                        call,
-                        node,
-                        session,
-                        updates,
-                    },
-                );
+                self.feed(at, Input::UpdateStatus { call, node, session, updates });
             }
         }
     }
@@ -449,14 +415,7 @@ impl World {
         let dispatch = &mut leading.dispatch;
         let stream = StreamId(dispatch.fresh());
         dispatch.streams.insert(stream, link);
-        dispatch.links.insert(
-            link,
-            Link {
-                agent,
-                session: stream,
-                assignments: None,
-            },
-        );
+        dispatch.links.insert(link, Link { agent, session: stream, assignments: None });
         let open = OpenSession {
             stream,
             node,
@@ -520,14 +479,7 @@ impl World {
             self.feed(at, Input::StreamClosed { stream: old });
         }
         let node = self.agents[agent].node;
-        self.feed(
-            at,
-            Input::OpenAssignments {
-                stream,
-                node,
-                session,
-            },
-        );
+        self.feed(at, Input::OpenAssignments { stream, node, session });
     }
 
     fn closed(&mut self, at: usize, link: u64) {

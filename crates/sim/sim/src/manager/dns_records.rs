@@ -69,14 +69,8 @@ struct Job {
 }
 
 fn foreign_names() -> BTreeMap<String, NameRecords> {
-    let address = NameRecords {
-        addresses: [[192, 0, 2, 1].into()].into(),
-        ..<_>::default()
-    };
-    let alias = NameRecords {
-        alias: Some("cdn.example.net".to_owned()),
-        ..<_>::default()
-    };
+    let address = NameRecords { addresses: [[192, 0, 2, 1].into()].into(), ..<_>::default() };
+    let alias = NameRecords { alias: Some("cdn.example.net".to_owned()), ..<_>::default() };
     let mark = NameRecords {
         texts: ["swarmd cluster=another epoch=1".to_owned()].into(),
         ..<_>::default()
@@ -135,11 +129,8 @@ impl DnsProvider {
 /// Gives each node a proxy and a public address, and adds or resumes the zone.
 fn set_up(draft: &mut Draft, rng: &mut Rng, now: Timestamp) -> Edited {
     if draft.state().ingress().is_none() {
-        let settings = IngressSettings {
-            http_port: 80,
-            https_port: 443,
-            ..IngressSettings::default()
-        };
+        let settings =
+            IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
         control::ingress::enable(draft, settings, rng)?;
     }
     let state = draft.state().clone();
@@ -266,10 +257,8 @@ impl World {
         };
         if fails {
             self.mark("the DNS provider fails");
-            job.report.failure = Some(ZoneFailure {
-                message: "simulated".to_owned(),
-                retry_after: None,
-            });
+            job.report.failure =
+                Some(ZoneFailure { message: "simulated".to_owned(), retry_after: None });
         } else if let Some(outcome) = outcome {
             self.mark_if(outcome == Outcome::Written, "DNS records are written");
             let intent = job.intents.pop_front();

@@ -71,10 +71,11 @@ impl Machine {
         }
         let mut announced = Vec::new();
         for (ip, mut keeper) in std::mem::take(&mut self.keepers) {
-            let claims = Vec::from_iter(heard.contains(&ip).then(|| Claim {
-                mac: "another".to_owned(),
-                is_announcement: true,
-            }));
+            let claims = Vec::from_iter(
+                heard
+                    .contains(&ip)
+                    .then(|| Claim { mac: "another".to_owned(), is_announcement: true }),
+            );
             for effect in keeper.step(self.observe(ip), &claims, now) {
                 match effect {
                     Effect::AddToLink | Effect::AddToLoopback => self.configured.push(ip),
@@ -164,11 +165,7 @@ impl World {
                 let is_reboot = self.rng.chance(5_000);
                 machine = Machine {
                     boot,
-                    configured: if is_reboot {
-                        Vec::new()
-                    } else {
-                        machine.configured
-                    },
+                    configured: if is_reboot { Vec::new() } else { machine.configured },
                     ..Machine::default()
                 };
             }
@@ -203,10 +200,9 @@ impl World {
         let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let addresses = reports.iter().map(|report| AddressReport {
-            is_reachable: Some(true),
-            ..report.clone()
-        });
+        let addresses = reports
+            .iter()
+            .map(|report| AddressReport { is_reachable: Some(true), ..report.clone() });
         let report = ProxyReport {
             address: "127.0.0.1:2378".to_owned(),
             fingerprint: "simulated".to_owned(),
@@ -226,10 +222,7 @@ impl World {
             return Err(Violation::new("A3", "the checks of an address do not end"));
         }
         holders_are_eligible(state)?;
-        let all = state
-            .enabled_ingress()
-            .into_iter()
-            .flat_map(|i| &i.addresses);
+        let all = state.enabled_ingress().into_iter().flat_map(|i| &i.addresses);
         for address in all.filter(|address| address.phase == Phase::Active) {
             let holder = address.holder.filter(|id| !state.is_node_lost(*id));
             let running = self.agents.iter().filter(|a| a.worker.is_some() && !a.lost);
@@ -248,11 +241,7 @@ impl World {
 }
 
 fn holders(draft: &Draft) -> Vec<(Phase, Option<NodeId>)> {
-    let all = draft
-        .state()
-        .ingress()
-        .into_iter()
-        .flat_map(|i| &i.addresses);
+    let all = draft.state().ingress().into_iter().flat_map(|i| &i.addresses);
     all.map(|address| (address.phase, address.holder)).collect()
 }
 

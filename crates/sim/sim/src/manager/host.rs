@@ -163,11 +163,7 @@ impl Host {
     }
 
     pub(crate) fn member(&self) -> Member {
-        Member {
-            raft_id: raft_id(self.at),
-            node_id: self.node.to_string(),
-            addr: self.addr(),
-        }
+        Member { raft_id: raft_id(self.at), node_id: self.node.to_string(), addr: self.addr() }
     }
 
     pub(crate) fn addr(&self) -> String {
@@ -220,9 +216,7 @@ impl World {
         }
         let host = &mut self.hosts[at];
         host.start += 1;
-        host.level_max = host
-            .level_max
-            .max(crate::manager::upgrades::installed(seed, at, now));
+        host.level_max = host.level_max.max(crate::manager::upgrades::installed(seed, at, now));
         host.damage(bug);
         host.clock.restart(now);
         (host.dies_in, host.dies_writing) = (None, None);
@@ -252,9 +246,7 @@ impl World {
         self.oracle.members.restarted(raft_id(at));
         let verdict = self.oracle.restored(&state);
         self.record_verdict(verdict);
-        self.note(("m", at), 1, || {
-            format!("starts at version {}", state.version())
-        });
+        self.note(("m", at), 1, || format!("starts at version {}", state.version()));
         let phase = self.rng.under(TICK);
         self.after(phase, Event::Manager(at, start, ManagerEvent::Tick));
         self.drain(at);
@@ -275,18 +267,12 @@ impl World {
             self.mark("crash with writes that wait");
         }
         if let Some(persist) = process.writing {
-            self.mark(
-                match (
-                    reached,
-                    persist.hard_state.is_some(),
-                    persist.entries.is_empty(),
-                ) {
-                    (true, true, false) => "crash after hard state and entries were written",
-                    (false, true, false) => "crash before hard state and entries were written",
-                    (_, true, true) => "crash while a hard state is written",
-                    _ => "crash while entries are written",
-                },
-            );
+            self.mark(match (reached, persist.hard_state.is_some(), persist.entries.is_empty()) {
+                (true, true, false) => "crash after hard state and entries were written",
+                (false, true, false) => "crash before hard state and entries were written",
+                (_, true, true) => "crash while a hard state is written",
+                _ => "crash while entries are written",
+            });
             self.tear(at, persist, reached);
         }
         if process.making_snapshot {
@@ -309,11 +295,7 @@ impl World {
 
     /// Crashes the manager between two raft effects if a fault is due. Returns whether it is down.
     fn dies(&mut self, at: usize) -> bool {
-        let per_effect = if self.healed {
-            0
-        } else {
-            self.params.crash_per_effect
-        };
+        let per_effect = if self.healed { 0 } else { self.params.crash_per_effect };
         let host = &mut self.hosts[at];
         let Some(process) = host.process.as_ref() else {
             return true;
@@ -542,10 +524,7 @@ impl World {
                 return;
             };
             let last = process.consensus.last_index();
-            let verdict = self
-                .oracle
-                .members
-                .leads(raft_id(at), (term, last), &status.membership);
+            let verdict = self.oracle.members.leads(raft_id(at), (term, last), &status.membership);
             self.record_verdict(verdict);
         }
         let Some(process) = self.process(at) else {
@@ -660,9 +639,7 @@ impl World {
         let verdict = self.oracle.restored(&state);
         self.record_verdict(verdict);
         let version = state.version();
-        self.note(("m", at), version, || {
-            format!("installs a snapshot of version {version}")
-        });
+        self.note(("m", at), version, || format!("installs a snapshot of version {version}"));
     }
 
     fn apply_entry(&mut self, at: usize, entry: &Committed) {
@@ -769,11 +746,7 @@ impl World {
         };
         // The waiter is a separate task, so it runs slightly later.
         let delay = self.rng.under(MS);
-        self.schedule(
-            at,
-            delay,
-            ManagerEvent::Settled(leadership, waiter, outcome),
-        );
+        self.schedule(at, delay, ManagerEvent::Settled(leadership, waiter, outcome));
     }
 }
 
@@ -786,10 +759,6 @@ fn replay(state: &mut State, data: &Bytes, bug: Option<Bug>) -> Arc<Commit> {
     let commit = state.apply(&tx);
     let commit = commit.unwrap_or_else(|e| panic!("R7: a committed entry cannot be applied: {e}"));
     // A real manager only reports a digest mismatch, and continues.
-    assert!(
-        tx.matches_digest(state),
-        "R7: tables differ from the leader's at {}",
-        tx.version
-    );
+    assert!(tx.matches_digest(state), "R7: tables differ from the leader's at {}", tx.version);
     Arc::new(commit)
 }

@@ -21,9 +21,7 @@ use crate::script::params::MS;
 use crate::world::{ManagerEvent, World};
 
 /// The leader's limits. Transactions are kept small, so that plans often need several.
-const LIMITS: Limits = Limits {
-    plan_actions_max: 20,
-};
+const LIMITS: Limits = Limits { plan_actions_max: 20 };
 
 /// A plan that is waiting to be proposed.
 #[derive(Debug)]
@@ -142,20 +140,12 @@ impl World {
         let two =
             others.filter(|(_, h)| h.process.as_ref().is_some_and(|p| p.leadership.is_some()));
         let two = two.count() > 0;
-        let changing = self
-            .hosts
-            .iter()
-            .any(|h| h.changes_members_after(self.members_index));
+        let changing = self.hosts.iter().any(|h| h.changes_members_after(self.members_index));
         let cut = !self.cut.is_empty();
-        let ahead = self
-            .leading(at)
-            .is_some_and(|l| l.ahead > Duration::from_secs(1));
+        let ahead = self.leading(at).is_some_and(|l| l.ahead > Duration::from_secs(1));
         self.mark_if(updating, "leader change during an update");
         self.mark_if(two, "two managers believe to lead");
-        self.mark_if(
-            changing,
-            "leader change in the middle of a membership change",
-        );
+        self.mark_if(changing, "leader change in the middle of a membership change");
         self.mark_if(cut, "leader change during a partition");
         self.mark_if(ahead, "leadership whose clock is behind the one before");
     }
@@ -174,9 +164,7 @@ impl World {
         if leading.core.in_flight() > 0 {
             self.mark("leadership ended with proposals in flight");
         }
-        self.note(("m", at), leading.leadership.term, || {
-            format!("leads no more: {why}")
-        });
+        self.note(("m", at), leading.leadership.term, || format!("leads no more: {why}"));
         self.links_end(leading.dispatch);
     }
 
@@ -193,10 +181,9 @@ impl World {
         let leadership = leading.leadership;
         let data = leading.core.accept(draft).ok()?;
         let waiter = match waiter {
-            Waiter::Api { serial, .. } => Waiter::Api {
-                serial,
-                hash: crate::oracle::hash_of(&data),
-            },
+            Waiter::Api { serial, .. } => {
+                Waiter::Api { serial, hash: crate::oracle::hash_of(&data) }
+            }
             other => other,
         };
         Some(self.propose(at, leadership, data, waiter))
@@ -223,9 +210,7 @@ impl World {
             return id;
         }
         let proposal = (id, leadership.term, data);
-        process
-            .chains
-            .propose(&mut process.consensus, chain, proposal);
+        process.chains.propose(&mut process.consensus, chain, proposal);
         self.drain_later(at);
         id
     }
@@ -266,21 +251,14 @@ impl World {
         let Some(process) = self.process(at) else {
             return;
         };
-        if process
-            .leadership
-            .as_ref()
-            .is_none_or(|l| l.leadership != leadership)
-        {
+        if process.leadership.as_ref().is_none_or(|l| l.leadership != leadership) {
             return;
         }
         if bug == Some(Bug::KeepRefusedView) {
             process.chains = Chains::default();
             return;
         }
-        self.end_leadership(
-            at,
-            &EndReason::Refused("it had no room, or did not lead".into()),
-        );
+        self.end_leadership(at, &EndReason::Refused("it had no room, or did not lead".into()));
     }
 
     /// Ends the pause after a failed leadership.
@@ -364,9 +342,7 @@ impl World {
         }
         let Planned { stage, plan } = planned;
         let steps = plan.steps.len();
-        self.note(("m", at), steps as u64, || {
-            format!("plans {steps} steps in stage {stage:?}")
-        });
+        self.note(("m", at), steps as u64, || format!("plans {steps} steps in stage {stage:?}"));
         self.propose_plan(at, plan, |_| Waiter::Pipeline);
         let clock = self.clock(at);
         let Some(leading) = self.leading_in(at, epoch) else {
@@ -415,10 +391,8 @@ impl World {
             let Some(leading) = self.leading(at) else {
                 break;
             };
-            let (leadership, accepted) = (
-                leading.leadership,
-                leading.core.accept_steps(&mut steps, clock),
-            );
+            let (leadership, accepted) =
+                (leading.leadership, leading.core.accept_steps(&mut steps, clock));
             self.mark_if(!accepted.dropped.is_empty(), "step of a plan dropped");
             for entry in accepted.entries {
                 proposals.push(self.propose(at, leadership, entry, waiter(())));
@@ -445,8 +419,7 @@ impl Leader {
     /// Passes the head's new changes to the pipeline.
     fn refresh(&mut self, clock: Timestamp) {
         let changes = self.core.commits_since(self.pipeline.head().version());
-        self.pipeline
-            .catch_up(self.core.head().clone(), changes, clock);
+        self.pipeline.catch_up(self.core.head().clone(), changes, clock);
     }
 
     /// The next plan of this pass that has steps.

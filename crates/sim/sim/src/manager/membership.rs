@@ -40,20 +40,14 @@ impl World {
     /// Runs the leader's role manager: applies desired roles, adds learners, and promotes those
     /// that have caught up.
     pub(crate) fn roles(&mut self, at: usize) {
-        if self.hosts[at]
-            .process
-            .as_ref()
-            .is_none_or(|p| p.leadership.is_none())
-        {
+        if self.hosts[at].process.as_ref().is_none_or(|p| p.leadership.is_none()) {
             return;
         }
         self.forget_old_change(at);
         // Pick at random, so that a rejected change does not starve the others.
         let member_actions = self.member_actions(at);
         let some = self.rng.under(member_actions.len().max(1) as u64);
-        let Some(action) = member_actions
-            .into_iter()
-            .nth(usize::try_from(some).unwrap_or(0))
+        let Some(action) = member_actions.into_iter().nth(usize::try_from(some).unwrap_or(0))
         else {
             return;
         };
@@ -83,9 +77,7 @@ impl World {
     fn forget_old_change(&mut self, at: usize) {
         let now = self.now;
         if let Some(process) = self.process(at)
-            && process
-                .changing
-                .is_some_and(|(_, since)| now > since + CHANGE_MAX)
+            && process.changing.is_some_and(|(_, since)| now > since + CHANGE_MAX)
         {
             process.changing = None;
         }
@@ -148,8 +140,7 @@ impl World {
     }
 
     fn remove(&self, id: RaftId) -> Option<MemberAction> {
-        self.may_remove(id)
-            .then_some(MemberAction::Change(MemberChange::Remove(id)))
+        self.may_remove(id).then_some(MemberAction::Change(MemberChange::Remove(id)))
     }
 
     /// Returns the changes for the machines that want to join and are allowed to.
@@ -170,14 +161,10 @@ impl World {
         let hosts = self.hosts.iter().filter(asks).filter(may);
         // A node that joins again has lost its log, so its old raft member is removed first.
         let member_actions =
-            hosts.filter_map(
-                |host| match members.member_of_node(&host.node.to_string()) {
-                    Some(old) => self.remove(old.raft_id),
-                    None => Some(MemberAction::Change(MemberChange::AddLearner(
-                        host.member(),
-                    ))),
-                },
-            );
+            hosts.filter_map(|host| match members.member_of_node(&host.node.to_string()) {
+                Some(old) => self.remove(old.raft_id),
+                None => Some(MemberAction::Change(MemberChange::AddLearner(host.member()))),
+            });
         member_actions.collect()
     }
 
@@ -203,11 +190,8 @@ impl World {
             self.voters = members.voters.clone();
             self.learners = members.learners.clone();
             self.mark("members changed");
-            let shown: Vec<_> = members
-                .voters
-                .iter()
-                .map(|id| format!("m{}", index(*id)))
-                .collect();
+            let shown: Vec<_> =
+                members.voters.iter().map(|id| format!("m{}", index(*id))).collect();
             let learners = members.learners.len();
             self.note(("m", at), entry, || {
                 format!("sees voters {} and {learners} learners", shown.join(" "))
@@ -225,11 +209,7 @@ impl World {
     /// so it must not accept the removal.
     pub(crate) fn report_forced_cluster(&mut self, at: usize) {
         let is_due = !self.healed && mix(self.seed ^ self.now).is_multiple_of(2_000);
-        let end = if self.bug == Some(Bug::BelieveForced) {
-            u64::MAX
-        } else {
-            1
-        };
+        let end = if self.bug == Some(Bug::BelieveForced) { u64::MAX } else { 1 };
         let by = raft_id(self.hosts.len());
         let Some(process) = self.process(at).filter(|p| is_due && p.state.version() > 0) else {
             return;
@@ -237,16 +217,10 @@ impl World {
         if process.consensus.status().removal != Removal::No {
             return;
         }
-        let fork = Some(LogPosition {
-            term: end,
-            index: end,
-        });
+        let fork = Some(LogPosition { term: end, index: end });
         process.consensus.handle(Input::RemovalNotice { by, fork });
         if process.consensus.status().removal != Removal::No {
-            self.violate(
-                "R1",
-                format!("m{at} gives up writes that a forced manager lacks"),
-            );
+            self.violate("R1", format!("m{at} gives up writes that a forced manager lacks"));
         }
         self.mark("a stale manager was forced");
     }
@@ -362,12 +336,9 @@ impl World {
             let worker = node.is_none_or(|n| {
                 n.role == NodeRole::Worker && n.spec.desired_role == NodeRole::Worker
             });
-            let is_connected = self.agent_on(at).is_some_and(|a| {
-                self.agents[a]
-                    .link
-                    .as_ref()
-                    .is_some_and(|l| l.session.is_some())
-            });
+            let is_connected = self
+                .agent_on(at)
+                .is_some_and(|a| self.agents[a].link.as_ref().is_some_and(|l| l.session.is_some()));
             let votes = self.voters.contains(&raft_id(at));
             let runs = !host.gone && host.process.is_some() && self.members_index > 0;
             if runs && worker && is_connected && !votes && node.is_some() {
@@ -399,9 +370,7 @@ impl World {
     /// Returns how many more managers may be added.
     pub(crate) fn free_manager_seats(&self) -> usize {
         let nodes = self.oracle.state().nodes();
-        let wanted = nodes
-            .iter()
-            .filter(|n| n.spec.desired_role == NodeRole::Manager);
+        let wanted = nodes.iter().filter(|n| n.spec.desired_role == NodeRole::Manager);
         MANAGERS_MAX.saturating_sub(wanted.count())
     }
 }

@@ -24,10 +24,7 @@ impl World {
     pub(crate) fn post(&mut self, from: usize, message: Message) {
         let to = index(message.to);
         let disk = &self.hosts[from].disk;
-        let verdict = self
-            .oracle
-            .members
-            .sends(&message, (disk.hard_state, disk.last_index()));
+        let verdict = self.oracle.members.sends(&message, (disk.hard_state, disk.last_index()));
         self.record_verdict(verdict);
         let file = message.snapshot.as_ref().and_then(|meta| {
             let state = self.hosts[from].disk.file(meta)?.clone();
@@ -56,14 +53,7 @@ impl World {
     pub(crate) fn notify_removed(&mut self, from: usize, to: usize) {
         let from_start = self.hosts[from].start;
         let left = self.now;
-        let packet = Packet {
-            from,
-            from_start,
-            to,
-            left,
-            message: None,
-            file: None,
-        };
+        let packet = Packet { from, from_start, to, left, message: None, file: None };
         self.send_packet(packet);
     }
 
@@ -91,10 +81,7 @@ impl World {
     pub(crate) fn packet(&mut self, packet: Packet) {
         let (from, to) = (packet.from, packet.to);
         let loss = if self.healed { 0 } else { self.params.loss };
-        let is_snapshot = packet
-            .message
-            .as_ref()
-            .is_some_and(|m| m.snapshot.is_some());
+        let is_snapshot = packet.message.as_ref().is_some_and(|m| m.snapshot.is_some());
         let reset = self.resets.get(&from).max(self.resets.get(&to));
         let lost = self.cut.contains(&(from, to))
             || self.hosts[to].process.is_none()
@@ -125,13 +112,7 @@ impl World {
         }
         match packet.message {
             Some(message) => self.raft(to, Input::Step(*message)),
-            None => self.raft(
-                to,
-                Input::RemovalNotice {
-                    by: raft_id(from),
-                    fork: None,
-                },
-            ),
+            None => self.raft(to, Input::RemovalNotice { by: raft_id(from), fork: None }),
         }
     }
 

@@ -59,10 +59,7 @@ impl World {
     }
 
     pub(crate) fn snapshot_made(&mut self, at: usize, mut file: SnapshotFile) {
-        let (keep_entries, full) = (
-            self.params.keep_entries,
-            self.hosts[at].full_until > self.now,
-        );
+        let (keep_entries, full) = (self.params.keep_entries, self.hosts[at].full_until > self.now);
         let host = &mut self.hosts[at];
         let Some(process) = host.process.as_mut() else {
             return;
@@ -79,10 +76,7 @@ impl World {
             return self.mark("snapshot overtaken by a received one");
         }
         host.disk.put(&meta, state);
-        process.consensus.handle(Input::Compact {
-            snapshot: meta.clone(),
-            keep_entries,
-        });
+        process.consensus.handle(Input::Compact { snapshot: meta.clone(), keep_entries });
         let first = process.consensus.first_index();
         host.disk.truncate(meta, first);
         self.mark("snapshot made");

@@ -102,12 +102,7 @@ impl World {
         let left = (0..self.agents.len()).filter(|at| self.host_on(*at).is_none());
         let left = left.map(|at| &self.agents[at]).filter(|a| !a.removed);
         let left: BTreeSet<_> = left.map(|agent| agent.node).filter(known).collect();
-        let rows: BTreeSet<_> = backup
-            .cluster_state
-            .nodes()
-            .iter()
-            .map(|node| node.id)
-            .collect();
+        let rows: BTreeSet<_> = backup.cluster_state.nodes().iter().map(|node| node.id).collect();
         let unknown_nodes = &left - &rows;
         if !backup.has_roots_for(cluster_state, &unknown_nodes) {
             return;
@@ -156,22 +151,14 @@ impl World {
         (host.disk.mark, host.disk.hard_state) = (Some(snapshot), hard_state);
         if let Some(cluster) = cluster_state.cluster() {
             self.record_verdict(host.keyring.open(None).and(host.keyring.adopt(cluster)));
-            self.mark_if(
-                cluster.spec.auto_lock_managers,
-                "a locked cluster is restored",
-            );
-            self.mark_if(
-                cluster.root_ca.root_rotation.is_some(),
-                "a rotation is restored",
-            );
+            self.mark_if(cluster.spec.auto_lock_managers, "a locked cluster is restored");
+            self.mark_if(cluster.root_ca.root_rotation.is_some(), "a rotation is restored");
         }
         host.keyring.write();
         host.keyring.close();
         self.hosts.push(host);
         (self.recovery.is_lost, self.recovery.restored_at) = (false, self.now);
-        self.note(("m", at), version, || {
-            format!("is restored at version {version}")
-        });
+        self.note(("m", at), version, || format!("is restored at version {version}"));
         self.boot_manager(at);
         (0..self.agents.len()).for_each(|agent| self.find_restored(agent));
     }
@@ -195,28 +182,19 @@ impl World {
         let is_known =
             |id| cluster_state.nodes().contains(id) || control::node::is_removed(cluster_state, id);
         recovery.unknown_nodes.retain(|id| !is_known(*id));
-        recovery
-            .former
-            .retain(|id| cluster_state.nodes().contains(*id));
+        recovery.former.retain(|id| cluster_state.nodes().contains(*id));
         let is_due = self.now >= recovery.restored_at + CLEANUP_DELAY;
         let Some(at) = self.leader().filter(|_| is_due) else {
             return;
         };
         let (clock, head, members) = (self.clock(at), self.head(at), self.log_members(at));
         let waiting: Vec<_> = self.recovery.unknown_nodes.iter().copied().collect();
-        self.mark_if(
-            !waiting.is_empty(),
-            "nodes that a backup did not know are admitted",
-        );
-        self.edit(at, |draft| {
-            certificate::admit(draft, &[], &waiting).map(drop)
-        });
+        self.mark_if(!waiting.is_empty(), "nodes that a backup did not know are admitted");
+        self.edit(at, |draft| certificate::admit(draft, &[], &waiting).map(drop));
         for id in self.recovery.former.clone() {
             if head.nodes().contains(id) {
                 let id = id.to_string();
-                self.edit(at, |d| {
-                    control::node::remove(d, &id, true, &members, clock).map(drop)
-                });
+                self.edit(at, |d| control::node::remove(d, &id, true, &members, clock).map(drop));
             }
         }
     }

@@ -44,10 +44,7 @@ impl World {
         }
         let support = |member: &Host| {
             let answers = member.process.is_some() && !self.cut.contains(&(member.at, at));
-            MemberLevel {
-                node: member.node,
-                level_max: answers.then_some(member.level_max),
-            }
+            MemberLevel { node: member.node, level_max: answers.then_some(member.level_max) }
         };
         let membership = process.consensus.status().membership;
         let members = membership.members.keys();
@@ -59,9 +56,7 @@ impl World {
         if let Some(raise) = leading.rise.poll(leading.core.head(), &members, clock)
             && let Some(mut draft) = leading.core.draft(clock)
         {
-            draft
-                .add(Step::unguarded(raise))
-                .expect("U1: the next level fits");
+            draft.add(Step::unguarded(raise)).expect("U1: the next level fits");
             self.accept(at, draft, Waiter::Pipeline);
             self.wake_pipeline(at, 0);
             self.mark("the feature level rises");
@@ -71,9 +66,7 @@ impl World {
     /// Upgrades a joining manager that is rejected as too old.
     pub(crate) fn admit(&mut self, at: usize, joiner: usize) {
         let known = self.hosts[joiner].level_max;
-        let refused = self
-            .leading(at)
-            .is_some_and(|l| level::admit(l.core.head(), known).is_err());
+        let refused = self.leading(at).is_some_and(|l| level::admit(l.core.head(), known).is_err());
         if refused {
             self.mark("a program is too old to join");
             self.hosts[joiner].level_max = NEWEST;
@@ -83,16 +76,9 @@ impl World {
     /// U1: every raft member supports the cluster's level.
     pub(crate) fn check_feature_levels(&mut self) {
         let level = self.oracle.state().feature_level();
-        let mut members = self
-            .voters
-            .iter()
-            .chain(&self.learners)
-            .map(|id| index(*id));
+        let mut members = self.voters.iter().chain(&self.learners).map(|id| index(*id));
         if let Some(at) = members.find(|at| self.hosts[*at].level_max < level) {
-            self.violate(
-                "U1",
-                format!("m{at} is a member and does not know level {level}"),
-            );
+            self.violate("U1", format!("m{at} is a member and does not know level {level}"));
         }
     }
 }

@@ -39,11 +39,7 @@ impl Backup {
         state: &State,
     ) -> Result<Option<Self>, Violation> {
         let version = state.version();
-        let never = || {
-            broken(format!(
-                "a backup holds version {version}, which is not committed"
-            ))
-        };
+        let never = || broken(format!("a backup holds version {version}, which is not committed"));
         let truth = oracle.at(version).ok_or_else(never)?;
         let mut file = Vec::new();
         let Ok(()) = state_backup::write(header, state, |piece| {
@@ -77,24 +73,11 @@ impl Backup {
         control::crud::remove(&mut without, key).map_err(broken)?;
         // Operations on volumes that were under way must not resume against today's data.
         let mut expected = Draft::new(&self.cluster_state, now);
-        for operation in self
-            .cluster_state
-            .operations()
-            .iter()
-            .filter(|o| o.is_active())
-        {
+        for operation in self.cluster_state.operations().iter().filter(|o| o.is_active()) {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
         }
-        for release in self
-            .cluster_state
-            .releases()
-            .iter()
-            .filter(|r| r.is_active())
-        {
-            let ended = restored
-                .releases()
-                .get(release.id)
-                .filter(|r| !r.is_active());
+        for release in self.cluster_state.releases().iter().filter(|r| r.is_active()) {
+            let ended = restored.releases().get(release.id).filter(|r| !r.is_active());
             let mut ended = Release::clone(ended.ok_or_else(|| broken("a release resumes"))?);
             ended.meta = release.meta;
             control::crud::update(&mut expected, ended, State::releases).map_err(broken)?;

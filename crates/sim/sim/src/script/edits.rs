@@ -79,9 +79,7 @@ pub(crate) fn create(
     now: Timestamp,
 ) -> Edited {
     let mode = match rng.under(10) {
-        0..6 => ServiceMode::Replicated {
-            replicas: rng.between(0, replicas_max),
-        },
+        0..6 => ServiceMode::Replicated { replicas: rng.between(0, replicas_max) },
         6 | 7 => ServiceMode::Global,
         8 => ServiceMode::ReplicatedJob {
             max_concurrent: rng.between(1, 3),
@@ -190,9 +188,7 @@ fn task(rng: &mut Rng, head: &State) -> TaskSpec {
                 RestartCondition::OnFailure,
                 RestartCondition::None,
             ]),
-            delay: rng
-                .one_of(&[None, Some(0), Some(1), Some(5)])
-                .map(Duration::from_secs),
+            delay: rng.one_of(&[None, Some(0), Some(1), Some(5)]).map(Duration::from_secs),
             max_attempts: rng.one_of(&[0, 0, 0, 1, 3]),
             window: rng.one_of(&[None, None, Some(10)]).map(Duration::from_secs),
         });
@@ -247,9 +243,7 @@ fn update_config(rng: &mut Rng) -> UpdateConfig {
             FailureAction::Continue,
             FailureAction::Rollback,
         ]),
-        monitor: rng
-            .one_of(&[None, Some(0), Some(2)])
-            .map(Duration::from_secs),
+        monitor: rng.one_of(&[None, Some(0), Some(2)]).map(Duration::from_secs),
         max_failure_ratio: rng.one_of(&[0.0, 0.0, 0.3, 1.0]),
         order: rng.one_of(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
     }
@@ -372,10 +366,7 @@ pub(crate) fn certificate_life(draft: &mut Draft, life: Duration, rng: &mut Rng)
 pub(crate) fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited {
     update_cluster(draft, rng, |spec, _| {
         spec.auto_lock_managers = locks;
-        KeyRotation {
-            manager_unlock_key: locks,
-            ..KeyRotation::default()
-        }
+        KeyRotation { manager_unlock_key: locks, ..KeyRotation::default() }
     })
 }
 
@@ -479,10 +470,7 @@ impl ReferencedObjects {
     }
 
     fn add(&mut self, spec: &ServiceSpec) {
-        let networks = spec
-            .attachments()
-            .iter()
-            .map(|n| n.target.parse::<NetworkId>());
+        let networks = spec.attachments().iter().map(|n| n.target.parse::<NetworkId>());
         self.networks.extend(networks.flatten());
         if let Some(container) = spec.task.container() {
             let secrets = container.secrets.iter().map(|r| r.secret_id);
@@ -505,11 +493,7 @@ pub(crate) fn rotate_secret(
         return make_files(draft, rng, number);
     };
     let to = new_secret(draft, rng, number)?;
-    let users: Vec<_> = draft
-        .state()
-        .services_using_secret(old.id)
-        .cloned()
-        .collect();
+    let users: Vec<_> = draft.state().services_using_secret(old.id).cloned().collect();
     for service in users {
         let mut spec = ServiceSpec::clone(&service.spec);
         if let Some(container) = spec.task.container_mut() {
@@ -535,11 +519,7 @@ pub(crate) fn rotate_config(
         return make_files(draft, rng, number);
     };
     let to = new_config(draft, rng, number)?;
-    let users: Vec<_> = draft
-        .state()
-        .services_using_config(old.id)
-        .cloned()
-        .collect();
+    let users: Vec<_> = draft.state().services_using_config(old.id).cloned().collect();
     for service in users {
         let mut spec = ServiceSpec::clone(&service.spec);
         if let Some(container) = spec.task.container_mut() {

@@ -128,32 +128,17 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     let all = [LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS, LOST_MOVES, ADDRESSES];
-    for parts in [rotation]
-        .into_iter()
-        .chain(all)
-        .chain([RELEASES, ZONES, MIRRORS])
-    {
+    for parts in [rotation].into_iter().chain(all).chain([RELEASES, ZONES, MIRRORS]) {
         let (is_enabled, mut at) = (rng.chance(SHARE), 0);
         while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));
             for &(act, chance, after, ms) in parts {
                 at += rng.between(0, after * MS);
-                let who = if rng.chance(3_000) {
-                    LEADER
-                } else {
-                    rng.under(64)
-                };
+                let who = if rng.chance(3_000) { LEADER } else { rng.under(64) };
                 let (ms, how) = (rng.between(0, ms), rng.under(1 << 16));
                 if rng.chance(chance) && at < params.chaos {
                     let text = String::new();
-                    steps.push(Step {
-                        at,
-                        act,
-                        who,
-                        ms,
-                        how,
-                        text,
-                    });
+                    steps.push(Step { at, act, who, ms, how, text });
                 }
             }
         }

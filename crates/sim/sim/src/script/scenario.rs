@@ -38,21 +38,11 @@ impl Scenario {
     /// Like [`Self::of_seed`], with an optional duration of faults.
     pub fn of_seed_lasting(seed: u64, chaos: Option<u64>) -> Self {
         let params = Self::params(seed);
-        let params = Params {
-            chaos: chaos.unwrap_or(params.chaos),
-            ..params
-        };
+        let params = Params { chaos: chaos.unwrap_or(params.chaos), ..params };
         let mut steps = schedule::from_seed(&mut Rng::new(mix(seed) ^ 0xfa01), &params);
-        steps.extend(maintenance::from_seed(
-            &mut Rng::new(mix(seed) ^ 0xfa02),
-            &params,
-        ));
+        steps.extend(maintenance::from_seed(&mut Rng::new(mix(seed) ^ 0xfa02), &params));
         steps.sort_by_key(|s| s.at);
-        Self {
-            seed,
-            params,
-            steps,
-        }
+        Self { seed, params, steps }
     }
 
     fn params(seed: u64) -> Params {
@@ -96,11 +86,7 @@ impl FromStr for Scenario {
                 return Err(format!("{line:?}: there is no parameter {name}"));
             }
         }
-        Ok(Self {
-            seed,
-            params,
-            steps,
-        })
+        Ok(Self { seed, params, steps })
     }
 }
 
@@ -118,13 +104,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_scenario() {
-        for bad in [
-            "",
-            "sed 1",
-            "seed 1\nset colour 3",
-            "seed 1\nset managers x",
-            "seed 1\nnow",
-        ] {
+        for bad in ["", "sed 1", "seed 1\nset colour 3", "seed 1\nset managers x", "seed 1\nnow"] {
             assert!(bad.parse::<Scenario>().is_err(), "{bad:?}");
         }
     }

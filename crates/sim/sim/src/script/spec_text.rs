@@ -38,15 +38,10 @@ pub(crate) fn edit(
     let known = draft.state().services().by_name(name).next().cloned();
     let mut spec = match &known {
         Some(service) => ServiceSpec::clone(&service.spec),
-        None => ServiceSpec {
-            annotations: Annotations::named(name),
-            ..ServiceSpec::default()
-        },
+        None => ServiceSpec { annotations: Annotations::named(name), ..ServiceSpec::default() },
     };
     for word in words {
-        let (key, value) = word
-            .split_once('=')
-            .ok_or_else(|| format!("{word}: no value"))?;
+        let (key, value) = word.split_once('=').ok_or_else(|| format!("{word}: no value"))?;
         return Ok(match (key, &known) {
             ("remove", Some(s)) => control::service::remove(draft, &s.id.to_string()),
             ("promote", Some(s)) => {
@@ -99,9 +94,7 @@ fn enable_ingress(draft: &mut Draft, rng: &mut Rng) -> Edited {
 }
 
 fn number(key: &str, value: &str) -> Result<u64, String> {
-    value
-        .parse()
-        .map_err(|_| format!("{key}={value}: a number is needed"))
+    value.parse().map_err(|_| format!("{key}={value}: a number is needed"))
 }
 
 fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(), String> {
@@ -114,18 +107,11 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
             routes.insert(routes.len().to_string(), value.parse()?);
         }
         "canary" => spec.options.canary = u32::try_from(count()?).unwrap_or(0),
-        "load" => drop(
-            spec.annotations
-                .labels
-                .insert(LOAD_LABEL.into(), value.into()),
-        ),
+        "load" => drop(spec.annotations.labels.insert(LOAD_LABEL.into(), value.into())),
         "global" => spec.mode = ServiceMode::Global,
         "job" => {
             let total_completions = count()?;
-            spec.mode = ServiceMode::ReplicatedJob {
-                max_concurrent: 2,
-                total_completions,
-            };
+            spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions };
         }
         "cpus" => {
             let resources = Resources {
@@ -136,10 +122,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
         }
         "zone" => {
             let constraints = vec![format!("node.labels.zone == {value}")];
-            spec.task.placement = Some(Placement {
-                constraints,
-                ..Placement::default()
-            });
+            spec.task.placement = Some(Placement { constraints, ..Placement::default() });
         }
         "port" | "hostport" => {
             let port = PortConfig {
@@ -152,10 +135,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
                 ..PortConfig::default()
             };
             let mode = spec.endpoint.as_ref().map(|e| e.mode).unwrap_or_default();
-            spec.endpoint = Some(EndpointSpec {
-                mode,
-                ports: vec![port],
-            });
+            spec.endpoint = Some(EndpointSpec { mode, ports: vec![port] });
         }
         "image" | "env" | "grace" | "secret" | "config" | "volume" | "one-copy" | "replicated" => {
             container(spec, key, value, head)?

@@ -69,17 +69,11 @@ impl World {
     /// Reconciles a manager's keys with its cluster state, unless its disk is full.
     pub(crate) fn reconcile_keys(&mut self, at: usize) {
         let host = &mut self.hosts[at];
-        let Some(process) = host
-            .process
-            .as_ref()
-            .filter(|_| host.full_until <= self.now)
-        else {
+        let Some(process) = host.process.as_ref().filter(|_| host.full_until <= self.now) else {
             return;
         };
         if let Some(cluster) = process.state.cluster() {
-            let verdict = host
-                .keyring
-                .reconcile(cluster, process.leadership.is_some(), self.bug);
+            let verdict = host.keyring.reconcile(cluster, process.leadership.is_some(), self.bug);
             self.record_verdict(name_manager(at, verdict));
         }
     }

@@ -65,10 +65,7 @@ impl World {
     pub(crate) fn keep_credentials(&mut self, at: usize) {
         let is_stored = self.store_credentials(at);
         let real = self.identities.trust.is_some();
-        self.mark_if(
-            real && !is_stored,
-            "a full disk takes no certificate or root",
-        );
+        self.mark_if(real && !is_stored, "a full disk takes no certificate or root");
         self.describe(at);
         self.check_roots();
     }

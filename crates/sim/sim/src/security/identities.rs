@@ -73,29 +73,19 @@ impl Identities {
         now: Timestamp,
     ) -> Identity {
         self.serial += 1;
-        let subject = Subject {
-            node_id,
-            role,
-            cluster_id: self.cluster,
-        };
+        let subject = Subject { node_id, role, cluster_id: self.cluster };
         if let Some(trust) = &mut self.trust {
             trust.sign(cluster_state, self.serial, subject, life);
         }
         Identity {
-            certificate: Certificate {
-                serial: self.serial,
-                subject,
-                not_after: now.plus(life),
-            },
+            certificate: Certificate { serial: self.serial, subject, not_after: now.plus(life) },
             not_before: now.minus(BACKDATED),
         }
     }
 
     /// Converts a certificate to its form in the node object.
     pub(crate) fn record(&self, new: Identity) -> types::node::Certificate {
-        let Certificate {
-            serial, subject, ..
-        } = new.certificate;
+        let Certificate { serial, subject, .. } = new.certificate;
         let chain = match &self.trust {
             Some(trust) => trust.pem(serial).into(),
             None => serial.to_string().into_bytes(),

@@ -36,12 +36,7 @@ impl World {
     fn try_everywhere(&mut self, peer: Peer, forwarded: Option<Forwarded>, method: &str) -> bool {
         let mut taken = false;
         for at in self.running() {
-            let call = Call {
-                method,
-                peer,
-                forwarded,
-                hops: usize::from(forwarded.is_some()),
-            };
+            let call = Call { method, peer, forwarded, hops: usize::from(forwarded.is_some()) };
             let decision = self.authorize(at, &call);
             taken |= decision.is_ok_and(|d| d.route == Route::Here);
         }
@@ -75,12 +70,8 @@ impl World {
         let subjects = old.iter().map(|i| i.certificate.subject);
         for subject in subjects.filter(|s| !cluster_state.nodes().contains(s.node_id)) {
             for at in self.running() {
-                let call = Call {
-                    method: SESSION,
-                    peer: Peer::Node(subject),
-                    forwarded: None,
-                    hops: 0,
-                };
+                let call =
+                    Call { method: SESSION, peer: Peer::Node(subject), forwarded: None, hops: 0 };
                 // Non-voters and lost managers may not have applied the removal.
                 let is_connected = self.voters.contains(&raft_id(at)) && !self.hosts[at].lost;
                 if is_connected && self.authorize(at, &call).is_ok() {
@@ -118,11 +109,8 @@ impl World {
     /// Calls as a node of another cluster with the same root CA.
     fn call_from_other_cluster(&mut self, agent: usize) {
         let cluster_id = ClusterId::random(&mut self.rng);
-        let stranger = Subject {
-            node_id: self.agents[agent].node,
-            role: NodeRole::Manager,
-            cluster_id,
-        };
+        let stranger =
+            Subject { node_id: self.agents[agent].node, role: NodeRole::Manager, cluster_id };
         let taken = self.try_everywhere(Peer::Node(stranger), None, SESSION);
         self.mark_if(!taken, "a node of another cluster refused");
     }
@@ -148,10 +136,6 @@ impl World {
         };
         let report = u64::MAX - self.number();
         self.mark("a node reports of another node's task");
-        self.call(
-            agent,
-            None,
-            ToManager::Report(session, report, vec![(id, status)]),
-        );
+        self.call(agent, None, ToManager::Report(session, report, vec![(id, status)]));
     }
 }

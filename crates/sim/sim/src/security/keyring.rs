@@ -35,9 +35,7 @@ struct LoadedKeys {
 }
 
 fn must(holds: bool, text: &str) -> Verdict {
-    holds
-        .then_some(())
-        .ok_or_else(|| Violation::new("X6", text))
+    holds.then_some(()).ok_or_else(|| Violation::new("X6", text))
 }
 
 impl Keyring {
@@ -64,14 +62,8 @@ impl Keyring {
                 }
                 _ => Some(KeyRing::default()),
             };
-            must(
-                ring.is_some(),
-                "a manager does not open with the key that it heard of last",
-            )?;
-            self.open = ring.map(|ring| LoadedKeys {
-                ring,
-                ..LoadedKeys::default()
-            });
+            must(ring.is_some(), "a manager does not open with the key that it heard of last")?;
+            self.open = ring.map(|ring| LoadedKeys { ring, ..LoadedKeys::default() });
         }
         let has = |id: &KeyId| self.keys().iter().any(|key| key.id() == *id);
         let is_whole = self.sealed.iter().flatten().all(has);
@@ -146,10 +138,7 @@ impl Keyring {
         }
         let kept = self.keys().first().cloned();
         let kept = kept.filter(|_| bug == Some(Bug::KeepDataKey));
-        let (has_data, fresh) = (
-            !self.sealed.is_empty(),
-            kept.unwrap_or_else(|| self.fresh()),
-        );
+        let (has_data, fresh) = (!self.sealed.is_empty(), kept.unwrap_or_else(|| self.fresh()));
         let leads = leads || bug == Some(Bug::FollowOldTables);
         self.change(|ring| ring.reconcile(&wanted, leads, has_data, || fresh))
     }
@@ -185,20 +174,11 @@ impl Keyring {
         };
         let file = self.file.as_deref().unwrap_or_default();
         let ring = KeyRing::decode(file, unlock_key.as_ref());
-        must(
-            ring.is_some(),
-            "a manager does not open with the cluster's key",
-        )?;
+        must(ring.is_some(), "a manager does not open with the cluster's key")?;
         let is_done = matches!(self.keys(), [key] if self.sealed == [Some(key.id())]);
         must(is_done, "a change of keys does not end")?;
-        let is_exposed = self
-            .keys()
-            .iter()
-            .any(|key| self.exposed.contains(&key.id()));
+        let is_exposed = self.keys().iter().any(|key| self.exposed.contains(&key.id()));
         let is_safe = unlock_key.is_none() || !is_exposed;
-        must(
-            is_safe,
-            "a locked manager's data opens with an older file of keys",
-        )
+        must(is_safe, "a locked manager's data opens with an older file of keys")
     }
 }

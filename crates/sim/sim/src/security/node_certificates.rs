@@ -32,19 +32,14 @@ pub(crate) const RENEW: &str = "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate"
 
 /// Returns the lifetime of node certificates.
 fn life(cluster_state: &State) -> Duration {
-    let life = cluster_state
-        .cluster()
-        .and_then(|c| c.spec.ca.node_cert_expiry);
+    let life = cluster_state.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
     life.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
 /// Checks that the signer has not changed since a certificate was signed.
 pub(crate) fn check_signer_unchanged(draft: &Draft, cluster_state: &State) -> Edited {
     let check = |cluster| certificate::check_signer(draft.state(), cluster);
-    cluster_state
-        .cluster()
-        .map(AsRef::as_ref)
-        .map_or(Ok(()), check)
+    cluster_state.cluster().map(AsRef::as_ref).map_or(Ok(()), check)
 }
 
 /// What a manager knows of its cluster.
@@ -100,9 +95,7 @@ impl World {
             return None;
         };
         let now = self.time();
-        let new = self
-            .identities
-            .sign(&cluster_state, (node, role), life(&cluster_state), now);
+        let new = self.identities.sign(&cluster_state, (node, role), life(&cluster_state), now);
         let given = (new.certificate, Proof::Token(token));
         let verdict = self.identities.issued.issued(&cluster_state, given, now);
         self.record_verdict(verdict);
@@ -121,24 +114,18 @@ impl World {
         let now = self.time();
         let shown = |node: NodeId| match self.identities.of(node) {
             None => Ok(None),
-            Some(Identity {
-                certificate,
-                not_before,
-            }) => match pki::validity_problem(not_before, certificate.not_after, now) {
-                // Renewals stop once the faults end, so expiry is ignored then.
-                Some(problem) if !self.healed => Err(problem.to_string()),
-                _ => Ok(Some(certificate.subject)),
-            },
+            Some(Identity { certificate, not_before }) => {
+                match pki::validity_problem(not_before, certificate.not_after, now) {
+                    // Renewals stop once the faults end, so expiry is ignored then.
+                    Some(problem) if !self.healed => Err(problem.to_string()),
+                    _ => Ok(Some(certificate.subject)),
+                }
+            }
         };
         let peer_of = |s: Option<Subject>| s.map_or(Peer::Anonymous, Peer::Node);
         let own = shown(node)?;
         if via == at {
-            return Ok(Call {
-                method,
-                peer: peer_of(own),
-                forwarded: None,
-                hops: 0,
-            });
+            return Ok(Call { method, peer: peer_of(own), forwarded: None, hops: 0 });
         }
         Ok(Call {
             method,
@@ -211,9 +198,7 @@ impl World {
             Some(Bug::OldRole) => old.certificate.subject.role,
             _ => role,
         };
-        let new = self
-            .identities
-            .sign(&cluster_state, (node, role), life(&cluster_state), now);
+        let new = self.identities.sign(&cluster_state, (node, role), life(&cluster_state), now);
         let proof = Proof::Certificate(old.certificate.serial);
         let given = (new.certificate, proof);
         let verdict = self.identities.issued.issued(&cluster_state, given, now);
@@ -223,10 +208,7 @@ impl World {
             return;
         };
         let is_current = check_signer_unchanged(&draft, &cluster_state).is_ok();
-        self.mark_if(
-            !is_current,
-            "a certificate signed before a step of a rotation",
-        );
+        self.mark_if(!is_current, "a certificate signed before a step of a rotation");
         if is_current && certificate::renew(&mut draft, node, kept, now).is_ok() {
             self.accept(at, draft, Waiter::Certificate(link, new));
             self.wake_pipeline(at, 0);
@@ -248,11 +230,7 @@ impl World {
 
     /// Returns when a machine's certificate is due for renewal.
     pub(crate) fn renewal_time(&mut self, node: NodeId) -> u64 {
-        let Some(Identity {
-            certificate,
-            not_before,
-        }) = self.identities.of(node)
-        else {
+        let Some(Identity { certificate, not_before }) = self.identities.of(node) else {
             return u64::MAX;
         };
         let random = self.rng.next_u64();
@@ -301,10 +279,7 @@ impl World {
             return;
         }
         let role = new.certificate.subject.role;
-        self.mark_if(
-            self.identities.role(node) != Some(role),
-            "certificate with another role",
-        );
+        self.mark_if(self.identities.role(node) != Some(role), "certificate with another role");
         self.identities.hold(node, Some(new));
         self.keep_credentials(at);
         let due = self.renewal_time(node);
@@ -312,9 +287,7 @@ impl World {
         (agent.renew_at, agent.certificate_differs) = (due, false);
         self.agent_later(at, due - self.now, AgentEvent::Certificate);
         self.mark("certificate renewed");
-        self.note(("a", at), 17, || {
-            format!("has a certificate as a {}", role.name())
-        });
+        self.note(("a", at), 17, || format!("has a certificate as a {}", role.name()));
         self.drop_link(at, true);
     }
 }

@@ -53,11 +53,9 @@ impl World {
     pub(crate) fn rotate_traffic_keys(&mut self, at: usize) {
         let (enabled, force) = (true, true);
         let request = SetEncryptionRequest { enabled, force };
-        self.edit(at, |draft| {
-            match data_path::set_encryption(draft, &request)? {
-                true => Ok(()),
-                false => data_path::rotate_keys(draft),
-            }
+        self.edit(at, |draft| match data_path::set_encryption(draft, &request)? {
+            true => Ok(()),
+            false => data_path::rotate_keys(draft),
         });
     }
 
@@ -99,12 +97,7 @@ impl World {
             Some(held) if self.rng.chance(7_000) => held.key,
             _ => self.new_key(),
         };
-        NodeKeys {
-            boot,
-            key,
-            next: None,
-            is_reporting: false,
-        }
+        NodeKeys { boot, key, next: None, is_reporting: false }
     }
 
     fn follow_key(&mut self, agent: usize, link: u64, published: Option<Peer>) {
@@ -127,11 +120,7 @@ impl World {
                 is_pending,
             };
             let late = self.rng.one_of(&[50 * MS, 50 * MS, 3 * SEC]);
-            let report = Box::new(KeyReport {
-                agent,
-                link,
-                reported,
-            });
+            let report = Box::new(KeyReport { agent, link, reported });
             let lag = self.rng.under(late);
             self.after(lag, Event::KeyReport(report));
         }
@@ -142,19 +131,15 @@ impl World {
     pub(crate) fn key_report(&mut self, report: KeyReport) {
         let agent = &self.agents[report.agent];
         let (node, link) = (agent.node, agent.link.as_ref());
-        let manager = link
-            .filter(|link| link.id == report.link)
-            .map(|l| l.manager);
+        let manager = link.filter(|link| link.id == report.link).map(|l| l.manager);
         if let Some(held) = self.traffic_keys.held.get_mut(&node) {
             held.is_reporting = false;
         }
         let Some(at) = manager.filter(|at| self.hosts[*at].paused_until <= self.now) else {
             return self.mark("report of a traffic key lost");
         };
-        let reported = DataPathReport {
-            tunnel: Some(report.reported),
-            ..DataPathReport::default()
-        };
+        let reported =
+            DataPathReport { tunnel: Some(report.reported), ..DataPathReport::default() };
         if self.head(at).nodes().contains(node) {
             let now = self.clock(at);
             self.edit(at, |draft| data_path::report(draft, node, &reported, now));
@@ -170,14 +155,8 @@ impl World {
         if std::mem::replace(&mut known.generation, generation) > generation {
             known.due.clear();
         }
-        let peers: Vec<_> = state
-            .nodes()
-            .iter()
-            .filter_map(|n| Peer::of(n, &state))
-            .collect();
-        known
-            .due
-            .extend(peers.iter().filter(|p| p.is_key_due).map(|p| p.key));
+        let peers: Vec<_> = state.nodes().iter().filter_map(|n| Peer::of(n, &state)).collect();
+        known.due.extend(peers.iter().filter(|p| p.is_key_due).map(|p| p.key));
         let keys: BTreeSet<_> = peers.iter().map(|peer| peer.key).collect();
         let addresses: BTreeSet<_> = peers.iter().map(|peer| peer.address).collect();
         if keys.len().min(addresses.len()) < peers.len() {

@@ -75,10 +75,7 @@ fn new_root(rng: &mut Rng) -> Result<(Vec<u8>, SecretBytes), rcgen::Error> {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.not_after = rcgen::date_time_ymd(2043, 1, 1);
     let certificate = params.self_signed(&key)?.pem().into_bytes();
-    Ok((
-        certificate,
-        SecretBytes::new(key.serialize_pem().into_bytes()),
-    ))
+    Ok((certificate, SecretBytes::new(key.serialize_pem().into_bytes())))
 }
 
 impl Trust {
@@ -105,17 +102,14 @@ impl Trust {
 
     /// Gives a new cluster the first root.
     pub(crate) fn install_first_root(&self, cluster: &mut Cluster) {
-        cluster.root_ca = RootCa {
-            join_tokens: cluster.root_ca.join_tokens.clone(),
-            ..self.first.clone()
-        };
+        cluster.root_ca =
+            RootCa { join_tokens: cluster.root_ca.join_tokens.clone(), ..self.first.clone() };
     }
 
     fn root_index(&mut self, root: &[u8]) -> usize {
         let known = self.roots.iter().rposition(|known| known.pem() == root);
         known.unwrap_or_else(|| {
-            self.roots
-                .push(RootBundle::parse(root).expect("X5: a root is one"));
+            self.roots.push(RootBundle::parse(root).expect("X5: a root is one"));
             self.roots.len() - 1
         })
     }
@@ -127,10 +121,7 @@ impl Trust {
         subject: Subject,
         life: Duration,
     ) {
-        let roots = cluster_state
-            .cluster()
-            .map_or(&self.first, |c| &c.root_ca)
-            .clone();
+        let roots = cluster_state.cluster().map_or(&self.first, |c| &c.root_ca).clone();
         let order = CertificateOrder {
             csr: &self.request,
             node_id: subject.node_id,
@@ -140,9 +131,7 @@ impl Trust {
             validity: life,
             serial: Serial::draw(&mut self.rng),
         };
-        let signer = Signer::of(&roots)
-            .load()
-            .expect("X5: the signer has its key");
+        let signer = Signer::of(&roots).load().expect("X5: the signer has its key");
         let chain = pki::issue(&signer, &order).expect("X5: the signer signs");
         let chain = NodeChain::parse(&chain).expect("X5: a chain is one");
         let root = self.root_index(&roots.ca_cert);
@@ -254,11 +243,7 @@ impl Trust {
         };
         let ignores = self.bug == Some(Bug::RotatePastAbsent);
         let counts = |node: &&Node| !ignores || node.status.state == NodeState::Ready;
-        let nodes = cluster_state
-            .nodes()
-            .iter()
-            .map(AsRef::as_ref)
-            .filter(counts);
+        let nodes = cluster_state.nodes().iter().map(AsRef::as_ref).filter(counts);
         match rotator.step(&cluster.root_ca, nodes, now) {
             Step::Wait => Ok(None),
             Step::RequestRenewal(nodes) => steps::request_renewal(draft, &nodes).map(|()| None),
@@ -314,10 +299,7 @@ impl Trust {
         let goal = Goal::of(roots);
         let lacks = |node: &Node| goal.as_ref().is_some_and(|g| g.blocker(node).is_some());
         let trusts = |node| self.roots[self.machines[&node].disk.root].pem() == roots.ca_cert;
-        let mut there = cluster_state
-            .nodes()
-            .iter()
-            .filter(|node| is_there(node.id));
+        let mut there = cluster_state.nodes().iter().filter(|node| is_there(node.id));
         let text = match there.find(|node| lacks(node) || !trusts(node.id)) {
             Some(node) => format!("node {} has not followed the root", node.id),
             None if goal.is_none() || cluster_state.nodes().iter().any(|n| lacks(n)) => {

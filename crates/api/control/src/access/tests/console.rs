@@ -9,21 +9,14 @@ use super::*;
 use crate::ingress;
 
 fn publish(world: &mut World, host: Option<&str>) -> Result<String> {
-    let console = host.map(|host| Console {
-        host: host.to_owned(),
-        certificate: None,
-    });
+    let console = host.map(|host| Console { host: host.to_owned(), certificate: None });
     let done = world.edit(&ADMIN, |d, _| ingress::console::publish(d, console));
     done.map(|answer| answer.url)
 }
 
 fn published() -> World {
     let mut world = World::new();
-    let settings = IngressSettings {
-        http_port: 80,
-        https_port: 443,
-        ..<_>::default()
-    };
+    let settings = IngressSettings { http_port: 80, https_port: 443, ..<_>::default() };
     let enable = |d: &mut Draft, e: &mut SeededEntropy| ingress::enable(d, settings, e);
     world.edit(&ADMIN, enable).unwrap();
     let url = publish(&mut world, Some("Console.Example.com")).unwrap();
@@ -32,11 +25,7 @@ fn published() -> World {
 }
 
 fn link(world: &mut World) -> pb::LogInRequest {
-    let request = pb::IssueCredentialRequest {
-        user: "shop".into(),
-        link: true,
-        ..<_>::default()
-    };
+    let request = pb::IssueCredentialRequest { user: "shop".into(), link: true, ..<_>::default() };
     let issued = world.edit(&ADMIN, |d, e| users::issue(d, &request, e));
     let link = issued.unwrap().link;
     let secret = link.split_once("token=").unwrap().1.to_owned();
@@ -49,10 +38,7 @@ fn a_link_works_once_before_it_expires_and_is_not_a_session() {
     let link = link(&mut world);
     let late = world.state.time().plus(Duration::from_secs(15 * 60));
     let mut draft = Draft::new(&world.state, late);
-    forbidden(
-        logins::log_in(&mut draft, &link, &mut world.entropy),
-        "expired",
-    );
+    forbidden(logins::log_in(&mut draft, &link, &mut world.entropy), "expired");
     let is_user = |w: &World, login| w.state.user_of(login, w.state.time()).is_some();
     assert!(!is_user(&world, login_of_session(&link.secret)));
 
@@ -61,25 +47,16 @@ fn a_link_works_once_before_it_expires_and_is_not_a_session() {
     assert!(is_user(&world, login_of_session(&secret)));
     assert!(!is_user(&world, login_of_link(&link.secret)));
     for spent in [link, pb::LogInRequest { secret }] {
-        forbidden(
-            world.edit(&ADMIN, |d, e| logins::log_in(d, &spent, e)),
-            "used",
-        );
+        forbidden(world.edit(&ADMIN, |d, e| logins::log_in(d, &spent, e)), "used");
     }
 }
 
 #[test]
 fn logins_end_when_the_console_leaves_its_host() {
-    for (next, left) in [
-        (Some("console.example.com"), 2),
-        (Some("a.test"), 0),
-        (None, 0),
-    ] {
+    for (next, left) in [(Some("console.example.com"), 2), (Some("a.test"), 0), (None, 0)] {
         let mut world = published();
         let (spent, _) = (link(&mut world), link(&mut world));
-        world
-            .edit(&ADMIN, |d, e| logins::log_in(d, &spent, e))
-            .unwrap();
+        world.edit(&ADMIN, |d, e| logins::log_in(d, &spent, e)).unwrap();
         publish(&mut world, next).unwrap();
         let user = world.state.users().by_name("shop").next().unwrap();
         assert_eq!(user.credentials.len(), left);

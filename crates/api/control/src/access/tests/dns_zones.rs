@@ -30,11 +30,7 @@ fn add(world: &mut World, request: &pb::SetDnsZoneRequest) -> Result<()> {
 }
 
 fn create_secret(world: &mut World, annotations: Annotations) -> Result<SecretReference> {
-    let spec = SecretSpec {
-        annotations,
-        data: SecretBytes::new(*b"t0ken"),
-        ..<_>::default()
-    };
+    let spec = SecretSpec { annotations, data: SecretBytes::new(*b"t0ken"), ..<_>::default() };
     let created = world.edit(&ADMIN, |d, e| secret::create(d, spec, e))?;
     Ok(SecretReference {
         secret_id: created.id,
@@ -87,9 +83,7 @@ fn edit_host(
     edit: impl FnOnce(&mut types::ingress::HostCertificate),
 ) {
     let seen = world.state.ingress().unwrap().clone();
-    let edited = world.edit(&ADMIN, |d, e| {
-        certificates::edit_host(d, (&seen, host), e, edit)
-    });
+    let edited = world.edit(&ADMIN, |d, e| certificates::edit_host(d, (&seen, host), e, edit));
     edited.unwrap();
 }
 
@@ -151,14 +145,8 @@ fn a_zone_is_read_as_people_type_it_or_refused_with_the_cause() {
     }
     fails(server("a.org", "rfc2136", ""), "--server");
     fails(server("a.org", "rfc2136", "dns://ns"), "HOST:PORT");
-    fails(
-        server("a.org", "hetzner", "http://192.0.2.1:80"),
-        "https://",
-    );
-    fails(
-        server("a.org", "hetzner", "https://a:b@c"),
-        "without a login",
-    );
+    fails(server("a.org", "hetzner", "http://192.0.2.1:80"), "https://");
+    fails(server("a.org", "hetzner", "https://a:b@c"), "without a login");
     fails(server("a.org", "route53", ""), "use cloudflare");
     fails(server("*.a.org", "hetzner", ""), "not a zone");
     fails(server("https://a.org", "hetzner", ""), "not a name");
@@ -226,10 +214,7 @@ fn a_renewal_follows_the_advice_of_the_ca_within_limits() {
     let spec = routed("web", "*.example.org:80");
     world.create(&ADMIN, spec).unwrap();
     let place = Step::Place(Challenge::Dns);
-    assert_eq!(
-        next_step(&world, NOW),
-        Some((Timestamp::ZERO, place.clone()))
-    );
+    assert_eq!(next_step(&world, NOW), Some((Timestamp::ZERO, place.clone())));
     let hour = NOW.plus(DAY / 24);
     for (window, renewal) in [
         (None, day(60)..=day(60)),

@@ -6,26 +6,11 @@ use super::*;
 
 /// Errors of nodes, each with what is left of it.
 const ERRORS: [(&str, &str); 5] = [
-    (
-        "failed to mount: data: name=admin,secret=hunter2: invalid",
-        "<hidden>",
-    ),
-    (
-        "cannot start \"migrate --password hunter2\": no such file",
-        "<hidden>",
-    ),
-    (
-        "exec hunter2: db.1 is failed: waits for service shop_db hunter2",
-        "<hidden>",
-    ),
-    (
-        "task: non-zero exit (127): exec: \"hunter2\"",
-        "task: non-zero exit (127)",
-    ),
-    (
-        "its health check failed: hunter2",
-        "its health check failed",
-    ),
+    ("failed to mount: data: name=admin,secret=hunter2: invalid", "<hidden>"),
+    ("cannot start \"migrate --password hunter2\": no such file", "<hidden>"),
+    ("exec hunter2: db.1 is failed: waits for service shop_db hunter2", "<hidden>"),
+    ("task: non-zero exit (127): exec: \"hunter2\"", "task: non-zero exit (127)"),
+    ("its health check failed: hunter2", "its health check failed"),
 ];
 
 impl World {
@@ -52,17 +37,9 @@ impl World {
         service.update_status.get_or_insert_default().message = message.into();
         self.store(Action::Update(service.clone().into()));
         let visible = masked(&self.state, &deployer("shop"));
-        let status = visible
-            .services()
-            .get(service.id)
-            .unwrap()
-            .update_status
-            .clone();
+        let status = visible.services().get(service.id).unwrap().update_status.clone();
         let seen = status.unwrap().message;
-        assert_eq!(
-            self.seen_event(&service, ("service", "update-paused"), message),
-            seen
-        );
+        assert_eq!(self.seen_event(&service, ("service", "update-paused"), message), seen);
         seen
     }
 
@@ -93,10 +70,7 @@ fn only_its_own_stack_sees_the_error_of_a_node() {
         assert_eq!(world.seen_update("shop_db", &paused(error)), paused(error));
     }
     let unplaced = "no suitable node (insufficient resources on 1 node)";
-    assert_eq!(
-        world.seen_error("blog_db", TaskState::Pending, unplaced),
-        unplaced
-    );
+    assert_eq!(world.seen_error("blog_db", TaskState::Pending, unplaced), unplaced);
 }
 
 #[test]
@@ -119,10 +93,7 @@ fn depending_on_a_service_does_not_reveal_its_errors() {
         let (foreign, own) = (waits("blog_db", error), waits("shop_db", error));
         for state in [TaskState::New, TaskState::Shutdown] {
             let seen = world.seen_error("shop_db", state, &foreign);
-            assert!(
-                seen.contains("blog_db.1 is failed") && !seen.contains("hunter2"),
-                "{seen}"
-            );
+            assert!(seen.contains("blog_db.1 is failed") && !seen.contains("hunter2"), "{seen}");
             assert_eq!(world.seen_error("shop_db", state, &own), own);
         }
         let paused = format!("update paused because task a did not run, it is new: {foreign}");
@@ -140,9 +111,7 @@ fn the_options_of_a_network_attachment_are_hidden() {
     };
     let db = world.update(&ADMIN, "blog_db", edit).unwrap();
     let network = world.state.networks().by_name("blog_x").next().unwrap().id;
-    world.store(Action::Create(
-        Task::new(TaskId::MIN, db.spec.clone()).into(),
-    ));
+    world.store(Action::Create(Task::new(TaskId::MIN, db.spec.clone()).into()));
     world.store(Action::Attach {
         task: TaskId::MIN,
         addresses: vec![(network, "10.0.0.2/24".into())],
@@ -158,15 +127,8 @@ fn the_error_of_a_backup_does_not_name_its_target() {
             "Get \"https://s3.a.test:9000/vault/config\": lookup s3.a.test: no such host",
             "Get \"<hidden>/config\": lookup <hidden>: no such host",
         ),
-        (
-            "/mnt/vault",
-            "open /mnt/vault/a: denied",
-            "open <hidden>/a: denied",
-        ),
+        ("/mnt/vault", "open /mnt/vault/a: denied", "open <hidden>/a: denied"),
     ] {
-        assert_eq!(
-            super::super::errors::without_location(error, location),
-            left
-        );
+        assert_eq!(super::super::errors::without_location(error, location), left);
     }
 }

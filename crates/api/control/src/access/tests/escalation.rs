@@ -31,14 +31,8 @@ impl World {
     }
 
     fn adopt(&mut self, stack: &str) -> Vec<String> {
-        let request = pb::GrantRequest {
-            stack: stack.into(),
-            adopt: true,
-            ..<_>::default()
-        };
-        self.edit(&ADMIN, |d, _| users::grant(d, &request))
-            .unwrap()
-            .objects
+        let request = pb::GrantRequest { stack: stack.into(), adopt: true, ..<_>::default() };
+        self.edit(&ADMIN, |d, _| users::grant(d, &request)).unwrap().objects
     }
 
     /// Creates the secret or config `shop_file`, and returns a privileged spec that uses it.
@@ -47,11 +41,7 @@ impl World {
         let (name, target) = (annotations.name.clone(), FileTarget::named("file"));
         if is_secret {
             let data = SecretBytes::new(*b"s");
-            let new = SecretSpec {
-                annotations,
-                data,
-                ..<_>::default()
-            };
+            let new = SecretSpec { annotations, data, ..<_>::default() };
             let secret = self.edit(who, |d, e| secret::create(d, new, e));
             container_mut(&mut spec).secrets.push(SecretReference {
                 secret_id: secret.unwrap().id,
@@ -59,11 +49,7 @@ impl World {
                 file: Some(target),
             });
         } else {
-            let new = ConfigSpec {
-                annotations,
-                data: [1].into(),
-                templating: None,
-            };
+            let new = ConfigSpec { annotations, data: [1].into(), templating: None };
             let config = self.edit(who, |d, e| config::create(d, new, e));
             container_mut(&mut spec).configs.push(ConfigReference {
                 config_id: config.unwrap().id,
@@ -92,14 +78,8 @@ fn only_an_admin_replaces_the_image_of_a_privileged_service() {
     world.adopt("shop");
     forbidden(world.push(&shop, IMAGE, 2), "for admins");
     forbidden(world.push(&shop, "shop-agent:next", 2), "for admins");
-    let untag = pb::RemoveImageRequest {
-        name: IMAGE.into(),
-        force: true,
-    };
-    forbidden(
-        world.edit(&shop, |d, _| image::remove(d, &untag)),
-        "for admins",
-    );
+    let untag = pb::RemoveImageRequest { name: IMAGE.into(), force: true };
+    forbidden(world.edit(&shop, |d, _| image::remove(d, &untag)), "for admins");
     let second = world.push(&ADMIN, IMAGE, 3).unwrap();
     world.redeploy(privileged(&second)).unwrap();
     world.remove(&shop, "shop_web");
@@ -116,9 +96,7 @@ fn an_image_that_a_deployer_pushed_first_gets_no_privileges() {
     rejected(world.create(&ADMIN, privileged(&image)));
     world.create(&shop, in_shop(AGENT, &image)).unwrap();
     rejected(world.redeploy(privileged(&image)));
-    world
-        .update(&ADMIN, AGENT, |spec| publish(spec, 8080))
-        .unwrap();
+    world.update(&ADMIN, AGENT, |spec| publish(spec, 8080)).unwrap();
     rejected(world.redeploy(privileged(&image)));
 }
 
@@ -137,10 +115,7 @@ fn a_rollback_restores_privileges_only_with_the_admins_digest() {
     world.redeploy(in_shop(AGENT, &own)).unwrap();
     let replaced = world.push(&shop, IMAGE, 2).unwrap();
     forbidden(world.roll_back(&shop, AGENT), "privileged");
-    assert_eq!(
-        *world.roll_back(&ADMIN, AGENT).unwrap().spec,
-        privileged(&own)
-    );
+    assert_eq!(*world.roll_back(&ADMIN, AGENT).unwrap().spec, privileged(&own));
     rejected(world.redeploy(privileged(&replaced)));
 }
 
@@ -158,10 +133,7 @@ fn a_deployer_who_is_added_later_does_not_get_the_image() {
     };
     world.edit(&ADMIN, |d, e| users::add(d, &user, e)).unwrap();
     assert_eq!(world.adopt("crm"), ["service crm_agent"]);
-    forbidden(
-        world.push(&deployer("crm"), "agent:1", 2),
-        "does not belong",
-    );
+    forbidden(world.push(&deployer("crm"), "agent:1", 2), "does not belong");
 }
 
 #[test]
@@ -171,9 +143,7 @@ fn a_service_stored_by_an_earlier_release_keeps_its_digest_until_an_admin_pushes
     world.create(&ADMIN, privileged(&running)).unwrap();
     let unknown = world.push(&ADMIN, IMAGE, 2).unwrap();
     let own = |o: &mut Owned| _ = o.images.insert("swarmd.internal/shop-agent".into());
-    world
-        .edit(&ADMIN, |d, _| ownership::record(d, "shop", own))
-        .unwrap();
+    world.edit(&ADMIN, |d, _| ownership::record(d, "shop", own)).unwrap();
 
     let scale = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 3 };
     world.update(&ADMIN, AGENT, scale).unwrap();
@@ -190,9 +160,7 @@ fn a_service_stored_by_an_earlier_release_keeps_its_digest_until_an_admin_pushes
 #[test]
 fn a_plain_name_that_later_becomes_a_foreign_stored_image_is_reported() {
     let (mut world, shop) = (World::new(), deployer("shop"));
-    world
-        .create(&shop, in_shop("shop_peek", "crm-web"))
-        .unwrap();
+    world.create(&shop, in_shop("shop_peek", "crm-web")).unwrap();
     assert!(world.violations().is_empty());
     world.push(&ADMIN, "crm-web:latest", 1).unwrap();
     assert_eq!(world.violations(), ["access-image shop_peek"]);
@@ -201,11 +169,7 @@ fn a_plain_name_that_later_becomes_a_foreign_stored_image_is_reported() {
 #[test]
 fn a_name_is_exposed_while_another_stack_can_return_to_it() {
     use crate::access::is_name_exposed;
-    for plain in [
-        "crm-web",
-        "docker.io/library/crm-web:latest",
-        "library/crm-web",
-    ] {
+    for plain in ["crm-web", "docker.io/library/crm-web:latest", "library/crm-web"] {
         let (mut world, shop) = (World::new(), deployer("shop"));
         world.create(&shop, in_shop("shop_peek", plain)).unwrap();
         let unrelated = world.push(&ADMIN, "crm-web:other", 1).unwrap();
@@ -227,10 +191,7 @@ fn a_secret_or_config_that_a_deployer_recreated_gets_no_privileges() {
         assert!(world.adopt("shop").iter().any(|o| o.ends_with("shop_file")));
         world.create(&ADMIN, original.clone()).unwrap();
         world.remove(&shop, AGENT);
-        forbidden(
-            world.remove_file(&deployer("blog"), &original),
-            "does not belong",
-        );
+        forbidden(world.remove_file(&deployer("blog"), &original), "does not belong");
         world.remove_file(&shop, &original).unwrap();
 
         let replaced = world.create_file(&shop, is_secret);
@@ -252,10 +213,7 @@ fn an_admins_file_serves_both_deployers_and_privileged_services() {
         let mut web = agent.clone();
         container_mut(&mut web).labels.clear();
         web.annotations = Annotations::named("blog_web");
-        forbidden(
-            world.create(&deployer("blog"), web.clone()),
-            "does not belong",
-        );
+        forbidden(world.create(&deployer("blog"), web.clone()), "does not belong");
         web.annotations = Annotations::named("shop_web");
         world.create(&deployer("shop"), web).unwrap();
         world.create(&ADMIN, agent).unwrap();
@@ -271,9 +229,7 @@ fn relabeling_a_config_does_not_change_its_stack() {
             data: [1].into(),
             templating: None,
         };
-        let old = world
-            .edit(&ADMIN, |d, e| config::create(d, spec(from), e))
-            .unwrap();
+        let old = world.edit(&ADMIN, |d, e| config::create(d, spec(from), e)).unwrap();
         let readers = |world: &World| {
             ["shop", "blog"].map(|stack| {
                 let visible = masked(&world.state, &deployer(stack));
@@ -291,52 +247,31 @@ fn relabeling_a_config_does_not_change_its_stack() {
 #[test]
 fn a_deployment_does_not_keep_a_deployers_image_because_of_its_label() {
     let declaring = |mut spec: ServiceSpec| {
-        spec.annotations
-            .labels
-            .insert("com.docker.stack.image".into(), "nginx".into());
+        spec.annotations.labels.insert("com.docker.stack.image".into(), "nginx".into());
         spec
     };
     let (mut world, shop) = (World::new(), deployer("shop"));
-    world
-        .create(&shop, declaring(in_shop(AGENT, "b.test/nginx")))
-        .unwrap();
+    world.create(&shop, declaring(in_shop(AGENT, "b.test/nginx"))).unwrap();
     rejected(world.redeploy(declaring(privileged("b.test/nginx"))));
-    world
-        .redeploy(declaring(in_shop(AGENT, "nginx:latest")))
-        .unwrap();
-    world
-        .redeploy(declaring(privileged("nginx:latest")))
-        .unwrap();
+    world.redeploy(declaring(in_shop(AGENT, "nginx:latest"))).unwrap();
+    world.redeploy(declaring(privileged("nginx:latest"))).unwrap();
 }
 
 #[test]
 fn an_admins_image_joins_a_stack_by_deployment_and_not_by_name() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     let other = world.push(&ADMIN, "shop-admin-web:latest", 1).unwrap();
-    for name in [
-        &other,
-        "shop-admin-web",
-        "library/shop-admin-web",
-        "docker.io/shop-admin-web",
-    ] {
-        forbidden(
-            world.create(&shop, in_shop("shop_peek", name)),
-            "does not belong",
-        );
+    for name in [&other, "shop-admin-web", "library/shop-admin-web", "docker.io/shop-admin-web"] {
+        forbidden(world.create(&shop, in_shop("shop_peek", name)), "does not belong");
     }
-    forbidden(
-        world.push(&shop, "shop-admin-web:latest", 2),
-        "does not belong",
-    );
+    forbidden(world.push(&shop, "shop-admin-web:latest", 2), "does not belong");
     let mut spec = in_shop("", &other);
     spec.annotations = labeled("shop-admin_web", "shop-admin");
     world.create(&ADMIN, spec).unwrap();
 
     let own = world.push(&ADMIN, "shop-web:latest", 3).unwrap();
     world.create(&ADMIN, in_shop("shop_web", &own)).unwrap();
-    world
-        .update(&shop, "shop_web", |spec| spec.task.force_update = 1)
-        .unwrap();
+    world.update(&shop, "shop_web", |spec| spec.task.force_update = 1).unwrap();
     world.remove(&shop, "shop_web");
     world.push(&shop, "shop-web:latest", 4).unwrap();
 }
@@ -382,12 +317,9 @@ fn an_admin_deploys_a_new_build_and_config_over_those_of_an_earlier_release() {
     world.create(&ADMIN, spec.clone()).unwrap();
     let own = |o: &mut Owned| {
         o.images.insert("swarmd.internal/shop-agent".into());
-        o.secrets
-            .insert(container_mut(&mut spec).secrets[0].secret_id);
+        o.secrets.insert(container_mut(&mut spec).secrets[0].secret_id);
     };
-    world
-        .edit(&ADMIN, |d, _| ownership::record(d, "shop", own))
-        .unwrap();
+    world.edit(&ADMIN, |d, _| ownership::record(d, "shop", own)).unwrap();
 
     let mut with_config = world.create_file(&ADMIN, false);
     let mut config = container_mut(&mut with_config).configs.remove(0);

@@ -15,12 +15,7 @@ const STEPS: usize = 150;
 
 const STACKS: [&str; 2] = ["shop", "blog"];
 const SERVICES: [&str; 4] = ["shop_a", "shop_b", "blog_a", "monitor"];
-const IMAGES: [&str; 4] = [
-    "shop-a:latest",
-    "shop-a:next",
-    "shop-b:latest",
-    "blog-a:latest",
-];
+const IMAGES: [&str; 4] = ["shop-a:latest", "shop-a:next", "shop-b:latest", "blog-a:latest"];
 const FILES: [&str; 3] = ["shop_f", "blog_f", "root_f"];
 const HOSTS: [&str; 2] = ["x.a.test", "y.a.test"];
 const GRANTS: [&str; 3] = ["x.a.test", "y.a.test", "*.a.test"];
@@ -61,9 +56,7 @@ fn annotations(name: &str) -> Annotations {
 fn endpoints(spec: &ServiceSpec) -> BTreeSet<String> {
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     let hosts = spec.options.routes.values().map(|r| r.host.clone());
-    hosts
-        .chain(ports.map(|p| p.published_port.to_string()))
-        .collect()
+    hosts.chain(ports.map(|p| p.published_port.to_string())).collect()
 }
 
 impl History {
@@ -107,9 +100,7 @@ impl History {
         let (name, force) = (self.pick(&IMAGES).to_owned(), true);
         let (author, who) = self.actor(&name);
         let request = pb::RemoveImageRequest { name, force };
-        self.world
-            .edit(&who, |d, _| image::remove(d, &request))
-            .ok()?;
+        self.world.edit(&who, |d, _| image::remove(d, &request)).ok()?;
         Some(format!("remove-image {} as {author:?}", request.name))
     }
 
@@ -123,28 +114,19 @@ impl History {
                 for old in state.secrets().by_name(name) {
                     secret::remove(d, &old.id.to_string())?;
                 }
-                let spec = SecretSpec {
-                    annotations,
-                    data: SecretBytes::new(*b"s"),
-                    ..<_>::default()
-                };
+                let spec =
+                    SecretSpec { annotations, data: SecretBytes::new(*b"s"), ..<_>::default() };
                 return Ok(secret::create(d, spec, e)?.id.to_string());
             }
             for old in state.configs().by_name(name) {
                 config::remove(d, &old.id.to_string())?;
             }
-            let spec = ConfigSpec {
-                annotations,
-                data: [1].into(),
-                templating: None,
-            };
+            let spec = ConfigSpec { annotations, data: [1].into(), templating: None };
             Ok(config::create(d, spec, e)?.id.to_string())
         });
         let id = created.ok()?;
         self.authors.extend(author.map(|stack| (id, stack)));
-        Some(format!(
-            "replace-file {name} (secret: {is_secret}) as {author:?}"
-        ))
+        Some(format!("replace-file {name} (secret: {is_secret}) as {author:?}"))
     }
 
     /// Returns a spec whose names are resolved as a client resolves them.
@@ -154,22 +136,14 @@ impl History {
         if let Some(stored) = image::named(&state, self.pick(&IMAGES)).filter(|_| !self.one_in(3)) {
             container_mut(&mut spec).image = stored.reference();
         }
-        if let Some(secret) = state
-            .secrets()
-            .by_name(self.pick(&FILES))
-            .find(|_| self.one_in(3))
-        {
+        if let Some(secret) = state.secrets().by_name(self.pick(&FILES)).find(|_| self.one_in(3)) {
             container_mut(&mut spec).secrets.push(SecretReference {
                 secret_id: secret.id,
                 secret_name: secret.name().to_owned(),
                 file: Some(FileTarget::named("secret")),
             });
         }
-        if let Some(config) = state
-            .configs()
-            .by_name(self.pick(&FILES))
-            .find(|_| self.one_in(3))
-        {
+        if let Some(config) = state.configs().by_name(self.pick(&FILES)).find(|_| self.one_in(3)) {
             container_mut(&mut spec).configs.push(ConfigReference {
                 config_id: config.id,
                 config_name: config.name().to_owned(),
@@ -205,9 +179,7 @@ impl History {
         let spec = deployed.ok()?.spec.clone();
         // An admin may give a stack's service what the stack is not granted.
         if let (None, Some(stack)) = (author, stack_of(name)) {
-            endpoints(&spec)
-                .into_iter()
-                .for_each(|given| _ = self.lost.remove(&(stack, given)));
+            endpoints(&spec).into_iter().for_each(|given| _ = self.lost.remove(&(stack, given)));
         }
         let container = spec.task.container()?;
         let parts = (&container.image, &container.labels, endpoints(&spec));
@@ -217,51 +189,34 @@ impl History {
     fn change_service(&mut self) -> Option<String> {
         let name = self.pick(&SERVICES);
         let (author, who) = self.actor(name);
-        let id = self
-            .world
-            .state
-            .services()
-            .by_name(name)
-            .next()?
-            .id
-            .to_string();
+        let id = self.world.state.services().by_name(name).next()?.id.to_string();
         let action = self.pick(&["scale", "roll-back", "fail", "privilege", "remove"]);
         let replicas = self.random.below(4);
         let result = match action {
-            "scale" => self
-                .world
-                .update(&who, name, |s| scale(s, replicas))
-                .map(drop),
+            "scale" => self.world.update(&who, name, |s| scale(s, replicas)).map(drop),
             "roll-back" => self.world.roll_back(&who, name).map(drop),
-            "privilege" => self
-                .world
-                .update(&who, name, |s| label(s, PRIVILEGED, "true"))
-                .map(drop),
+            "privilege" => {
+                self.world.update(&who, name, |s| label(s, PRIVILEGED, "true")).map(drop)
+            }
             "remove" => self.world.edit(&who, |d, _| service::remove(d, &id)),
             _ => {
                 self.world.fail_update(name);
                 Ok(())
             }
         };
-        result
-            .ok()
-            .map(|()| format!("{action} {name} as {author:?}"))
+        result.ok().map(|()| format!("{action} {name} as {author:?}"))
     }
 
     fn granted(&self, stack: &str) -> BTreeSet<String> {
         let stack = self.world.state.stack(stack).unwrap();
         let has = |host: &&str| stack.hosts.contains(*host) || stack.hosts.contains("*.a.test");
         let hosts = HOSTS.into_iter().filter(has).map(str::to_owned);
-        hosts
-            .chain(stack.ports.iter().map(u32::to_string))
-            .collect()
+        hosts.chain(stack.ports.iter().map(u32::to_string)).collect()
     }
 
     fn change_grant(&mut self) -> Option<String> {
         let (stack, host) = (self.pick(&STACKS), self.pick(&GRANTS));
-        let action = self.pick(&[
-            "host", "host", "host-rm", "host-rm", "port", "port-rm", "adopt",
-        ]);
+        let action = self.pick(&["host", "host", "host-rm", "host-rm", "port", "port-rm", "adopt"]);
         let before = self.granted(stack);
         if action == "host-rm" && self.bug == Some(Bug::KeepRoutes) {
             let mut record = Stack::clone(self.world.state.stack(stack)?);
@@ -278,23 +233,15 @@ impl History {
         let warnings = self.world.grant(stack, edit).ok()?;
         let after = self.granted(stack);
         self.lost.extend(before.into_iter().map(|had| (stack, had)));
-        after
-            .into_iter()
-            .for_each(|has| _ = self.lost.remove(&(stack, has)));
+        after.into_iter().for_each(|has| _ = self.lost.remove(&(stack, has)));
         Some(format!("{action} {host} for {stack}: {warnings}"))
     }
 
     /// Checks that a spec gives a deployer's content only the rights of that deployer.
     fn check_content(&self, spec: &ServiceSpec) -> std::result::Result<(), String> {
         let container = spec.task.container().unwrap();
-        let secrets = container
-            .secrets
-            .iter()
-            .map(|s| (s.secret_id.to_string(), &s.secret_name));
-        let configs = container
-            .configs
-            .iter()
-            .map(|c| (c.config_id.to_string(), &c.config_name));
+        let secrets = container.secrets.iter().map(|s| (s.secret_id.to_string(), &s.secret_name));
+        let configs = container.configs.iter().map(|c| (c.config_id.to_string(), &c.config_name));
         let (ids, files): (Vec<_>, Vec<_>) = secrets.chain(configs).unzip();
         for content in ids.iter().chain([&container.image]) {
             let Some(author) = self.authors.get(content) else {
@@ -312,21 +259,14 @@ impl History {
         let state = &self.world.state;
         for service in state.services().iter() {
             // New tasks get the current revision, or the previous one in a canary or a rollback.
-            for version in service
-                .previous_spec_version
-                .into_iter()
-                .chain([service.spec_version])
-            {
+            for version in service.previous_spec_version.into_iter().chain([service.spec_version]) {
                 self.check_content(&state.revision(service.id, version).unwrap().spec)?;
             }
             let mut used = endpoints(&service.spec).into_iter();
             if let Some(stack) = stack_of(service.name())
                 && let Some(lost) = used.find(|one| self.lost.contains(&(stack, one.clone())))
             {
-                return Err(format!(
-                    "{} serves {lost}, which it has lost",
-                    service.name()
-                ));
+                return Err(format!("{} serves {lost}, which it has lost", service.name()));
             }
         }
         Ok(())
@@ -353,10 +293,9 @@ fn run(seed: u64, bug: Option<Bug>) -> std::result::Result<Vec<String>, String> 
 
 #[test]
 fn the_histories_find_the_faults_of_release_0_3_0() {
-    for (bug, words) in [
-        (Bug::TrustAdmins, "has more than its rights"),
-        (Bug::KeepRoutes, "which it has lost"),
-    ] {
+    for (bug, words) in
+        [(Bug::TrustAdmins, "has more than its rights"), (Bug::KeepRoutes, "which it has lost")]
+    {
         let mut failures = (0..SEEDS).filter_map(|seed| run(seed, Some(bug)).err());
         assert!(failures.any(|why| why.contains(words)), "{words}");
     }

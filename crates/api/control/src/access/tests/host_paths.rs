@@ -7,20 +7,15 @@ use super::*;
 
 fn bound(source: &str, labels: &[(&str, &str)]) -> Mount {
     let mut mount = volume(source, labels);
-    mount.volume.as_mut().unwrap().driver = Some(Driver {
-        name: String::new(),
-        options: host_path::driver_options("/srv/db"),
-    });
+    mount.volume.as_mut().unwrap().driver =
+        Some(Driver { name: String::new(), options: host_path::driver_options("/srv/db") });
     mount
 }
 
 /// Tries to back up `volume`, or to restore `source` into it, as the deployer of `shop`.
 fn try_to(world: &World, source: Option<&str>, volume: &str) -> Result<()> {
     let work = match source {
-        None => OperationKind::Backup {
-            method: types::backup::Method::Live,
-            retention: None,
-        },
+        None => OperationKind::Backup { method: types::backup::Method::Live, retention: None },
         Some(source) => OperationKind::Restore(Restore {
             source: source.to_owned(),
             source_slot: 1,

@@ -16,10 +16,7 @@ fn request(method: &str, operation: &str) -> pb::EngineRequest {
 
 fn ways_in() -> Vec<Input> {
     let task_id = TaskId::MIN.to_string();
-    let attach = Input::Attach(pb::AttachTask {
-        task_id: task_id.clone(),
-        terminal: None,
-    });
+    let attach = Input::Attach(pb::AttachTask { task_id: task_id.clone(), terminal: None });
     let connect = Input::Connect(pb::ConnectTask { task_id, port: 80 });
     let copies = ["HEAD", "GET", "PUT"].map(|method| Input::Request(request(method, "archive")));
     [attach, connect].into_iter().chain(copies).collect()
@@ -56,37 +53,22 @@ fn a_deployer_enters_only_confined_tasks_of_their_stacks() {
 #[test]
 fn a_deployer_gets_nothing_else_from_the_engine() {
     let world = with_task(|_| {});
-    let command = pb::ExecCommand {
-        task_id: TaskId::MIN.to_string(),
-        privileged: true,
-        ..<_>::default()
-    };
-    forbidden(
-        run(&world, "shop", Input::Command(command)),
-        "only an admin",
-    );
-    let upgrade = pb::Header {
-        name: "Upgrade".to_owned(),
-        value: "tcp".to_owned(),
-    };
+    let command =
+        pb::ExecCommand { task_id: TaskId::MIN.to_string(), privileged: true, ..<_>::default() };
+    forbidden(run(&world, "shop", Input::Command(command)), "only an admin");
+    let upgrade = pb::Header { name: "Upgrade".to_owned(), value: "tcp".to_owned() };
     for request in [
         request("GET", "json"),
         request("POST", "exec"),
         request("POST", "archive"),
         request("GET", "archive/../json"),
-        pb::EngineRequest {
-            headers: vec![upgrade],
-            ..request("GET", "archive")
-        },
+        pb::EngineRequest { headers: vec![upgrade], ..request("GET", "archive") },
         pb::EngineRequest {
             task_id: String::new(),
             node_id: "node".to_owned(),
             ..request("GET", "archive")
         },
     ] {
-        forbidden(
-            run(&world, "shop", Input::Request(request)),
-            "only an admin",
-        );
+        forbidden(run(&world, "shop", Input::Request(request)), "only an admin");
     }
 }

@@ -27,9 +27,7 @@ fn with_labels(name: &str, lines: &[&str]) -> ServiceSpec {
 impl World {
     fn with_hosts(host: &str) -> Self {
         let mut world = Self::new();
-        world
-            .grant("shop", |r| r.add_hosts.push(host.into()))
-            .unwrap();
+        world.grant("shop", |r| r.add_hosts.push(host.into())).unwrap();
         world
     }
 
@@ -40,19 +38,12 @@ impl World {
             has_traefik_labels: true,
             ..<_>::default()
         };
-        self.edit(&ADMIN, |d, e| ingress::enable(d, settings, e))
-            .unwrap();
+        self.edit(&ADMIN, |d, e| ingress::enable(d, settings, e)).unwrap();
     }
 
     fn route_texts(&self, name: &str) -> String {
         let service = self.service(name);
-        let texts: Vec<_> = service
-            .spec
-            .options
-            .routes
-            .values()
-            .map(ToString::to_string)
-            .collect();
+        let texts: Vec<_> = service.spec.options.routes.values().map(ToString::to_string).collect();
         texts.join("\n")
     }
 }
@@ -65,10 +56,7 @@ fn a_deployers_forward_authentication_stays_in_the_stack() {
         let answer = world.create(&shop, asking(&format!("http://{host}/")));
         forbidden(answer, "not a service of the stack");
     }
-    forbidden(
-        world.create(&shop, asking("http://blog_db")),
-        "not in stack shop",
-    );
+    forbidden(world.create(&shop, asking("http://blog_db")), "not in stack shop");
     // A name that is free now must not lead to another's service later.
     let web = world.create(&shop, asking("http://later")).unwrap();
     let found = |world: &World| {
@@ -87,16 +75,10 @@ fn others_see_no_password_hash_and_no_request_header() {
     let text = format!("a.test:80,basic-auth={USER},request-header=X-Key: hunter2");
     let text = format!("{text},forward-auth=http://auth/?key=hunter2");
     world.create(&shop, routed("shop_web", &text)).unwrap();
-    world
-        .update(&shop, "shop_web", |s| s.task.force_update = 1)
-        .unwrap();
+    world.update(&shop, "shop_web", |s| s.task.force_update = 1).unwrap();
     world.serve_labels();
     let users = format!("middlewares.m.basicAuth.users={USER}");
-    let labels = [
-        "routers.r.rule=Host(`b.test`)",
-        "routers.r.middlewares=m",
-        &users,
-    ];
+    let labels = ["routers.r.rule=Host(`b.test`)", "routers.r.middlewares=m", &users];
     world.create(&ADMIN, with_labels("web", &labels)).unwrap();
     let seen = |who: &Principal| {
         let state = masked(&world.state, who);
@@ -104,10 +86,7 @@ fn others_see_no_password_hash_and_no_request_header() {
     };
     let others = seen(&deployer("blog"));
     assert!(others.contains("basic-auth") && seen(&shop).contains("hunter2"));
-    assert!(
-        !others.contains("$apr1") && !others.contains("hunter2"),
-        "{others}"
-    );
+    assert!(!others.contains("$apr1") && !others.contains("hunter2"), "{others}");
 }
 
 #[test]
@@ -119,18 +98,11 @@ fn labels_get_only_granted_hosts_whoever_turns_them_on() {
     world.serve_labels();
     assert_eq!(world.route_texts("shop_web"), "");
     world.update(&shop, "shop_web", |s| scale(s, 2)).unwrap();
-    refused(
-        world.create(&shop, asking("shop_more", "b.test")),
-        "may not use host b.test",
-    );
-    world
-        .grant("shop", |r| r.add_hosts.push("*.test".into()))
-        .unwrap();
+    refused(world.create(&shop, asking("shop_more", "b.test")), "may not use host b.test");
+    world.grant("shop", |r| r.add_hosts.push("*.test".into())).unwrap();
     assert!(world.route_texts("shop_web").starts_with("host=a.test,"));
     let rule = "routers.api.rule=Host(`a.test`) && Path(`/api`)";
-    world
-        .create(&shop, with_labels("shop_api", &[rule]))
-        .unwrap();
+    world.create(&shop, with_labels("shop_api", &[rule])).unwrap();
     assert!(world.route_texts("shop_web").starts_with("host=a.test,"));
 }
 
@@ -142,22 +114,16 @@ fn middlewares_are_shared_only_among_the_services_of_one_owner() {
         let rule = format!("routers.r.rule=Host(`{host}`)");
         with_labels(name, &[&rule, "routers.r.middlewares=m"])
     };
-    let (open, closed) = (
-        "middlewares.m.compress=true",
-        format!("middlewares.m.basicauth.users={USER}"),
-    );
+    let (open, closed) =
+        ("middlewares.m.compress=true", format!("middlewares.m.basicauth.users={USER}"));
     world.create(&ADMIN, site("web", "b.test")).unwrap();
     world.create(&shop, site("shop_web", "a.test")).unwrap();
-    world
-        .create(&shop, with_labels("shop_defs", &[open]))
-        .unwrap();
+    world.create(&shop, with_labels("shop_defs", &[open])).unwrap();
     assert!(world.route_texts("web").contains("deny="));
     assert!(world.route_texts("shop_web").ends_with("compress"));
     let id = world.service("shop_defs").id.to_string();
     world.edit(&shop, |d, _| service::remove(d, &id)).unwrap();
-    world
-        .create(&ADMIN, with_labels("defs", &[&closed]))
-        .unwrap();
+    world.create(&ADMIN, with_labels("defs", &[&closed])).unwrap();
     assert!(world.route_texts("web").contains(USER));
     assert!(world.route_texts("shop_web").contains("deny="));
 }
@@ -167,14 +133,10 @@ fn an_automatic_rollback_gets_the_current_users_of_a_shared_middleware() {
     let mut world = World::new();
     world.serve_labels();
     let users = format!("middlewares.m.basicauth.users={USER}");
-    world
-        .create(&ADMIN, with_labels("defs", &[&users]))
-        .unwrap();
+    world.create(&ADMIN, with_labels("defs", &[&users])).unwrap();
     let labels = ["routers.r.rule=Host(`b.test`)", "routers.r.middlewares=m"];
     world.create(&ADMIN, with_labels("web", &labels)).unwrap();
-    world
-        .update(&ADMIN, "web", |s| s.task.force_update = 1)
-        .unwrap();
+    world.update(&ADMIN, "web", |s| s.task.force_update = 1).unwrap();
     let renamed = with_labels("defs", &[&users.replace("ann", "bob")]);
     world.update(&ADMIN, "defs", |s| *s = renamed).unwrap();
     world.fail_update("web");

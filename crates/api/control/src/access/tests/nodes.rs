@@ -33,17 +33,12 @@ fn a_volume_is_new_only_if_every_engine_has_said_so() {
     let refused = world.create(&who, mounting("shop_a", "shop_one"));
     forbidden(refused, "has not reported all its volumes");
     // What the refusal proposes.
-    let created = world
-        .create(&ADMIN, mounting("shop_a", "shop_one"))
-        .unwrap();
+    let created = world.create(&ADMIN, mounting("shop_a", "shop_one")).unwrap();
     let again = service::ServiceUpdate::to(&created, mounting("shop_a", "shop_one"));
     let update = |d: &mut Draft, _: &mut _| service::update(d, again, Timestamp::ZERO);
     world.edit(&who, update).unwrap();
 
-    let report = pb::ReportVolumesRequest {
-        local: vec!["shop_old".into()],
-        ..<_>::default()
-    };
+    let report = pb::ReportVolumesRequest { local: vec!["shop_old".into()], ..<_>::default() };
     let report = |d: &mut Draft, _: &mut _| crate::volume::report(d, NodeId::MIN, report);
     world.edit(&ADMIN, report).unwrap();
     world.create(&who, mounting("shop_b", "shop_two")).unwrap();
@@ -60,10 +55,7 @@ fn a_deployer_runs_no_command_as_a_host_process() {
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
         (task.service_id, task.node_id) = (Some(service.id), Some(NodeId::MIN));
         add(&mut world, task.into());
-        let command = pb::ExecCommand {
-            task_id: TaskId::MIN.to_string(),
-            ..<_>::default()
-        };
+        let command = pb::ExecCommand { task_id: TaskId::MIN.to_string(), ..<_>::default() };
         let input = Some(Input::Command(command));
         let ran = deployer("shop").may_run(&world.state, &pb::ExecInput { input });
         assert_eq!(ran.is_ok(), is_allowed, "{ran:?}");

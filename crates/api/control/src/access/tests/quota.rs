@@ -21,10 +21,8 @@ fn world(tasks: u64, mebibytes: u64) -> World {
 
 fn resize(spec: &mut ServiceSpec, replicas: u64, mebibytes: i64) {
     scale(spec, replicas);
-    spec.task.resources.limits = Some(Resources {
-        memory_bytes: mebibytes << 20,
-        ..<_>::default()
-    });
+    spec.task.resources.limits =
+        Some(Resources { memory_bytes: mebibytes << 20, ..<_>::default() });
 }
 
 fn sized(name: &str, replicas: u64, mebibytes: i64) -> ServiceSpec {
@@ -45,17 +43,9 @@ fn every_mode_counts_with_its_most_tasks_for_deployers_and_admins() {
         |s| s.options.autoscale = Some("min=1,max=3,cpu=0.5".parse().unwrap()),
         |s| s.mode = ServiceMode::Global,
         |s| s.mode = ServiceMode::GlobalJob,
-        |s| {
-            s.mode = ServiceMode::ReplicatedJob {
-                max_concurrent: 3,
-                total_completions: 50,
-            }
-        },
+        |s| s.mode = ServiceMode::ReplicatedJob { max_concurrent: 3, total_completions: 50 },
     ];
-    for (edit, who) in modes
-        .iter()
-        .flat_map(|e| [(e, deployer("shop")), (e, ADMIN)])
-    {
+    for (edit, who) in modes.iter().flat_map(|e| [(e, deployer("shop")), (e, ADMIN)]) {
         let (mut world, mut spec) = (world(4, 0), in_shop("shop_a", "busybox"));
         (0..3).for_each(|_| add_node(&mut world));
         edit(&mut spec);
@@ -69,20 +59,13 @@ fn every_mode_counts_with_its_most_tasks_for_deployers_and_admins() {
 #[test]
 fn a_quota_rejects_what_could_use_any_amount() {
     let (mut world, shop) = (world(0, 512), deployer("shop"));
-    refused(
-        world.create(&shop, sized("shop_a", 1, 0)),
-        "needs a memory limit",
-    );
+    refused(world.create(&shop, sized("shop_a", 1, 0)), "needs a memory limit");
     let mut job = sized("shop_job", 1, 64);
     job.mode = ServiceMode::GlobalJob;
-    job.options.schedule = Some(Schedule {
-        concurrency: Concurrency::Allow,
-        ..Schedule::of("* * * * *")
-    });
+    job.options.schedule =
+        Some(Schedule { concurrency: Concurrency::Allow, ..Schedule::of("* * * * *") });
     refused(world.create(&shop, job), "concurrent runs");
-    world
-        .grant("shop", |r| r.quota_nano_cpus = Some(1_000_000_000))
-        .unwrap();
+    world.grant("shop", |r| r.quota_nano_cpus = Some(1_000_000_000)).unwrap();
     let mut spec = sized("shop_a", 3, 64);
     refused(world.create(&shop, spec.clone()), "needs a CPU limit");
     spec.task.resources.limits.as_mut().unwrap().nano_cpus = 500_000_000;
@@ -96,9 +79,7 @@ fn a_manual_rollback_needs_room_and_an_automatic_one_keeps_its_room() {
         let mut spec = sized("shop_a", 2, 256);
         spec.update.get_or_insert_default().failure_action = action;
         world.create(&shop, spec).unwrap();
-        world
-            .update(&shop, "shop_a", |s| resize(s, 2, 128))
-            .unwrap();
+        world.update(&shop, "shop_a", |s| resize(s, 2, 128)).unwrap();
         if action == FailureAction::Rollback {
             world.set_update_state("shop_a", UpdateState::Updating);
             refused(world.create(&shop, sized("shop_b", 1, 256)), "768 MiB");
@@ -115,15 +96,9 @@ fn the_new_replicas_of_a_canary_update_count_with_the_previous_spec() {
     let mut spec = sized("shop_a", 2, 256);
     spec.options.canary = 1;
     let old = world.create(&shop, spec).unwrap();
-    let task = Task {
-        service_id: Some(old.id),
-        ..Task::new(TaskId::MIN, old.spec.clone())
-    };
+    let task = Task { service_id: Some(old.id), ..Task::new(TaskId::MIN, old.spec.clone()) };
     world.store(Action::Create(task.into()));
-    refused(
-        world.update(&shop, "shop_a", |s| resize(s, 3, 64)),
-        "768 MiB",
-    );
+    refused(world.update(&shop, "shop_a", |s| resize(s, 3, 64)), "768 MiB");
     world.update(&shop, "shop_a", |s| resize(s, 2, 64)).unwrap();
     world.store(Action::Remove(cluster_state::Key::Task(TaskId::MIN)));
     world.set_update_state("shop_a", UpdateState::Updating);
@@ -136,17 +111,11 @@ fn the_new_replicas_of_a_canary_update_count_with_the_previous_spec() {
 fn an_outdated_task_counts_until_it_is_stopped() {
     let (mut world, shop) = (world(0, 512), deployer("shop"));
     let old = world.create(&shop, sized("shop_a", 1, 512)).unwrap();
-    let task = Task {
-        service_id: Some(old.id),
-        ..Task::new(TaskId::MIN, old.spec.clone())
-    };
+    let task = Task { service_id: Some(old.id), ..Task::new(TaskId::MIN, old.spec.clone()) };
     world.store(Action::Create(task.into()));
     world.update(&shop, "shop_a", |s| resize(s, 1, 64)).unwrap();
     refused(world.update(&shop, "shop_a", |s| scale(s, 2)), "576 MiB");
-    world.store(Action::Desire {
-        task: TaskId::MIN,
-        state: types::TaskState::Shutdown,
-    });
+    world.store(Action::Desire { task: TaskId::MIN, state: types::TaskState::Shutdown });
     world.update(&shop, "shop_a", |s| scale(s, 8)).unwrap();
 }
 
@@ -157,19 +126,12 @@ fn a_stack_above_its_quota_is_reported_and_can_do_everything_but_grow() {
     let set = |r: &mut pb::GrantRequest| (r.quota_tasks, r.quota_memory_bytes) = (Some(3), Some(1));
     assert!(world.grant("shop", set).unwrap().contains("needs 5 tasks"));
     assert_eq!(world.violations(), ["access-quota shop"]);
-    world
-        .update(&shop, "shop_a", |s| s.task.force_update = 1)
-        .unwrap();
+    world.update(&shop, "shop_a", |s| s.task.force_update = 1).unwrap();
     world.update(&shop, "shop_a", |s| scale(s, 4)).unwrap();
     refused(world.update(&shop, "shop_a", |s| scale(s, 5)), "5 tasks");
     world.update(&shop, "shop_a", |s| scale(s, 1)).unwrap();
-    refused(
-        world.update(&shop, "shop_a", |s| scale(s, 2)),
-        "memory limit",
-    );
-    world
-        .grant("shop", |r| r.quota_memory_bytes = Some(0))
-        .unwrap();
+    refused(world.update(&shop, "shop_a", |s| scale(s, 2)), "memory limit");
+    world.grant("shop", |r| r.quota_memory_bytes = Some(0)).unwrap();
     assert!(world.violations().is_empty());
 }
 
@@ -189,18 +151,11 @@ fn without_a_quota_only_admins_exceed_ten_thousand_tasks_even_in_a_dry_run() {
     let big = sized("shop_big", 10_001, 0);
     let change = (PlannedChange::Create(big.clone()), &shop);
     let visible = masked(&world.state, &shop);
-    refused(
-        plan::of(&visible, change, Timestamp::ZERO, &|| false),
-        "10000 tasks",
-    );
+    refused(plan::of(&visible, change, Timestamp::ZERO, &|| false), "10000 tasks");
     refused(world.create(&shop, big.clone()), "10000 tasks");
     world.create(&ADMIN, big).unwrap();
-    world
-        .grant("shop", |r| r.quota_tasks = Some(20_000))
-        .unwrap();
-    world
-        .update(&shop, "shop_big", |s| scale(s, 20_000))
-        .unwrap();
+    world.grant("shop", |r| r.quota_tasks = Some(20_000)).unwrap();
+    world.update(&shop, "shop_big", |s| scale(s, 20_000)).unwrap();
 }
 
 #[test]
@@ -209,10 +164,7 @@ fn a_quota_needs_its_feature_level() {
     let mut cluster = types::Cluster::clone(world.state.cluster().unwrap());
     cluster.feature_level = types::level::USERS;
     world.store(Action::Update(cluster.into()));
-    refused(
-        world.grant("shop", |r| r.quota_tasks = Some(1)),
-        "feature level 4",
-    );
+    refused(world.grant("shop", |r| r.quota_tasks = Some(1)), "feature level 4");
     let mut stack = Stack::clone(world.state.stack("shop").unwrap());
     stack.quota.tasks = 1;
     let mut draft = Draft::new(&world.state, Timestamp::ZERO);

@@ -26,9 +26,7 @@ fn a_right_guess_at_a_secret_is_answered_as_a_wrong_one() {
         spec.data = SecretBytes::new(data);
         let (id, version) = (secret.id.to_string(), secret.meta.version);
         let update = |draft: &mut Draft| secret::update(draft, &id, version, spec);
-        response_to(&world, who, update)
-            .map(drop)
-            .map_err(|e| format!("{e:?}"))
+        response_to(&world, who, update).map(drop).map_err(|e| format!("{e:?}"))
     };
     let (owner, other) = (deployer("blog"), deployer("shop"));
     assert!(guess(&owner, b"s").is_ok() && guess(&owner, b"t").is_err());
@@ -50,16 +48,10 @@ fn a_refusal_quotes_nothing_of_another_stack() {
     world.edit(&Principal::Unrestricted, pause).unwrap();
     let error_for = |stack| {
         let promote = |draft: &mut Draft| crate::service::scaling::promote(draft, &id);
-        response_to(&world, &deployer(stack), promote)
-            .unwrap_err()
-            .to_string()
+        response_to(&world, &deployer(stack), promote).unwrap_err().to_string()
     };
     assert!(error_for("blog").contains("canary-value"));
-    assert!(
-        !error_for("shop").contains("canary-value"),
-        "{}",
-        error_for("shop")
-    );
+    assert!(!error_for("shop").contains("canary-value"), "{}", error_for("shop"));
 }
 
 #[test]
@@ -68,20 +60,14 @@ fn any_edit_without_an_effect_is_answered_from_the_masked_state() {
     let everything = |draft: &mut Draft| format!("{:?}", draft.state());
     let answered = response_to(&world, &who, |draft| Ok(everything(draft))).unwrap();
     let refuse = |draft: &mut Draft| Err::<(), _>(ControlError::Argument(everything(draft)));
-    for text in [
-        answered,
-        response_to(&world, &who, refuse).unwrap_err().to_string(),
-    ] {
+    for text in [answered, response_to(&world, &who, refuse).unwrap_err().to_string()] {
         assert!(text.contains("of-shop_db") && !text.contains("of-blog_db"));
     }
     let refuse_if_seen = |draft: &mut Draft| match everything(draft).contains("of-blog_db") {
         true => refuse(draft),
         false => Ok(()),
     };
-    forbidden(
-        response_to(&world, &who, refuse_if_seen),
-        "only an admin may see",
-    );
+    forbidden(response_to(&world, &who, refuse_if_seen), "only an admin may see");
 }
 
 #[test]
@@ -96,10 +82,7 @@ fn the_changes_of_a_commit_are_masked_as_the_state_is() {
         at: Timestamp::ZERO,
         changes: vec![created("shop_db"), created("blog_db")],
     };
-    let seen = format!(
-        "{:?}",
-        masked_commit(&commit, &world.state, &deployer("shop"))
-    );
+    let seen = format!("{:?}", masked_commit(&commit, &world.state, &deployer("shop")));
     assert!(seen.contains("of-shop_db") && seen.contains("blog_db"));
     assert!(!seen.contains("of-blog_db"));
 }

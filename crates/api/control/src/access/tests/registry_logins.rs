@@ -6,10 +6,8 @@ use super::*;
 use crate::image::registry_login;
 
 /// `{"password":"p","serveraddress":"a.test"}` and `{"password":"p"}`.
-const LOGINS: [&str; 2] = [
-    "eyJwYXNzd29yZCI6InAiLCJzZXJ2ZXJhZGRyZXNzIjoiYS50ZXN0In0=",
-    "eyJwYXNzd29yZCI6InAifQ==",
-];
+const LOGINS: [&str; 2] =
+    ["eyJwYXNzd29yZCI6InAiLCJzZXJ2ZXJhZGRyZXNzIjoiYS50ZXN0In0=", "eyJwYXNzd29yZCI6InAifQ=="];
 
 fn set_login(spec: &mut ServiceSpec, login: &str) {
     let registry_auth = login.to_owned();
@@ -39,10 +37,7 @@ fn a_login_is_kept_within_its_registry_and_dropped_outside() {
                 assert_eq!(move_to(&mut world, &who, "a.test/api:2").unwrap(), login);
                 assert_eq!(move_to(&mut world, &who, other), None, "{other}");
                 world.roll_back(&who, "shop_api").unwrap();
-                assert_eq!(
-                    registry_login::of(&world.service("shop_api").spec),
-                    Some(login)
-                );
+                assert_eq!(registry_login::of(&world.service("shop_api").spec), Some(login));
             }
         }
     }
@@ -55,9 +50,7 @@ fn the_login_of_the_previous_spec_does_not_follow_to_a_different_registry() {
         for sent in [login, registry_login::of(&hidden).unwrap()] {
             let mut world = with_login(login);
             move_to(&mut world, &ADMIN, "b.test/api");
-            world
-                .update(&ADMIN, "shop_api", |spec| set_login(spec, sent))
-                .unwrap();
+            world.update(&ADMIN, "shop_api", |spec| set_login(spec, sent)).unwrap();
             assert_eq!(registry_login::of(&world.service("shop_api").spec), None);
         }
     }
@@ -68,10 +61,7 @@ fn a_login_survives_a_detour_through_the_image_store() {
     let mut world = with_login(LOGINS[0]);
     let stored = world.push(&ADMIN, "a.test/api:1", 1).unwrap();
     move_to(&mut world, &ADMIN, &stored);
-    assert_eq!(
-        move_to(&mut world, &ADMIN, "a.test/api:2").unwrap(),
-        LOGINS[0]
-    );
+    assert_eq!(move_to(&mut world, &ADMIN, "a.test/api:2").unwrap(), LOGINS[0]);
 }
 
 #[test]
@@ -82,19 +72,14 @@ fn no_response_to_a_deployer_contains_a_login() {
     let stored = world.service("shop_api");
     let mut task = Task::new(TaskId::MIN, stored.spec.clone());
     (task.service_id, task.spec_version) = (Some(stored.id), Some(stored.spec_version));
-    world
-        .edit(&ADMIN, |d, _| crud::run(d, Action::Create(task.into())))
-        .unwrap();
+    world.edit(&ADMIN, |d, _| crud::run(d, Action::Create(task.into()))).unwrap();
 
     let visible = masked(&world.state, &shop);
     let (old, new) = (Some(stored.clone()), Some(stored.clone()));
     let commit = cluster_state::Commit {
         version: 1,
         at: Timestamp::ZERO,
-        changes: vec![cluster_state::Change::Service(cluster_state::Diff {
-            old,
-            new,
-        })],
+        changes: vec![cluster_state::Change::Service(cluster_state::Diff { old, new })],
     };
     let commit = masked_commit(&commit, &world.state, &shop);
     let cluster_state::Change::Service(diff) = &commit.changes[0] else {
@@ -110,13 +95,11 @@ fn no_response_to_a_deployer_contains_a_login() {
     let task = visible.tasks().get(TaskId::MIN).unwrap();
     assert!(!leaks(api::Task::from(&**task).encode_to_vec()));
     let rollback = crate::service::plan::PlannedChange::Rollback(stored.id.to_string());
-    let plan = crate::service::plan::of(
-        &visible,
-        (rollback, &deployer("shop")),
-        Timestamp::ZERO,
-        &|| false,
-    )
-    .unwrap();
+    let plan =
+        crate::service::plan::of(&visible, (rollback, &deployer("shop")), Timestamp::ZERO, &|| {
+            false
+        })
+        .unwrap();
     assert!(!leaks(plan.encode_to_vec()));
 }
 
@@ -133,13 +116,8 @@ fn a_deployers_login_alone_does_not_replace_the_previous_spec() {
         let (mut world, shop) = (with_login(LOGINS[0]), deployer("shop"));
         let first = world.service("shop_api").spec.clone();
         move_to(&mut world, &shop, "a.test/api:2");
-        world
-            .update(&shop, "shop_api", |spec| set_login(spec, login))
-            .unwrap();
-        assert_eq!(
-            registry_login::of(&world.service("shop_api").spec),
-            Some(login)
-        );
+        world.update(&shop, "shop_api", |spec| set_login(spec, login)).unwrap();
+        assert_eq!(registry_login::of(&world.service("shop_api").spec), Some(login));
         world.roll_back(&shop, "shop_api").unwrap();
         assert_eq!(world.service("shop_api").spec, first);
     }
@@ -159,10 +137,7 @@ fn a_forwarded_update_has_the_login_only_for_its_registry() {
                 ..<_>::default()
             };
             registry_login::restore(&world.state, &mut request);
-            assert_eq!(
-                registry_login::of(&service::spec(request.spec).unwrap()),
-                expected
-            );
+            assert_eq!(registry_login::of(&service::spec(request.spec).unwrap()), expected);
         }
     }
 }

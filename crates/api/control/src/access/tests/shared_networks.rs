@@ -38,17 +38,9 @@ fn a_deployer_joins_only_an_existing_service_of_the_same_stack() {
     let foreign = with_mode("blog_vpn", "shareable");
     world.create(&deployer("blog"), foreign).unwrap();
     let intruder = with_mode("shop_app", "service:blog_vpn");
-    assert_refused(
-        world.create(&shop, intruder),
-        "does not belong to stack shop",
-    );
-    assert_refused(
-        world.create(&shop, member()),
-        "does not belong to stack shop",
-    );
-    world
-        .create(&shop, with_mode("shop_vpn", "shareable"))
-        .unwrap();
+    assert_refused(world.create(&shop, intruder), "does not belong to stack shop");
+    assert_refused(world.create(&shop, member()), "does not belong to stack shop");
+    world.create(&shop, with_mode("shop_vpn", "shareable")).unwrap();
     world.create(&shop, member()).unwrap();
 }
 
@@ -67,9 +59,7 @@ fn a_privileged_namespace_and_its_members_are_for_admins() {
 #[test]
 fn a_namespace_gains_no_privileges_while_a_deployer_may_be_in_it() {
     let (mut world, shop) = (World::new(), deployer("shop"));
-    let owner = world
-        .create(&shop, with_mode("shop_vpn", "shareable"))
-        .unwrap();
+    let owner = world.create(&shop, with_mode("shop_vpn", "shareable")).unwrap();
     world.create(&shop, member()).unwrap();
     let raised = world.update(&ADMIN, "shop_vpn", allow_routing);
     assert_refused(raised, "may come from a deployer");

@@ -60,10 +60,7 @@ const PAUSED: &str = "it does not move, because the cluster was restored and the
 /// Returns the state of an active address, and its problem with a hint.
 fn in_service(state: &State, address: &FloatingAddress, is_alone: bool) -> (&'static str, String) {
     let Some(holder) = address.holder.and_then(|id| state.nodes().get(id)) else {
-        return (
-            UNAVAILABLE,
-            format!("its holder was removed\nhint: {ADD_NODE}"),
-        );
+        return (UNAVAILABLE, format!("its holder was removed\nhint: {ADD_NODE}"));
     };
     let (name, error) = (state.node_name(holder.id), &address.routing.error);
     let is_served = floating::is_served(state, address);

@@ -33,15 +33,9 @@ impl World {
     /// Three entry nodes with a route, at a feature level.
     fn at_level(feature_level: u32) -> Self {
         let mut world = Self(State::default());
-        world.create(Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, <_>::default())
-        });
-        let settings = types::ingress::IngressSettings {
-            http_port: 80,
-            https_port: 443,
-            ..<_>::default()
-        };
+        world.create(Cluster { feature_level, ..Cluster::new(ClusterId::MIN, <_>::default()) });
+        let settings =
+            types::ingress::IngressSettings { http_port: 80, https_port: 443, ..<_>::default() };
         let mut entropy = types::entropy::SeededEntropy::new(1);
         let enabled = world.edit(|draft| crate::ingress::enable(draft, settings, &mut entropy));
         enabled.unwrap();
@@ -51,10 +45,7 @@ impl World {
             world.create(node);
             world.report(number, AddressState::Standby);
         }
-        let mut spec = ServiceSpec {
-            annotations: Annotations::named("web"),
-            ..<_>::default()
-        };
+        let mut spec = ServiceSpec { annotations: Annotations::named("web"), ..<_>::default() };
         spec.options.routes = [(String::new(), "a.example.com:80".parse().unwrap())].into();
         world.create(Service::new(ServiceId::MIN, spec));
         world
@@ -157,16 +148,8 @@ fn bad_requests_are_refused_with_their_cause() {
         (ADDRESS, webhook, "remove it first"),
         ("192.0.2.51", Some(["aws", "", ""]), "unknown provider"),
         ("192.0.2.51", Some(["webhook", "", ""]), "needs --url"),
-        (
-            "192.0.2.51",
-            Some(["hetzner-cloud", "", ""]),
-            "--credentials",
-        ),
-        (
-            "192.0.2.51",
-            Some(["hetzner-cloud", "x", ""]),
-            "does not exist",
-        ),
+        ("192.0.2.51", Some(["hetzner-cloud", "", ""]), "--credentials"),
+        ("192.0.2.51", Some(["hetzner-cloud", "x", ""]), "does not exist"),
     ] {
         let error = world.add(address, provider).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
@@ -259,17 +242,11 @@ fn a_host_is_protected_by_an_address_by_managed_records_or_by_a_load_balancer() 
         world.edit(|draft| store(draft, ingress)).unwrap();
         world
     };
-    assert_eq!(
-        status::unprotected_hosts(&World::new().0),
-        ["a.example.com"]
-    );
+    assert_eq!(status::unprotected_hosts(&World::new().0), ["a.example.com"]);
     let world = edited(&|ingress| ingress.settings.trusted_proxies = vec!["10.0.0.1".into()]);
     assert_eq!(status::unprotected_hosts(&world.0), [""; 0]);
 
-    let name = ManagedName {
-        addresses: [[192, 0, 2, 1].into()].into(),
-        ..<_>::default()
-    };
+    let name = ManagedName { addresses: [[192, 0, 2, 1].into()].into(), ..<_>::default() };
     let mut world = edited(&|ingress| ingress.dns_zones = vec![zone_with(name.clone())]);
     let first = Node::clone(world.0.nodes().get(id(1)).unwrap());
     assert_eq!(status::unprotected_hosts(&world.0), [""; 0]);
@@ -291,9 +268,5 @@ fn an_invalid_public_address_is_refused_unless_the_node_had_it() {
     check_label(&with("192.0.2.1, 2001:db8::1"), &with("")).unwrap();
     check_label(&with("a.test"), &with("a.test")).unwrap();
     let error = check_label(&with("192.0.2.1,a.test"), &with("")).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("\"a.test\" is not an IP address")
-    );
+    assert!(error.to_string().contains("\"a.test\" is not an IP address"));
 }

@@ -49,37 +49,21 @@ pub(super) fn change(state: &State, change: &Change) -> Option<Event> {
 }
 
 pub(super) fn info(action: &str, message: impl Into<String>) -> Event {
-    Event {
-        action: action.into(),
-        message: message.into(),
-        ..Event::default()
-    }
+    Event { action: action.into(), message: message.into(), ..Event::default() }
 }
 
 pub(super) fn warning(action: &str, message: impl Into<String>) -> Event {
-    Event {
-        warning: true,
-        ..info(action, message)
-    }
+    Event { warning: true, ..info(action, message) }
 }
 
 pub(super) fn about(kind: &str, id: &dyn ToString, name: &str, event: Event) -> Event {
-    Event {
-        kind: kind.into(),
-        object_id: id.to_string(),
-        name: name.into(),
-        ..event
-    }
+    Event { kind: kind.into(), object_id: id.to_string(), name: name.into(), ..event }
 }
 
 fn task(state: &State, old: &Task, new: &Task) -> Option<Event> {
     let (status, why) = (&new.status, &*new.status.err);
     let has_moved = old.status.state != status.state;
-    let node = || {
-        new.node_id
-            .map(|id| state.node_name(id))
-            .unwrap_or_default()
-    };
+    let node = || new.node_id.map(|id| state.node_name(id)).unwrap_or_default();
     let event = match status.state {
         _ if new.is_attachment() => return None,
         TaskState::New | TaskState::Pending if !why.is_empty() && *old.status.err != *why => {
@@ -194,10 +178,7 @@ fn node(diff: &Diff<Node>) -> Option<Event> {
         "" => node.id.to_string(),
         name => name.to_owned(),
     };
-    Some(Event {
-        node: name.clone(),
-        ..about("node", &node.id, &name, event)
-    })
+    Some(Event { node: name.clone(), ..about("node", &node.id, &name, event) })
 }
 
 fn node_change(old: &Node, new: &Node) -> Option<Event> {
@@ -256,12 +237,7 @@ fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
     };
     Some(Event {
         node: state.node_name(new.node),
-        ..about(
-            if is_move { "volume" } else { "backup" },
-            &new.id,
-            name,
-            event,
-        )
+        ..about(if is_move { "volume" } else { "backup" }, &new.id, name, event)
     })
 }
 
@@ -300,13 +276,9 @@ fn moved_addresses(
     });
     let moved: Vec<_> = moved.collect();
     let (first, node) = moved.first()?;
-    let texts = moved
-        .iter()
-        .map(|(row, node)| format!("{} to {node}: {}", row.address, row.reason));
-    let event = Event {
-        node: node.clone(),
-        ..info("moved", texts.collect::<Vec<_>>().join("; "))
-    };
+    let texts =
+        moved.iter().map(|(row, node)| format!("{} to {node}: {}", row.address, row.reason));
+    let event = Event { node: node.clone(), ..info("moved", texts.collect::<Vec<_>>().join("; ")) };
     let name = first.address.to_string();
     Some(about("address", &name, &name, event))
 }

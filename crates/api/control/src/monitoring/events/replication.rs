@@ -42,10 +42,7 @@ fn new_primary(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
 fn comparison(old: &Mirror, new: &Mirror) -> Option<Event> {
     (old.verified_at != new.verified_at).then(|| match new.differing_bytes.div_ceil(1 << 10) {
         0 => info("verified", "its copies are equal"),
-        kibibytes => warning(
-            "differed",
-            format!("its copies differed in {kibibytes} KiB"),
-        ),
+        kibibytes => warning("differed", format!("its copies differed in {kibibytes} KiB")),
     })
 }
 
@@ -59,14 +56,10 @@ fn new_state(state: &State, old: &Mirror, new: &Mirror) -> Option<Event> {
         }
         (from, to) if from == to => return None,
         (_, Alone) => warning("degraded", format!("its only current copy is on {primary}")),
-        (_, Syncing) => info(
-            "syncing",
-            format!("the standby on {standby} is being rebuilt"),
-        ),
-        (Creating | Confirming, Paired) => info(
-            "replicated",
-            format!("its copies are on {primary} and {standby}"),
-        ),
+        (_, Syncing) => info("syncing", format!("the standby on {standby} is being rebuilt")),
+        (Creating | Confirming, Paired) => {
+            info("replicated", format!("its copies are on {primary} and {standby}"))
+        }
         _ => return None,
     })
 }

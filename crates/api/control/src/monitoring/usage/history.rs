@@ -32,11 +32,7 @@ struct Point {
 impl Point {
     fn new(step: u32, nano_cpus: u64, memory_bytes: u64) -> Self {
         let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
-        Self {
-            step,
-            micro_cpus: small(nano_cpus / 1_000),
-            kibibytes: small(memory_bytes >> 10),
-        }
+        Self { step, micro_cpus: small(nano_cpus / 1_000), kibibytes: small(memory_bytes >> 10) }
     }
 }
 

@@ -35,13 +35,9 @@ impl World {
             (node.description, node.status.state) = (Some(Arc::new(description)), NodeState::Ready);
             Object::from(node)
         };
-        let cluster = Cluster {
-            feature_level,
-            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
-        };
-        let objects = [cluster.into()]
-            .into_iter()
-            .chain((1..).zip(nodes).map(node));
+        let cluster =
+            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
+        let objects = [cluster.into()].into_iter().chain((1..).zip(nodes).map(node));
         let now = Timestamp::from_secs(1);
         let state = crate::testing::state_with(now, objects);
         Self { state, now }
@@ -68,10 +64,7 @@ impl World {
             answering: answering.iter().copied().map(id).collect(),
             is_pending: false,
         };
-        let node_report = DataPathReport {
-            tunnel: Some(tunnel),
-            ..DataPathReport::default()
-        };
+        let node_report = DataPathReport { tunnel: Some(tunnel), ..DataPathReport::default() };
         self.edit(|draft, now| report(draft, id(n), &node_report, now))?;
         Ok(self.peer(n).key)
     }
@@ -118,13 +111,7 @@ fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
     assert!(world.state.nodes().iter().all(|n| n.data_path.must_encrypt));
     assert!(!world.set(true, false).unwrap());
     world.set(false, false).unwrap();
-    assert!(
-        world
-            .state
-            .nodes()
-            .iter()
-            .all(|n| !n.data_path.must_encrypt)
-    );
+    assert!(world.state.nodes().iter().all(|n| !n.data_path.must_encrypt));
 }
 
 impl World {
@@ -183,10 +170,7 @@ fn a_node_that_cannot_encrypt_is_excluded_at_once_and_in_doubt_while_it_is_down(
 #[test]
 fn a_low_level_and_a_node_that_cannot_encrypt_are_refused() {
     let mut old = World::new(2, &[true]);
-    for refusal in [
-        old.set(true, true).err(),
-        old.create_encrypted_network().err(),
-    ] {
+    for refusal in [old.set(true, true).err(), old.create_encrypted_network().err()] {
         assert!(refusal.unwrap().to_string().contains("feature level 3"));
     }
     let mut world = World::new(3, &[true, false]);
@@ -246,23 +230,14 @@ fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_
     assert_eq!(network.mtu(), 1370);
     world.report(1, 1, None, &[]).unwrap();
     let registry = Registry::new(&world.state);
-    assert_eq!(
-        NodeSubscription::of_older_node(id(2)).updates(&registry),
-        []
-    );
+    assert_eq!(NodeSubscription::of_older_node(id(2)).updates(&registry), []);
     let mut attached = NodeNetworks::new(id(2));
     for news in NodeSubscription::new(id(2)).updates(&registry) {
         let sent = wire::convert::network_news((&news).into());
         attached.apply(sent.unwrap().unwrap());
     }
-    let (underlay, host) = (
-        attached.underlay(&network),
-        Some(Ipv4Addr::LOCALHOST.into()),
-    );
-    assert_eq!(
-        underlay.destination(id(1), host),
-        Some(FIRST_ADDRESS.into())
-    );
+    let (underlay, host) = (attached.underlay(&network), Some(Ipv4Addr::LOCALHOST.into()));
+    assert_eq!(underlay.destination(id(1), host), Some(FIRST_ADDRESS.into()));
     assert_eq!(underlay.destination(id(2), host), None);
 }
 
@@ -287,10 +262,8 @@ impl Machine {
     }
 
     fn reconnect(&mut self) {
-        (self.sent, self.known) = (
-            NodeSubscription::new(id(self.n)),
-            NodeNetworks::new(id(self.n)),
-        );
+        (self.sent, self.known) =
+            (NodeSubscription::new(id(self.n)), NodeNetworks::new(id(self.n)));
     }
 
     fn published(&self, n: u8) -> Option<&Peer> {
@@ -337,19 +310,13 @@ fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
         for _ in 0..6 {
             for machine in &mut machines {
                 world.mark(machine.n, NodeState::Ready);
-                world
-                    .report(machine.n, machine.key, machine.next, &[])
-                    .unwrap();
+                world.report(machine.n, machine.key, machine.next, &[]).unwrap();
                 machine.listen(&world, &mut fresh);
             }
         }
         for (one, other) in [(0, 1), (1, 2), (2, 0)].map(|(a, b)| (&machines[a], &machines[b])) {
             let peer = one.published(other.n).unwrap();
-            assert_eq!(
-                (peer.key, peer.is_key_due),
-                (key(other.key), false),
-                "seed {seed}"
-            );
+            assert_eq!((peer.key, peer.is_key_due), (key(other.key), false), "seed {seed}");
         }
     }
 }

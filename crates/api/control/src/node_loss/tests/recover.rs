@@ -7,11 +7,7 @@ use super::*;
 use crate::node_loss::recover::{abandon, advance, plan};
 
 fn request(allow_empty: bool) -> pb::RecoveryRequest {
-    pb::RecoveryRequest {
-        node_id: id(2).to_string(),
-        allow_empty,
-        ..<_>::default()
-    }
+    pb::RecoveryRequest { node_id: id(2).to_string(), allow_empty, ..<_>::default() }
 }
 
 fn names(group: &pb::RecoveryGroup) -> Vec<String> {
@@ -68,10 +64,7 @@ impl World {
     }
 
     fn hint(&self, volume: &str) -> String {
-        let request = pb::ListLocalVolumesRequest {
-            name: volume.to_owned(),
-            problems_only: true,
-        };
+        let request = pb::ListLocalVolumesRequest { name: volume.to_owned(), problems_only: true };
         let mut problems = volume::list(&self.state, &request).remove(0).problems;
         problems.remove(0).hint
     }
@@ -162,10 +155,7 @@ fn groups_go_where_they_fit_and_a_constraint_for_the_lost_node_is_named() {
     assert_eq!((&*groups[0].destination, &*groups[0].warning), ("n3", ""));
     let remove = "--constraint-rm 'node.hostname == n2' bound`";
     assert!(groups[1].problem.contains(remove), "{groups:?}");
-    let to_full = pb::RecoveryRequest {
-        destination_id: id(1).to_string(),
-        ..request(true)
-    };
+    let to_full = pb::RecoveryRequest { destination_id: id(1).to_string(), ..request(true) };
     assert!(world.groups(&to_full)[0].warning.contains("service db"));
 }
 
@@ -191,11 +181,7 @@ fn a_backup_without_a_record_counts_unless_it_is_older_than_the_volume_or_a_dump
 fn a_removed_node_and_one_that_the_leader_still_awaits_are_recovered() {
     let mut world = World::with_lost_node();
     world.run(Action::Remove(Key::Node(id(2))));
-    assert!(
-        world
-            .hint("sessions")
-            .contains(&format!("recover {}`", id(2)))
-    );
+    assert!(world.hint("sessions").contains(&format!("recover {}`", id(2))));
     world.recover(&request(true));
     assert_eq!(world.places("redis").len(), 1);
 

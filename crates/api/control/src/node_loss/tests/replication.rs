@@ -15,10 +15,7 @@ use crate::node_loss::recover;
 fn world(phase: MirrorPhase, volumes: &[&str]) -> World {
     let mut world = World::new();
     world.deploy_on(1, service("db", volumes));
-    let member = Member {
-        size: 1 << 30,
-        stage: MemberStage::Active,
-    };
+    let member = Member { size: 1 << 30, stage: MemberStage::Active };
     let spec = MirrorSpec {
         term: 1,
         index: 0,
@@ -91,27 +88,16 @@ fn a_paired_volume_fails_over_with_its_task() {
 #[test]
 fn a_volume_that_cannot_fail_over_is_predicted_with_the_cause() {
     let cases = [
-        (
-            MirrorPhase::Syncing,
-            &["data"][..],
-            true,
-            "one current copy",
-        ),
+        (MirrorPhase::Syncing, &["data"][..], true, "one current copy"),
         (MirrorPhase::Paired, &["data", "logs"], true, "\"logs\""),
         (MirrorPhase::Paired, &["data"], false, "without a quorum"),
     ];
     for (phase, volumes, is_n3_reachable, cause) in cases {
         let loss = world(phase, volumes).loss_of(1, &managers(&[true, true, is_n3_reachable]));
         let found = &loss.replicated_volumes[0];
-        assert!(
-            found.successor.is_empty() && found.reason.contains(cause),
-            "{found:?}"
-        );
+        assert!(found.successor.is_empty() && found.reason.contains(cause), "{found:?}");
         assert_eq!(loss.services[0].running_after, 0);
-        assert!(
-            loss.summary
-                .contains("replicated volume data becomes unavailable")
-        );
+        assert!(loss.summary.contains("replicated volume data becomes unavailable"));
         assert!(!loss.remedy.is_empty());
     }
 }
@@ -143,11 +129,8 @@ fn a_recovery_restores_only_the_local_volumes_and_does_so_on_the_standby() {
     // Otherwise, the node with the fewest tasks would be chosen.
     world.deploy_on(2, service("web", &[]));
     world.set(1, NodeState::Down);
-    let request = pb::RecoveryRequest {
-        node_id: id(1).to_string(),
-        allow_empty: true,
-        ..<_>::default()
-    };
+    let request =
+        pb::RecoveryRequest { node_id: id(1).to_string(), allow_empty: true, ..<_>::default() };
     let plan = recover::plan(&world.state, &request).unwrap();
     let [group] = &plan.groups[..] else {
         panic!("{plan:?}");

@@ -25,39 +25,28 @@ pub(super) fn managers(reachable: &[bool]) -> Managers {
         reachable: *reachable,
         match_index: 0,
     };
-    Managers {
-        members: (1..).zip(reachable).map(member).collect(),
-        ..<_>::default()
-    }
+    Managers { members: (1..).zip(reachable).map(member).collect(), ..<_>::default() }
 }
 
 fn routed(mut spec: ServiceSpec, dependency: Option<&str>) -> ServiceSpec {
     let route = format!("{}.test:80", spec.annotations.name);
     (spec.options.routes).insert("main".to_owned(), route.parse().unwrap());
-    spec.options
-        .depends_on
-        .extend(dependency.map(|name| Dependency {
-            service: name.to_owned(),
-            condition: <_>::default(),
-        }));
+    spec.options.depends_on.extend(
+        dependency.map(|name| Dependency { service: name.to_owned(), condition: <_>::default() }),
+    );
     spec
 }
 
 pub(super) fn outcomes(impact: &pb::NodeImpact) -> Vec<(&str, Outcome, u64)> {
     let all = impact.services.iter();
-    let mut all: Vec<_> = all
-        .map(|s| (&*s.name, s.outcome(), s.running_after))
-        .collect();
+    let mut all: Vec<_> = all.map(|s| (&*s.name, s.outcome(), s.running_after)).collect();
     all.sort();
     all
 }
 
 impl World {
     pub(super) fn loss_of(&self, node: u128, managers: &Managers) -> pb::NodeImpact {
-        let request = pb::WhatIfRequest {
-            node_id: id(node).to_string(),
-            ..<_>::default()
-        };
+        let request = pb::WhatIfRequest { node_id: id(node).to_string(), ..<_>::default() };
         let answer = predict(&self.state, managers, &request, NOW);
         answer.unwrap().nodes.remove(0)
     }
@@ -201,11 +190,8 @@ fn the_worst_case_is_data_without_a_backup_and_a_stack_sees_only_its_own() {
     world.back_up("shop_data", 1);
     world.deploy_on(3, service("redis", &["sessions"]));
     for (stack, worst) in [("", "n3"), ("shop", "n2")] {
-        let request = pb::WhatIfRequest {
-            stack: stack.to_owned(),
-            worst_only: true,
-            ..<_>::default()
-        };
+        let request =
+            pb::WhatIfRequest { stack: stack.to_owned(), worst_only: true, ..<_>::default() };
         let answer = predict(&world.state, &managers(&[true; 3]), &request, NOW).unwrap();
         let names: Vec<_> = answer.nodes.iter().map(|node| &node.hostname).collect();
         assert_eq!(names, [worst]);
@@ -233,19 +219,10 @@ fn a_small_budget_examines_the_nodes_with_data_first_and_counts_the_rest() {
     web.mode = ServiceMode::Replicated { replicas: 300 };
     world.deploy(web);
     world.deploy_on(3, service("db", &["data"]));
-    let within = |work| {
-        predict_within(
-            &world.state,
-            &managers(&[true; 3]),
-            &<_>::default(),
-            NOW,
-            work,
-        )
-    };
+    let within =
+        |work| predict_within(&world.state, &managers(&[true; 3]), &<_>::default(), NOW, work);
     assert!(matches!(within(100), Err(ControlError::TooLarge(_))));
-    let least = (1..)
-        .find_map(|hundreds| within(hundreds * 100).ok())
-        .unwrap();
+    let least = (1..).find_map(|hundreds| within(hundreds * 100).ok()).unwrap();
     assert_eq!((&*least.nodes[0].hostname, least.nodes_omitted), ("n3", 2));
     assert_eq!(within(100_000).unwrap().nodes.len(), 3);
 }
@@ -256,10 +233,7 @@ fn a_volume_that_awaits_its_first_backup_is_not_told_to_get_a_schedule() {
     let mut db = service("db", &["data"]);
     let mount = &mut db.task.container_mut().unwrap().mounts[0];
     let labels = &mut mount.volume.get_or_insert_default().labels;
-    labels.insert(
-        types::backup::label::TARGET.to_owned(),
-        "offsite".to_owned(),
-    );
+    labels.insert(types::backup::label::TARGET.to_owned(), "offsite".to_owned());
     world.deploy_on(2, db);
     let impact = world.loss_of(2, &managers(&[true]));
     assert!(impact.summary.ends_with("volume data has no backup"));

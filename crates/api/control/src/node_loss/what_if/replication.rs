@@ -57,10 +57,9 @@ fn outcome(
         }
         Some(problem) => Err((problem.cause, problem.hint)),
         // Only a primary that is already alone needs no decision of the leader.
-        None if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) => Err((
-            "neither copy may continue alone without a quorum".to_owned(),
-            String::new(),
-        )),
+        None if !has_leader && (is_primary || spec.phase != MirrorPhase::Alone) => {
+            Err(("neither copy may continue alone without a quorum".to_owned(), String::new()))
+        }
         None => Ok(spec.peer_of(lost).unwrap_or(spec.primary)),
     }
 }

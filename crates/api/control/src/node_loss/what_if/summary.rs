@@ -64,11 +64,7 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
     let is_lost = impact.quorum() == Quorum::Lost;
     let clauses = [
         is_lost.then(|| "the cluster loses its quorum".to_owned()),
-        clause(
-            "floating IP",
-            &dead_addresses(impact),
-            ["stops answering", "stop answering"],
-        ),
+        clause("floating IP", &dead_addresses(impact), ["stops answering", "stop answering"]),
         clause("route", &routes, ["fails", "fail"]),
         clause(
             "replicated volume",
@@ -83,11 +79,7 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
             ["starts without its data", "start without their data"],
         ),
         clause("image", &impact.lost_images, ["is lost", "are lost"]),
-        clause(
-            "volume",
-            &unprotected(impact),
-            ["has no backup", "have no backup"],
-        ),
+        clause("volume", &unprotected(impact), ["has no backup", "have no backup"]),
     ];
     let clauses: Vec<_> = clauses.into_iter().flatten().collect();
     let effects = match &clauses[..] {

@@ -30,10 +30,7 @@ impl Shop {
     }
 
     fn grant(&mut self, edit: impl FnOnce(&mut pb::GrantRequest)) {
-        let mut request = pb::GrantRequest {
-            stack: "shop".to_owned(),
-            ..<_>::default()
-        };
+        let mut request = pb::GrantRequest { stack: "shop".to_owned(), ..<_>::default() };
         edit(&mut request);
         (self.edit(&ADMIN, |draft, _| users::grant(draft, &request))).unwrap();
     }
@@ -46,16 +43,10 @@ impl Shop {
     /// Returns all that a principal can read of the releases.
     fn readable(&self, who: &Principal) -> String {
         let visible = masked(&self.0.state, who);
-        let specs = visible
-            .releases()
-            .iter()
-            .flat_map(|release| release.specs());
+        let specs = visible.releases().iter().flat_map(|release| release.specs());
         let containers = specs.filter_map(|spec| spec.task.container());
         let words = containers.flat_map(|container| {
-            let login = container
-                .pull_options
-                .iter()
-                .map(|o| o.registry_auth.clone());
+            let login = container.pull_options.iter().map(|o| o.registry_auth.clone());
             container.env.iter().cloned().chain(login)
         });
         let errors = list(&visible, "shop").into_iter().map(|r| r.failure);
@@ -77,14 +68,8 @@ fn a_deployer_releases_and_rolls_back_only_their_own_stack() {
 
     let other = Principal::Confined(["blog".to_owned()].into());
     let request = shop.request(&[spec("web", "app:9")]);
-    for refused in [
-        shop.send(&other, &request).err(),
-        shop.roll_back(&other, 2).err(),
-    ] {
-        assert!(
-            matches!(refused, Some(ControlError::Forbidden(_))),
-            "{refused:?}"
-        );
+    for refused in [shop.send(&other, &request).err(), shop.roll_back(&other, 2).err()] {
+        assert!(matches!(refused, Some(ControlError::Forbidden(_))), "{refused:?}");
     }
 }
 
@@ -107,30 +92,17 @@ fn a_deployer_cannot_return_to_a_privileged_spec() {
     shop.send(&ADMIN, &request).unwrap();
     shop.finish();
 
-    for refused in [
-        shop.roll_back(&deployer(), 1).err(),
-        shop.deploy_as_deployer(&[privileged]).err(),
-    ] {
-        assert!(
-            matches!(refused, Some(ControlError::Forbidden(_))),
-            "{refused:?}"
-        );
+    for refused in
+        [shop.roll_back(&deployer(), 1).err(), shop.deploy_as_deployer(&[privileged]).err()]
+    {
+        assert!(matches!(refused, Some(ControlError::Forbidden(_))), "{refused:?}");
     }
     let mut again = spec("web", "broken");
     again.task.force_update = 1;
     let release = shop.deploy_as_deployer(&[again]).unwrap();
     assert_eq!(state_of(&release, "web"), MemberState::RollbackFailed);
     assert_eq!(release.outcome, "failed");
-    assert_eq!(
-        shop.service("web")
-            .unwrap()
-            .spec
-            .task
-            .container()
-            .unwrap()
-            .mounts,
-        []
-    );
+    assert_eq!(shop.service("web").unwrap().spec.task.container().unwrap().mounts, []);
 }
 
 #[test]
@@ -144,25 +116,16 @@ fn specs_from_before_the_adoption_and_logins_stay_hidden() {
     shop.send(&deployer(), &shop.request(&[own])).unwrap();
     let seen = shop.readable(&deployer());
     assert!(seen.contains("PASSWORD=own"), "{seen}");
-    assert!(
-        !seen.contains("admins") && !seen.contains("login-"),
-        "{seen}"
-    );
+    assert!(!seen.contains("admins") && !seen.contains("login-"), "{seen}");
     shop.finish();
 
     let refused = shop.roll_back(&deployer(), 1).unwrap_err().to_string();
-    assert!(
-        refused.contains("only an admin may return to it"),
-        "{refused}"
-    );
+    assert!(refused.contains("only an admin may return to it"), "{refused}");
     shop.deploy(&[spec("web", "broken")]);
     let seen = shop.readable(&Principal::Confined(<_>::default()));
     assert!(!seen.contains("own") && !seen.contains("admins"), "{seen}");
     assert!(seen.contains("service shop_web: <hidden>"), "{seen}");
-    assert!(
-        !shop.readable(&ADMIN).contains("login-"),
-        "the history keeps no login"
-    );
+    assert!(!shop.readable(&ADMIN).contains("login-"), "the history keeps no login");
 }
 
 #[test]

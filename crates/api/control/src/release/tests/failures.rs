@@ -26,20 +26,12 @@ fn a_failed_release_is_undone_as_a_whole_under_any_change_of_leader() {
 
         let release = shop.finish();
         assert_eq!(release.outcome, "rolled back");
-        assert!(
-            release
-                .failure
-                .starts_with("service shop_web: update paused")
-        );
+        assert!(release.failure.starts_with("service shop_web: update paused"));
         for name in ["web", "worker", "old"] {
             assert_eq!(shop.image(name), "app:1", "{name} after {seconds} s");
         }
         assert_eq!(shop.service("new"), None);
-        assert_eq!(
-            shop.runs_of("migrate"),
-            2,
-            "the old migration is not run again"
-        );
+        assert_eq!(shop.runs_of("migrate"), 2, "the old migration is not run again");
         assert!(release.notes[0].starts_with("job shop_migrate has run"));
     }
 }
@@ -51,38 +43,24 @@ fn a_service_rollback_after_the_automatic_one_stays_on_the_good_version() {
         shop.deploy(&[spec("web", image)]);
     }
     for _ in 0..2 {
-        let (back, now) = (
-            ServiceUpdate::roll_back(&shop.service("web").unwrap()),
-            shop.0.now,
-        );
+        let (back, now) = (ServiceUpdate::roll_back(&shop.service("web").unwrap()), shop.0.now);
         (shop.0.write(|draft, _| service::update(draft, back, now))).unwrap();
         assert_eq!(shop.image("web"), "app:2");
     }
     let answer = shop.roll_back(&ADMIN, 0).unwrap();
-    assert_eq!(
-        answer.release, None,
-        "nor does a rollback of the stack go further back"
-    );
+    assert_eq!(answer.release, None, "nor does a rollback of the stack go further back");
 }
 
 #[test]
 fn a_failed_migration_holds_back_its_dependents_and_undoes_the_rest() {
     let mut shop = Shop::new();
-    let version = |schema, app| {
-        [
-            migration(schema),
-            migrated(spec("web", app)),
-            spec("worker", app),
-        ]
-    };
+    let version =
+        |schema, app| [migration(schema), migrated(spec("web", app)), spec("worker", app)];
     shop.deploy(&version("schema:1", "app:1"));
     let release = shop.deploy(&version("broken", "app:2"));
     assert_eq!(release.outcome, "rolled back");
     assert_eq!(state_of(&release, "web"), MemberState::Waiting);
-    assert_eq!(
-        [shop.image("web"), shop.image("worker")],
-        ["app:1", "app:1"]
-    );
+    assert_eq!([shop.image("web"), shop.image("worker")], ["app:1", "app:1"]);
     assert_eq!((shop.runs_of("web"), shop.runs_of("migrate")), (1, 2));
 }
 
@@ -103,18 +81,11 @@ fn a_database_keeps_an_image_that_has_started_on_its_data() {
     // The second database is still starting when the web server fails.
     for start in [SECOND, 60 * SECOND] {
         let mut shop = Shop::new();
-        let timing = test_cluster::Timing {
-            start,
-            ..<_>::default()
-        };
+        let timing = test_cluster::Timing { start, ..<_>::default() };
         shop.0.agents.set_timing("db:2", timing);
         let version = |db, web| {
             let backup = with_volume(spec("backup", "tools"), "data");
-            [
-                with_volume(spec("db", db), "data"),
-                backup,
-                spec("web", web),
-            ]
+            [with_volume(spec("db", db), "data"), backup, spec("web", web)]
         };
         shop.deploy(&version("db:1", "app:1"));
         let release = shop.deploy(&version("db:2", "broken"));
@@ -142,10 +113,7 @@ fn a_database_is_rolled_back_if_it_fails_or_keeps_its_image() {
 fn the_projects_own_services_are_rolled_back_despite_a_shared_volume_and_so_are_their_tags() {
     let mut shop = Shop::new();
     let deploy = |shop: &mut Shop, content: u8| {
-        let images = [
-            shop.push("shop-web", content),
-            shop.push("shop-worker", content + 10),
-        ];
+        let images = [shop.push("shop-web", content), shop.push("shop-worker", content + 10)];
         if content == 2 {
             shop.0.agents.set_behaviour(&images[0], Behaviour::Crashes);
         }
@@ -169,10 +137,7 @@ fn a_new_service_in_a_crash_loop_fails_its_release_and_a_first_deploy_removes_no
     shop.deploy(&[spec("web", "app:1"), spec("new", "app:1")]);
     let third = shop.deploy(&[spec("web", "app:2"), spec("newer", "broken")]);
     assert_eq!(third.outcome, "rolled back");
-    assert_eq!(
-        (shop.image("web"), shop.service("newer")),
-        ("app:1".to_owned(), None)
-    );
+    assert_eq!((shop.image("web"), shop.service("newer")), ("app:1".to_owned(), None));
 }
 
 #[test]
@@ -222,9 +187,5 @@ fn a_service_that_never_gets_a_node_ends_its_release_after_an_hour() {
     assert_eq!(shop.history()[0].outcome, "deploying");
     let release = shop.finish();
     assert_eq!(release.outcome, "rolled back");
-    assert!(
-        release.failure.contains("no suitable node"),
-        "{}",
-        release.failure
-    );
+    assert!(release.failure.contains("no suitable node"), "{}", release.failure);
 }

@@ -9,17 +9,10 @@ use super::*;
 #[test]
 fn each_rollback_goes_further_back_and_restores_the_set_of_services() {
     let mut shop = Shop::new();
-    shop.deploy(&[
-        migration("schema:1"),
-        spec("web", "app:1"),
-        migrated(spec("old", "app:1")),
-    ]);
+    shop.deploy(&[migration("schema:1"), spec("web", "app:1"), migrated(spec("old", "app:1"))]);
     shop.deploy(&[spec("web", "app:2")]);
-    let mut request = shop.request(&[
-        migration("schema:2"),
-        spec("web", "app:3"),
-        spec("new", "app:3"),
-    ]);
+    let mut request =
+        shop.request(&[migration("schema:2"), spec("web", "app:3"), spec("new", "app:3")]);
     request.remove.push("shop_old".to_owned());
     shop.send(&ADMIN, &request).unwrap();
     shop.finish();
@@ -27,19 +20,13 @@ fn each_rollback_goes_further_back_and_restores_the_set_of_services() {
     for (target, image) in [(2, "app:2"), (1, "app:1")] {
         shop.roll_back(&ADMIN, 0).unwrap();
         let release = shop.finish();
-        assert_eq!(
-            (release.rollback_to, &*release.outcome),
-            (target, "deployed")
-        );
+        assert_eq!((release.rollback_to, &*release.outcome), (target, "deployed"));
         assert_eq!([shop.image("web"), shop.image("old")], [image, "app:1"]);
         assert_eq!((shop.service("new"), shop.runs_of("migrate")), (None, 2));
         assert!(release.notes[0].starts_with("job shop_migrate has run"));
     }
     let refused = shop.roll_back(&ADMIN, 0).unwrap_err().to_string();
-    assert_eq!(
-        refused,
-        "stack shop has no successful release before release 1"
-    );
+    assert_eq!(refused, "stack shop has no successful release before release 1");
     shop.roll_back(&ADMIN, 3).unwrap();
     shop.finish();
     assert_eq!([shop.image("web"), shop.image("new")], ["app:3", "app:3"]);
@@ -86,29 +73,16 @@ fn the_history_is_bounded_keeps_the_last_good_release_and_protects_its_images() 
             image
         })
         .collect();
-    let numbers: Vec<_> = shop
-        .history()
-        .iter()
-        .map(|release| release.number)
-        .collect();
-    assert_eq!(
-        (numbers.len(), numbers.last()),
-        (RELEASES_KEPT + 1, Some(&2))
-    );
+    let numbers: Vec<_> = shop.history().iter().map(|release| release.number).collect();
+    assert_eq!((numbers.len(), numbers.last()), (RELEASES_KEPT + 1, Some(&2)));
     let pruned = shop.0.write(|draft, _| crate::image::prune(draft, true));
     assert_eq!(pruned.unwrap().deleted, [images[2].clone()]);
     assert_eq!(shop.0.state.stored_images().len(), RELEASES_KEPT + 1);
 
     let refused = shop.roll_back(&ADMIN, 1).unwrap_err().to_string();
-    assert!(
-        refused.contains("no release 1; the kept releases are 2, 4, 5"),
-        "{refused}"
-    );
+    assert!(refused.contains("no release 1; the kept releases are 2, 4, 5"), "{refused}");
     let refused = shop.roll_back(&ADMIN, 13).unwrap_err().to_string();
-    assert!(
-        refused.ends_with("it did not succeed; release 2 did"),
-        "{refused}"
-    );
+    assert!(refused.ends_with("it did not succeed; release 2 did"), "{refused}");
 
     let id = shop.service("web").unwrap().id.to_string();
     (shop.0.write(|draft, _| service::remove(draft, &id))).unwrap();
@@ -124,10 +98,7 @@ fn a_rollback_whose_image_or_secret_is_gone_changes_nothing() {
         data: SecretBytes::new(*b"s"),
         ..<_>::default()
     };
-    let key = (shop
-        .0
-        .write(|draft, entropy| crate::secret::create(draft, key, entropy)))
-    .unwrap();
+    let key = (shop.0.write(|draft, entropy| crate::secret::create(draft, key, entropy))).unwrap();
     let mut with_key = spec("web", "app:1");
     with_key.task.container_mut().unwrap().secrets = vec![SecretReference {
         secret_id: key.id,
@@ -135,40 +106,20 @@ fn a_rollback_whose_image_or_secret_is_gone_changes_nothing() {
         file: Some(types::container::FileTarget::named("key")),
     }];
     let image = shop.push("shop-web", 1);
-    for web in [
-        with_key,
-        spec("web", &image),
-        spec("web", "app:3"),
-        spec("web", "app:4"),
-    ] {
+    for web in [with_key, spec("web", &image), spec("web", "app:3"), spec("web", "app:4")] {
         shop.deploy(&[web]);
     }
-    let request = pb::RemoveImageRequest {
-        name: image,
-        ..<_>::default()
-    };
-    (shop
-        .0
-        .write(|draft, _| crate::image::remove(draft, &request)))
-    .unwrap();
-    (shop
-        .0
-        .write(|draft, _| crate::secret::remove(draft, &key.id.to_string())))
-    .unwrap();
+    let request = pb::RemoveImageRequest { name: image, ..<_>::default() };
+    (shop.0.write(|draft, _| crate::image::remove(draft, &request))).unwrap();
+    (shop.0.write(|draft, _| crate::secret::remove(draft, &key.id.to_string()))).unwrap();
 
     let version = shop.0.state.version();
-    for (number, cause) in [
-        (1, "secret \"key\" was removed"),
-        (2, "image swarmd.internal/shop-web"),
-    ] {
+    for (number, cause) in
+        [(1, "secret \"key\" was removed"), (2, "image swarmd.internal/shop-web")]
+    {
         let refused = shop.roll_back(&ADMIN, number).unwrap_err().to_string();
         assert!(refused.contains(cause), "{refused}");
-        assert!(
-            get(&shop.0.state, "shop", number)
-                .unwrap()
-                .obstacle
-                .contains(cause)
-        );
+        assert!(get(&shop.0.state, "shop", number).unwrap().obstacle.contains(cause));
     }
     assert_eq!(shop.0.state.version(), version);
 }
@@ -189,10 +140,7 @@ fn a_rollback_moves_a_tag_back_unless_a_later_push_has_it() {
     let fix = shop.push("shop-web", 4);
     shop.roll_back(&ADMIN, 1).unwrap();
     shop.finish();
-    assert_eq!(
-        [shop.image("web"), shop.tagged("shop-web")],
-        [images[0].clone(), fix]
-    );
+    assert_eq!([shop.image("web"), shop.tagged("shop-web")], [images[0].clone(), fix]);
 }
 
 #[test]
@@ -203,11 +151,7 @@ fn differences_have_compose_keys() {
     web.task.container_mut().unwrap().env = vec!["MODE=a=b".to_owned()];
     web.task.container_mut().unwrap().read_only = true;
     shop.deploy(&[web, spec("new", "app:2")]);
-    let request = pb::CompareReleasesRequest {
-        stack: "shop".to_owned(),
-        from: 0,
-        to: 2,
-    };
+    let request = pb::CompareReleasesRequest { stack: "shop".to_owned(), from: 0, to: 2 };
     let rows = compare(&shop.0.state, &request).unwrap().differences;
     let row = |d: &pb::ReleaseDifference| format!("{} {}: {}>{}", d.service, d.key, d.old, d.new);
     let expected = [

@@ -69,11 +69,7 @@ impl Tally {
         let judge = TaskInspector::new(state, service, &tasks);
         tasks.sort_by_key(|task| SlotKey::of(task));
         for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
-            let slot = Slot {
-                state,
-                service,
-                records,
-            };
+            let slot = Slot { state, service, records };
             for task in slot.of_this_run() {
                 self.count_task(sign, &judge, &slot, task);
             }

@@ -25,12 +25,8 @@ const CRON_DEFAULT: &str = "0 3 * * *";
 
 /// The variables that restic may be given. The first two are required for S3: without them, restic
 /// would use the identity of the machine that it runs on.
-const CREDENTIALS: [&str; 4] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_SESSION_TOKEN",
-    "AWS_DEFAULT_REGION",
-];
+const CREDENTIALS: [&str; 4] =
+    ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
 
 fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Target>> {
     let missing = || ControlError::not_found(Kind::Target, name);
@@ -98,9 +94,7 @@ fn location(text: &str) -> Result<String> {
             false => invalid("the location must be s3:URL/BUCKET or an absolute path".to_owned()),
         };
     };
-    let rest = ["https://", "http://"]
-        .iter()
-        .find_map(|s| url.strip_prefix(s));
+    let rest = ["https://", "http://"].iter().find_map(|s| url.strip_prefix(s));
     let (host, path) = rest.unwrap_or(url).split_once('/').unwrap_or_default();
     if host.contains('@') {
         let cause = "the location must not contain credentials".to_owned();
@@ -121,9 +115,7 @@ fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     let text = std::str::from_utf8(value.expose()).unwrap_or_default();
     match !text.is_empty() && text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control) {
         true => Ok(()),
-        false => invalid(format!(
-            "{what} must be one line of 1 to {VALUE_BYTES_MAX} bytes"
-        )),
+        false => invalid(format!("{what} must be one line of 1 to {VALUE_BYTES_MAX} bytes")),
     }
 }
 
@@ -169,11 +161,8 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
 /// Changes the settings of a target. Its location and its password never change.
 pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
     let known = Target::clone(find(draft.state(), &request.name)?);
-    let mut target = apply_changes(
-        draft.state(),
-        known,
-        request.settings.clone().unwrap_or_default(),
-    )?;
+    let mut target =
+        apply_changes(draft.state(), known, request.settings.clone().unwrap_or_default())?;
     target.is_confirmed |= request.confirm;
     crud::run(draft, Action::Update(target.into()))
 }
@@ -227,8 +216,5 @@ pub(super) fn repository_of(target: &Target, volume: &str, slot: u64) -> pb::Rep
             })
         }
     };
-    pb::Repository {
-        address: format!("{}/{path}", target.location),
-        password,
-    }
+    pb::Repository { address: format!("{}/{path}", target.location), password }
 }

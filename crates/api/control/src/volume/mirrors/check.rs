@@ -37,10 +37,7 @@ pub(in crate::volume) fn check(state: &State, task: &Task) -> Result<()> {
         None => one.waits && !one.is_image() && state.mirror_of(&one.volume).is_none(),
     };
     if let Some(local) = all.iter().find(is_local) {
-        let (replicated, local) = (
-            &first.volume,
-            local.mount.host_path().unwrap_or(&local.volume),
-        );
+        let (replicated, local) = (&first.volume, local.mount.host_path().unwrap_or(&local.volume));
         return refuse(
             &format!(
                 "volume {replicated:?} could not fail over, because {local:?} is not replicated"
@@ -58,9 +55,7 @@ fn check_mount(state: &State, spec: &ServiceSpec, mount: &Mount) -> Result<()> {
     let name = &mount.source;
     let wanted: Replication = text.parse().map_err(|why| {
         let label = REPLICATED_LABEL;
-        ControlError::Argument(format!(
-            "label {label} of volume {name:?} is {text:?}: {why}"
-        ))
+        ControlError::Argument(format!("label {label} of volume {name:?} is {text:?}: {why}"))
     })?;
     crud::require_level(state, REPLICATED_VOLUMES, "a replicated volume")?;
     let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
@@ -88,18 +83,12 @@ fn check_mount(state: &State, spec: &ServiceSpec, mount: &Mount) -> Result<()> {
 /// Refuses a mount that would use a replicated volume's name on other nodes too.
 fn check_use(state: &State, one: &VolumeUse<'_>) -> Result<()> {
     if one.mount.is_replicated() && one.slot.is_none() {
-        let cause = format!(
-            "volume {:?} exists with a driver or with options",
-            one.volume
-        );
+        let cause = format!("volume {:?} exists with a driver or with options", one.volume);
         return refuse(&cause, "give the replicated volume another name");
     }
     match state.mirror_of(&one.volume).is_some() && !one.waits {
         true => refuse(
-            &format!(
-                "volume {:?} is replicated, but this mount does not follow it",
-                one.volume
-            ),
+            &format!("volume {:?} is replicated, but this mount does not follow it", one.volume),
             "set x-replicated or x-copies: one for the volume",
         ),
         false => Ok(()),
@@ -134,10 +123,7 @@ fn check_cluster(state: &State, task: &Task, all: &[VolumeUse<'_>]) -> Result<()
     let nodes = mirror.spec.standby.into_iter().chain([mirror.spec.primary]);
     for node in nodes.filter(|node| !state.is_node_lost(*node)) {
         if let Some(why) = mirrors::lacks_space(state, node, growth) {
-            let cause = format!(
-                "the copy on node {} cannot grow: {why}",
-                state.node_name(node)
-            );
+            let cause = format!("the copy on node {} cannot grow: {why}", state.node_name(node));
             return refuse(&cause, "free space on that node, or choose a smaller size");
         }
     }

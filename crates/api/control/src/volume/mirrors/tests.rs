@@ -25,11 +25,8 @@ fn lose(world: &mut World, node: NodeId) {
 }
 
 fn promote(world: &mut World, node: NodeId, force: bool) -> Result<pb::MirrorStatus, String> {
-    let request = pb::PromoteMirrorRequest {
-        volume: "data".to_owned(),
-        node_id: node.to_string(),
-        force,
-    };
+    let request =
+        pb::PromoteMirrorRequest { volume: "data".to_owned(), node_id: node.to_string(), force };
     world.edit(|draft, entropy| super::promote(draft, &request, entropy))
 }
 
@@ -82,18 +79,11 @@ fn nothing_fails_over_to_a_copy_that_is_behind_unless_it_is_forced() {
     world.change(standby, |node| node.status.state = NodeState::Ready);
     world.run();
     let status = world.status("data");
-    assert_eq!(
-        (&*status.state, world.pair("data").0),
-        ("unavailable", primary)
-    );
+    assert_eq!((&*status.state, world.pair("data").0), ("unavailable", primary));
     assert!(status.hint.contains("--force"), "{status:?}");
     assert!(promote(&mut world, standby, false).is_err());
     let other = third(&world);
-    assert!(
-        promote(&mut world, other, true)
-            .unwrap_err()
-            .contains("no usable copy")
-    );
+    assert!(promote(&mut world, other, true).unwrap_err().contains("no usable copy"));
     promote(&mut world, standby, true).unwrap();
     world.run();
     assert_eq!(world.running("db"), [standby]);
@@ -136,14 +126,7 @@ fn a_drain_exchanges_the_roles_and_then_replaces_the_standby() {
     world.run();
     assert_eq!(world.running("db"), [standby]);
     assert_eq!(world.pair("data"), (standby, other));
-    assert!(
-        world
-            .state
-            .mirror_report(primary)
-            .unwrap()
-            .copies
-            .is_empty()
-    );
+    assert!(world.state.mirror_report(primary).unwrap().copies.is_empty());
 }
 
 #[test]
@@ -162,30 +145,19 @@ fn a_pinned_volume_is_converted_where_it_is_with_its_tasks_stopped_and_back() {
     let mut world = running(&["data"]);
     world.deploy(spec("reader", &["data"])).unwrap();
     let home = world.running("db");
-    for (label, stage) in [
-        ("1G", MemberStage::Importing),
-        ("false", MemberStage::Exporting),
-    ] {
+    for (label, stage) in [("1G", MemberStage::Importing), ("false", MemberStage::Exporting)] {
         let mut was_copied = false;
-        world
-            .deploy(spec("db", &[&format!("data={label}")]))
-            .unwrap();
+        world.deploy(spec("db", &[&format!("data={label}")])).unwrap();
         for _ in 0..15 {
             let mirror = world.state.mirror_of("data");
             if mirror.is_some_and(|mirror| mirror.spec.volumes["data"].stage == stage) {
-                assert_eq!(
-                    (world.running("db"), world.running("reader")),
-                    (vec![], vec![])
-                );
+                assert_eq!((world.running("db"), world.running("reader")), (vec![], vec![]));
                 was_copied = true;
             }
             world.step();
         }
         assert!(was_copied, "{stage:?}");
-        assert_eq!(
-            (&world.running("db"), &world.running("reader")),
-            (&home, &home)
-        );
+        assert_eq!((&world.running("db"), &world.running("reader")), (&home, &home));
         assert_eq!(world.state.mirror_of("data").is_some(), label == "1G");
     }
 }
@@ -203,10 +175,7 @@ fn a_volume_grows_and_stays_replicated_without_its_label() {
     assert!(warnings[0].contains("stays replicated"), "{warnings:?}");
     world.deploy(spec("db", &["data"])).unwrap();
     world.run();
-    assert_eq!(
-        world.state.mirror_of("data").unwrap().spec.usable_size,
-        2 * GIB
-    );
+    assert_eq!(world.state.mirror_of("data").unwrap().spec.usable_size, 2 * GIB);
 }
 
 #[test]
@@ -218,23 +187,15 @@ fn a_cluster_that_cannot_replicate_refuses_the_service() {
     for (spec, cause) in [
         (spec("db", &["data=yes"]), "expected a size"),
         (spec("db", &["data=200G"]), "MiB free"),
-        (
-            spec("db", &["data=1G", "logs"]),
-            "\"logs\" is not replicated",
-        ),
-        (
-            spec("db", &["data=1G", "logs=false"]),
-            "\"logs\" is not replicated",
-        ),
+        (spec("db", &["data=1G", "logs"]), "\"logs\" is not replicated"),
+        (spec("db", &["data=1G", "logs=false"]), "\"logs\" is not replicated"),
         (global, "a global service"),
     ] {
         let found = refusal(&mut world, spec);
         assert!(found.contains(cause), "{found}");
     }
-    let unsupported = NodeReport {
-        unsupported: "no drbd\nmodule\nhint: load it".to_owned(),
-        ..<_>::default()
-    };
+    let unsupported =
+        NodeReport { unsupported: "no drbd\nmodule\nhint: load it".to_owned(), ..<_>::default() };
     world.report(id(1), &unsupported).unwrap();
     world.report(id(2), &unsupported).unwrap();
     let found = refusal(&mut world, spec("db", &["data=1G"]));
@@ -273,9 +234,7 @@ fn a_mirror_and_a_service_never_have_the_same_port() {
 fn a_mount_joins_the_volumes_that_it_names_only_within_its_stack() {
     let in_stack = |name: &str, stack: &str| {
         let mut spec = spec(name, &[&format!("{name}=1G")]);
-        spec.annotations
-            .labels
-            .insert(STACK_LABEL.into(), stack.into());
+        spec.annotations.labels.insert(STACK_LABEL.into(), stack.into());
         let mount = &mut spec.task.container_mut().unwrap().mounts[0];
         let labels = &mut mount.volume.as_mut().unwrap().labels;
         labels.insert(REPLICATED_WITH_LABEL.into(), "data".into());
@@ -302,16 +261,8 @@ fn only_the_two_nodes_receive_the_secret_and_no_other_can_report_for_them() {
     }
     world.report(other, &forged).unwrap();
     assert_eq!(world.pair("data").0, primary);
-    assert!(
-        super::orders(&world.state, other).orders[0]
-            .secret
-            .is_empty()
-    );
-    assert!(
-        !super::orders(&world.state, primary).orders[0]
-            .secret
-            .is_empty()
-    );
+    assert!(super::orders(&world.state, other).orders[0].secret.is_empty());
+    assert!(!super::orders(&world.state, primary).orders[0].secret.is_empty());
 }
 
 #[test]
@@ -337,19 +288,11 @@ fn the_copies_are_neither_pinned_nor_removed_one_by_one() {
         };
         world.edit(|draft, _| volume::release(draft, &request))
     };
-    assert!(
-        release(&mut world, String::new())
-            .unwrap_err()
-            .contains("uses the volume")
-    );
+    assert!(release(&mut world, String::new()).unwrap_err().contains("uses the volume"));
     let mut stopped = spec("db", &["data=1G"]);
     stopped.mode = ServiceMode::Replicated { replicas: 0 };
     world.deploy(stopped).unwrap();
-    assert!(
-        release(&mut world, standby.to_string())
-            .unwrap_err()
-            .contains("two copies")
-    );
+    assert!(release(&mut world, standby.to_string()).unwrap_err().contains("two copies"));
     release(&mut world, String::new()).unwrap();
     (0..3).for_each(|_| world.run());
     assert!(world.state.mirrors().is_empty() && world.state.claim("data", 1).is_none());

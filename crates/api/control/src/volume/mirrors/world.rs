@@ -37,10 +37,7 @@ pub(super) fn spec(name: &str, volumes: &[&str]) -> ServiceSpec {
             kind: MountKind::Volume,
             source: name.to_owned(),
             target: format!("/{name}"),
-            volume: Some(VolumeOptions {
-                labels: label.into_iter().collect(),
-                ..<_>::default()
-            }),
+            volume: Some(VolumeOptions { labels: label.into_iter().collect(), ..<_>::default() }),
             ..Mount::default()
         }
     };
@@ -85,13 +82,7 @@ impl World {
         });
         let state = crate::testing::state_with(now, nodes.chain([cluster.into()]));
         let entropy = SeededEntropy::new(u64::MAX);
-        let mut world = Self {
-            state,
-            is_primary_late: false,
-            is_mount_late: false,
-            entropy,
-            now,
-        };
+        let mut world = Self { state, is_primary_late: false, is_mount_late: false, entropy, now };
         for node in (1..=3).map(id) {
             let reported = world.edit(|draft, _| volume::report(draft, node, <_>::default()));
             reported.unwrap();

@@ -33,10 +33,7 @@ fn flatten(path: &str, value: &Value, keys: &mut Keys) {
 /// remains, which is enough to tell that there is one.
 fn toml(text: &str) -> Keys {
     let (mut table, mut keys) = ("", Keys::new());
-    for line in text
-        .lines()
-        .map(|line| line.split('#').next().unwrap_or_default().trim())
-    {
+    for line in text.lines().map(|line| line.split('#').next().unwrap_or_default().trim()) {
         if line.starts_with('[') {
             table = line.trim_matches(['[', ']']);
         } else if let Some((key, value)) = line.split_once('=').filter(|(_, v)| v.trim() != "[]") {
@@ -83,46 +80,25 @@ fn from_mount(project: &Project, host: &Host, mount: &Value, name: &str) -> Foun
     let Some(source) = source.filter(|path| path.exists()) else {
         return Found::Unknown { is_directory };
     };
-    let file = if is_directory {
-        source.join(rest)
-    } else {
-        source
-    };
+    let file = if is_directory { source.join(rest) } else { source };
     match host.text(&file) {
         Ok(text) => Found::Text(text),
         Err(_) if !file.exists() => Found::Nothing,
-        Err(_) => Found::Unknown {
-            is_directory: false,
-        },
+        Err(_) => Found::Unknown { is_directory: false },
     }
 }
 
 fn from_config(project: &Project, host: &Host, (part, used): (&str, &Value), name: &str) -> Found {
     let source = used["source"].as_str().unwrap_or_default();
     let target = used["target"].as_str().unwrap_or(source);
-    let base = if part == "secrets" {
-        "/run/secrets"
-    } else {
-        "/"
-    };
+    let base = if part == "secrets" { "/run/secrets" } else { "/" };
     if Path::new(base).join(target) != Path::new(name) {
         return Found::Nothing;
     }
     let declared = &project.model[part][source];
-    let file = || {
-        host.text(&project.dir.join(declared["file"].as_str()?))
-            .ok()
-    };
-    let text = declared["content"]
-        .as_str()
-        .map(str::to_owned)
-        .or_else(file);
-    text.map_or(
-        Found::Unknown {
-            is_directory: false,
-        },
-        Found::Text,
-    )
+    let file = || host.text(&project.dir.join(declared["file"].as_str()?)).ok();
+    let text = declared["content"].as_str().map(str::to_owned).or_else(file);
+    text.map_or(Found::Unknown { is_directory: false }, Found::Text)
 }
 
 /// Reads `env_file`, which the loader merges only in the Compose dialect and for selected services.
@@ -156,10 +132,7 @@ pub(super) fn read(
         let is_public =
             ["", "0.0.0.0", "::"].contains(&one["host_ip"].as_str().unwrap_or_default());
         let port = (port(&one["target"])?, port(&one["published"])?);
-        Some(Published {
-            target: port.0,
-            port: if is_public { port.1 } else { 0 },
-        })
+        Some(Published { target: port.0, port: if is_public { port.1 } else { 0 } })
     });
     let ports: Vec<_> = ports.collect();
     let has_flags = Settings::new(&arguments, &variables, &[], &ports).has_entry_points();

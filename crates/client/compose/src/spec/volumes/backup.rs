@@ -11,10 +11,7 @@ use crate::spec::context::Context;
 pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let label = |key: &str, text: &str| {
         let prefix = types::backup::label::TARGET.trim_end_matches("to");
-        (
-            "volume-label",
-            format!("{prefix}{key}={}", context.literal(text)),
-        )
+        ("volume-label", format!("{prefix}{key}={}", context.literal(text)))
     };
     if *field.value == false {
         return Ok(vec![label("to", "")]);

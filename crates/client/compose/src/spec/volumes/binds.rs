@@ -104,24 +104,15 @@ pub(in crate::spec) fn inside_project<'a>(
     item: &Field<'a>,
 ) -> Result<Option<Bind<'a>>> {
     let (source, target, is_read_only) = match item.value.as_str().and_then(volume_parts) {
-        Some((source, target, options)) if source.starts_with('.') => (
-            source.to_owned(),
-            target.to_owned(),
-            options.split(',').any(|o| o == "ro"),
-        ),
-        None if item.value["type"] == "bind" => (
-            item.text_of("source")?,
-            item.text_of("target")?,
-            item.boolean_of("read_only", false)?,
-        ),
+        Some((source, target, options)) if source.starts_with('.') => {
+            (source.to_owned(), target.to_owned(), options.split(',').any(|o| o == "ro"))
+        }
+        None if item.value["type"] == "bind" => {
+            (item.text_of("source")?, item.text_of("target")?, item.boolean_of("read_only", false)?)
+        }
         _ => return Ok(None),
     };
-    let bind = |source| Bind {
-        field: item.clone(),
-        source,
-        target,
-        is_read_only,
-    };
+    let bind = |source| Bind { field: item.clone(), source, target, is_read_only };
     if source.is_empty() || source.starts_with('~') {
         return Ok(None);
     }
@@ -160,10 +151,7 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
     if !context.is_compose() {
         if path.is_file() || (bind.is_read_only && path.is_dir()) {
             let what = "must exist on the nodes, although `compose up` would deploy its content";
-            context.warn(
-                &bind.field,
-                format_args!("{} {what}", clean(&path).display()),
-            );
+            context.warn(&bind.field, format_args!("{} {what}", clean(&path).display()));
         }
         return Ok(false);
     }
@@ -219,9 +207,7 @@ fn why_read_only(bind: &Bind<'_>, shown: &str) -> String {
 }
 
 fn may_create(field: &Field<'_>) -> Result<bool> {
-    field
-        .get("bind")?
-        .map_or(Ok(false), |bind| bind.boolean_of("create_host_path", true))
+    field.get("bind")?.map_or(Ok(false), |bind| bind.boolean_of("create_host_path", true))
 }
 
 /// Mounts a source from the volume of the written path `root`, which is the source or contains it.

@@ -30,17 +30,9 @@ type Entries = Vec<(PathBuf, Metadata)>;
 
 pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str) -> Result<()> {
     let target = b.context.literal(target);
-    let pairs = [
-        ("type", "tmpfs"),
-        ("target", &target),
-        ("tmpfs-mode", "755"),
-        ("readonly", "true"),
-    ];
-    mounts::add(
-        b,
-        &bind.field,
-        &pairs.map(|(key, value)| (key, value.to_owned())).to_vec(),
-    )
+    let pairs =
+        [("type", "tmpfs"), ("target", &target), ("tmpfs-mode", "755"), ("readonly", "true")];
+    mounts::add(b, &bind.field, &pairs.map(|(key, value)| (key, value.to_owned())).to_vec())
 }
 
 /// Mounts a single file.
@@ -65,12 +57,8 @@ pub(super) fn directory(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
     };
     // Skip entries that another mount of the service would hide.
     let volumes = b.field.items_of("volumes")?;
-    let targets = volumes
-        .iter()
-        .filter_map(|item| item.value["target"].as_str().map(Path::new));
-    let covered: Vec<_> = targets
-        .filter(|t| !Path::new(&bind.target).starts_with(t))
-        .collect();
+    let targets = volumes.iter().filter_map(|item| item.value["target"].as_str().map(Path::new));
+    let covered: Vec<_> = targets.filter(|t| !Path::new(&bind.target).starts_with(t)).collect();
     let target_of = |inside: &Path| {
         let target = Path::new(&bind.target).join(inside);
         let is_hidden = covered.iter().any(|other| target.starts_with(other));
@@ -176,12 +164,8 @@ fn config(b: &mut Builder<'_>, (source, metadata): (&Path, &Metadata), target: &
         false => FileKind::Config,
     };
     if !context.notes.borrow().files.contains_key(&name) {
-        let file = File::new(
-            context,
-            kind,
-            name.clone(),
-            Source::File(context.project.dir.join(source)),
-        )?;
+        let file =
+            File::new(context, kind, name.clone(), Source::File(context.project.dir.join(source)))?;
         context.notes.borrow_mut().files.insert(name.clone(), file);
     }
     let file = FileTarget {

@@ -45,9 +45,7 @@ impl Project {
             };
             let mode = container.labels.get(shared_network::LABEL);
             if mode.is_some_and(|mode| mode != shared_network::SHAREABLE) {
-                deployed
-                    .members
-                    .extend(spec.annotations.iter().map(|a| a.name.clone()));
+                deployed.members.extend(spec.annotations.iter().map(|a| a.name.clone()));
             }
             let secrets = container.secrets.iter().map(|secret| &secret.secret_name);
             let names = secrets.chain(container.configs.iter().map(|config| &config.config_name));

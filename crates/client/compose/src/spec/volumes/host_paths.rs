@@ -18,10 +18,7 @@ pub(in crate::spec) fn as_volume(bind: &Pairs) -> Option<Pairs> {
     if parsed.kind != types::container::MountKind::Bind || !holds_data(path) {
         return None;
     }
-    let mut pairs = vec![
-        ("type", "volume".to_owned()),
-        ("source", host_path::volume_name(path)),
-    ];
+    let mut pairs = vec![("type", "volume".to_owned()), ("source", host_path::volume_name(path))];
     let is_kept = |key: &str| !matches!(key, "type" | "source") && !key.starts_with("bind-");
     pairs.extend(bind.iter().filter(|(key, _)| is_kept(key)).cloned());
     pairs.push(("volume-nocopy", "true".to_owned()));

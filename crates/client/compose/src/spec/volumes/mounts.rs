@@ -40,10 +40,7 @@ pub(super) fn parse(pairs: &Pairs) -> std::result::Result<wire::api::Mount, Stri
 
 pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let owner = b.name;
-    value
-        .items()
-        .iter()
-        .try_for_each(|item| volume(b, owner, item, false))
+    value.items().iter().try_for_each(|item| volume(b, owner, item, false))
 }
 
 /// Adds an entry of `volumes` of the service `owner`.
@@ -51,13 +48,7 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
     let context = b.context;
     if let Some(bind) = binds::inside_project(context.project, item)? {
         let is_read_only = read_only || bind.is_read_only;
-        if binds::convert(
-            b,
-            &binds::Bind {
-                is_read_only,
-                ..bind
-            },
-        )? {
+        if binds::convert(b, &binds::Bind { is_read_only, ..bind })? {
             return Ok(());
         }
     }
@@ -65,12 +56,7 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
         true => long(context, item)?,
         false => short(context, item)?,
     };
-    let has = |key: &str| {
-        pairs
-            .iter()
-            .find(|(name, _)| *name == key)
-            .map(|(_, v)| v.clone())
-    };
+    let has = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, v)| v.clone());
     if has("type").is_some_and(|kind| kind == "volume") && has("source").is_none() {
         if context.is_compose() {
             // Give the volume a stable name, because Compose keeps an anonymous volume when it
@@ -98,11 +84,7 @@ pub(in crate::spec) fn anonymous_name(project: &Project, service: &str, target: 
 
 fn target_of(item: &Field<'_>) -> String {
     let short = || Some(volume_parts(item.value.as_str()?)?.1);
-    item.value["target"]
-        .as_str()
-        .or_else(short)
-        .unwrap_or_default()
-        .to_owned()
+    item.value["target"].as_str().or_else(short).unwrap_or_default().to_owned()
 }
 
 /// Adds the mounts of `volumes_from`, except where the service has one of its own.
@@ -121,9 +103,8 @@ pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
             };
             count += 1;
             if count > INHERITED_MAX {
-                return entry.fail(format!(
-                    "it leads to a cycle or to more than {INHERITED_MAX} services"
-                ));
+                return entry
+                    .fail(format!("it leads to a cycle or to more than {INHERITED_MAX} services"));
             }
             b.context.warn(
                 &entry,
@@ -207,10 +188,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
             }
             ("volume", "labels") => {
                 pairs.extend(
-                    value
-                        .pairs()?
-                        .iter()
-                        .map(|label| ("volume-label", context.literal(label))),
+                    value.pairs()?.iter().map(|label| ("volume-label", context.literal(label))),
                 );
             }
             ("volume", "nocopy") => pairs.push(("volume-nocopy", value.boolean()?.to_string())),
@@ -232,10 +210,7 @@ fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs>
 }
 
 pub(in crate::spec) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
-    (
-        "volume-label",
-        format!("{STACK_LABEL}={}", context.project.name),
-    )
+    ("volume-label", format!("{STACK_LABEL}={}", context.project.name))
 }
 
 /// Converts a declared volume. An empty name gives an anonymous volume.
@@ -285,18 +260,12 @@ pub(in crate::spec) fn tmpfs(b: &mut Builder<'_>, value: &Field<'_>) -> Result<(
     for item in value.items() {
         let text = item.text()?;
         let (target, options) = text.split_once(':').unwrap_or((&text, ""));
-        let mut pairs = vec![
-            ("type", "tmpfs".to_owned()),
-            ("target", context.literal(target)),
-        ];
+        let mut pairs = vec![("type", "tmpfs".to_owned()), ("target", context.literal(target))];
         if context.is_compose() {
             // The engine gets the options as they are written, as it does from Compose.
             pairs.extend((!options.is_empty()).then(|| ("tmpfs-options", options.to_owned())));
         }
-        for option in options
-            .split(',')
-            .filter(|o| !o.is_empty() && !context.is_compose())
-        {
+        for option in options.split(',').filter(|o| !o.is_empty() && !context.is_compose()) {
             match option.split_once('=') {
                 Some(("size", size)) => pairs.push(("tmpfs-size", size.to_owned())),
                 Some(("mode", mode)) => pairs.push(("tmpfs-mode", mode.to_owned())),

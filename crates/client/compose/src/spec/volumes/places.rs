@@ -91,12 +91,7 @@ pub(super) fn decide(
             ComposeError::invalid(&declared.path, why)
         })?;
     }
-    let model = Model {
-        defaults,
-        uses,
-        settings,
-        has_labels,
-    };
+    let model = Model { defaults, uses, settings, has_labels };
     uses.iter().map(|one| model.decide(one)).collect()
 }
 
@@ -272,10 +267,7 @@ impl Model<'_> {
         if let Placement::Labelled(copies) = placement {
             set_label(&mut pairs, COPIES_LABEL, copies.name());
         }
-        for (key, flag) in [
-            (PIN_LABEL, settings.pin),
-            (EXCLUSIVE_LABEL, settings.exclusive),
-        ] {
+        for (key, flag) in [(PIN_LABEL, settings.pin), (EXCLUSIVE_LABEL, settings.exclusive)] {
             if let Some(flag) = flag {
                 set_label(&mut pairs, key, flag);
             }
@@ -301,10 +293,7 @@ impl Model<'_> {
         }
         let waits = |other: &&Use<'_>| {
             let placement = self.placement(other);
-            matches!(
-                placement,
-                Placement::Labelled(Copies::One) | Placement::Pin(true)
-            )
+            matches!(placement, Placement::Labelled(Copies::One) | Placement::Pin(true))
         };
         let pinned: Vec<_> = self.uses.iter().filter(waits).collect();
         let names = Vec::from_iter(replication::companions(one, &pinned));

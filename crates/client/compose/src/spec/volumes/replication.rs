@@ -35,16 +35,10 @@ pub(super) fn misplaced(field: &Field<'_>) -> ComposeError {
 
 /// Refuses the first mount whose volume cannot be replicated as the files ask.
 pub(super) fn check(uses: &[Use<'_>], has_level: bool) -> Result<()> {
-    for one in uses
-        .iter()
-        .filter(|one| one.mount().replication().is_some())
-    {
+    for one in uses.iter().filter(|one| one.mount().replication().is_some()) {
         let volume = &one.mount().source;
         let (why, hint) = match contradiction(one, uses) {
-            Some((cause, hint)) => (
-                format!("volume {volume} has x-replicated, but {cause}"),
-                hint,
-            ),
+            Some((cause, hint)) => (format!("volume {volume} has x-replicated, but {cause}"), hint),
             None if has_level => continue,
             None => (
                 format!("x-replicated of volume {volume} needs feature level 4"),
@@ -73,10 +67,7 @@ fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'sta
     } else if has_driver {
         ("it has a driver or driver options", "use a plain volume")
     } else if mount.volume_flag(EXTERNAL_LABEL) == Some(true) {
-        (
-            "it is external",
-            "set the key in the project that declares the volume",
-        )
+        ("it is external", "set the key in the project that declares the volume")
     } else if [settings.pin, mount.volume_flag(PIN_LABEL)].contains(&Some(false)) {
         ("x-pin is false", REMOVE)
     } else if copies.any(|copies| copies != Copies::One) {
@@ -87,10 +78,7 @@ fn contradiction(one: &Use<'_>, uses: &[Use<'_>]) -> Option<(&'static str, &'sta
             "run the service with a number of replicas",
         )
     } else if uses.iter().any(differs) {
-        (
-            "another volume with the same name has a different value",
-            "declare the volume once",
-        )
+        ("another volume with the same name has a different value", "declare the volume once")
     } else {
         return None;
     })
@@ -102,9 +90,8 @@ pub(super) fn companions<'a>(one: &Use<'a>, pinned: &[&Use<'a>]) -> BTreeSet<&'a
     let name = |one: &Use<'a>| -> &'a str { &one.declared.mount.source };
     let (mut volumes, mut units) = (BTreeSet::from([name(one)]), BTreeSet::from([one.unit]));
     let (mut rest, mut found) = (pinned.to_vec(), BTreeSet::new());
-    while let Some(at) = rest
-        .iter()
-        .position(|other| volumes.contains(name(other)) || units.contains(other.unit))
+    while let Some(at) =
+        rest.iter().position(|other| volumes.contains(name(other)) || units.contains(other.unit))
     {
         let other = rest.swap_remove(at);
         volumes.insert(name(other));

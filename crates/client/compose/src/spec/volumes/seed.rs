@@ -158,11 +158,7 @@ impl Seed {
 
 impl Entry {
     fn missing(name: PathBuf) -> Self {
-        Self {
-            name,
-            source: None,
-            size: 0,
-        }
+        Self { name, source: None, size: 0 }
     }
 
     /// Calls `each` for a path, and returns the names in it, in order.

@@ -80,10 +80,7 @@ impl Settings {
         let keys = [
             ("x-copies", agree(&mut self.copies, other.copies.as_ref())),
             ("x-pin", agree(&mut self.pin, other.pin.as_ref())),
-            (
-                "x-exclusive",
-                agree(&mut self.exclusive, other.exclusive.as_ref()),
-            ),
+            ("x-exclusive", agree(&mut self.exclusive, other.exclusive.as_ref())),
             ("x-backup", agree(&mut self.backup, other.backup.as_ref())),
         ];
         let differing = keys.into_iter().find(|(_, agrees)| !agrees);

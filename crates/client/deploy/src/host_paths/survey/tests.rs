@@ -15,10 +15,7 @@ fn id(number: u128) -> NodeId {
 
 fn node(number: u128) -> Node {
     let mut node = Node::new(id(number), <_>::default());
-    let description = NodeDescription {
-        hostname: format!("n{number}"),
-        ..<_>::default()
-    };
+    let description = NodeDescription { hostname: format!("n{number}"), ..<_>::default() };
     (node.description, node.status.state) = (Some(description.into()), NodeState::Ready);
     node
 }
@@ -29,10 +26,7 @@ fn pinned(name: &str, options: Labels) -> Mount {
         source: name.to_owned(),
         volume: Some(VolumeOptions {
             labels: [(types::claim::COPIES_LABEL.to_owned(), "one".to_owned())].into(),
-            driver: Some(Driver {
-                name: String::new(),
-                options,
-            }),
+            driver: Some(Driver { name: String::new(), options }),
             ..<_>::default()
         }),
         ..Mount::default()
@@ -41,10 +35,7 @@ fn pinned(name: &str, options: Labels) -> Mount {
 
 fn service(mounts: Vec<Mount>, constraints: &[&str]) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
-    let container = ContainerSpec {
-        mounts,
-        ..<_>::default()
-    };
+    let container = ContainerSpec { mounts, ..<_>::default() };
     spec.task.runtime = Runtime::Container(container.into());
     spec.task.placement = Some(types::task::Placement {
         constraints: constraints.iter().map(|c| (*c).to_owned()).collect(),
@@ -59,25 +50,14 @@ fn writer(constraints: &[&str]) -> ServiceSpec {
 }
 
 fn reader(path: &str, constraints: &[&str]) -> ServiceSpec {
-    let bind = Mount {
-        kind: MountKind::Bind,
-        source: path.to_owned(),
-        ..Mount::default()
-    };
+    let bind = Mount { kind: MountKind::Bind, source: path.to_owned(), ..Mount::default() };
     service(vec![bind], constraints)
 }
 
 fn claimed(name: &str, node: u128) -> LocalVolume {
-    let location = VolumeLocation {
-        node_id: id(node).to_string(),
-        slots: vec![1],
-        ..<_>::default()
-    };
-    LocalVolume {
-        name: name.to_owned(),
-        locations: vec![location],
-        ..<_>::default()
-    }
+    let location =
+        VolumeLocation { node_id: id(node).to_string(), slots: vec![1], ..<_>::default() };
+    LocalVolume { name: name.to_owned(), locations: vec![location], ..<_>::default() }
 }
 
 /// Returns the nodes that record a copy, and the warnings. Nodes beyond `contents` do not answer.
@@ -127,18 +107,8 @@ fn a_task_that_may_miss_its_data_gets_a_warning() {
     for (spec, contents, is_here, part) in [
         (writer(&[]), &[Missing; 3][..], true, "only on this machine"),
         (writer(&[]), &[Missing; 2], false, "has data on node n3, so"),
-        (
-            reader(PATH, &[]),
-            &[Missing; 3],
-            true,
-            "on this machine, but not on nodes n1, n2, n3",
-        ),
-        (
-            reader(PATH, &[]),
-            &[File, Empty, File],
-            false,
-            "but not on node n2,",
-        ),
+        (reader(PATH, &[]), &[Missing; 3], true, "on this machine, but not on nodes n1, n2, n3"),
+        (reader(PATH, &[]), &[File, Empty, File], false, "but not on node n2,"),
         (reader(PATH, &[]), &[], true, "but perhaps not"),
     ] {
         let (hosts, warning) = conclude(spec, &[], contents, is_here);

@@ -10,14 +10,9 @@ fn version(index: u64) -> Option<api::Version> {
 }
 
 fn row(short: &str, planned: Action) -> Row {
-    let before = (planned != Action::Create).then(|| api::Service {
-        spec_version: version(1),
-        ..<_>::default()
-    });
-    Row {
-        planned: Some(planned),
-        ..Row::new("shop", &format!("shop_{short}"), before.as_ref())
-    }
+    let before = (planned != Action::Create)
+        .then(|| api::Service { spec_version: version(1), ..<_>::default() });
+    Row { planned: Some(planned), ..Row::new("shop", &format!("shop_{short}"), before.as_ref()) }
 }
 
 fn report(phase: Phase, spec_version: u64) -> ServiceProgress {
@@ -66,13 +61,7 @@ fn a_chain_of_dependencies_is_shortened_to_its_first_link() {
     let mut shown = |reason: &str| {
         let blocked_by = reason.to_owned();
         let progress = report(Phase::Converging, 1);
-        all[1].take(
-            ServiceProgress {
-                blocked_by,
-                ..progress
-            },
-            SECOND,
-        );
+        all[1].take(ServiceProgress { blocked_by, ..progress }, SECOND);
         line(&all, 1, 1)
     };
     for reason in [
@@ -123,10 +112,7 @@ fn an_earlier_rollback_is_not_taken_for_one_of_this_deploy() {
     if let Some(before) = &mut all[0].before {
         before.update_status.clone_from(&earlier);
     }
-    let progress = ServiceProgress {
-        update_status: earlier,
-        ..report(Phase::Converged, 1)
-    };
+    let progress = ServiceProgress { update_status: earlier, ..report(Phase::Converged, 1) };
     all[0].take(progress, SECOND);
     assert_eq!(all[0].final_status(&all, true).verb, "unchanged");
 }
@@ -136,14 +122,8 @@ fn a_service_that_is_replaced_is_followed_under_its_new_id() {
     let mut all = [row("seed", Action::Update)];
     all[0].take(report(Phase::Removed, 0), SECOND);
     assert!(all[0].is_missing());
-    all[0].set_service(api::Service {
-        id: "new".into(),
-        ..<_>::default()
-    });
-    let progress = ServiceProgress {
-        service_id: "new".into(),
-        ..report(Phase::Converging, 1)
-    };
+    all[0].set_service(api::Service { id: "new".into(), ..<_>::default() });
+    let progress = ServiceProgress { service_id: "new".into(), ..report(Phase::Converging, 1) };
     all[0].take(progress, SECOND);
     all[0].take(report(Phase::Removed, 0), SECOND);
     assert_eq!(line(&all, 0, 1), "shop_seed: starting, 1/2 running");

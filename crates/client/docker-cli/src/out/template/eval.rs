@@ -97,9 +97,7 @@ fn entries(value: &Value) -> Result<Vec<(Value, &Value)>> {
         }
         Value::Object(fields) => {
             let fields = object::shown(fields);
-            Ok(fields
-                .map(|(name, item)| (name.as_str().into(), item))
-                .collect())
+            Ok(fields.map(|(name, item)| (name.as_str().into(), item)).collect())
         }
         Value::Null => Ok(Vec::new()),
         other => Err(format!("cannot range over {}", kind(other))),
@@ -148,11 +146,7 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
         }
         ("split", [value, separator]) => {
             let (value, separator) = (text(value), text(separator));
-            Ok(value
-                .split(&separator)
-                .map(Value::from)
-                .collect::<Vec<_>>()
-                .into())
+            Ok(value.split(&separator).map(Value::from).collect::<Vec<_>>().into())
         }
         ("truncate", [value, length]) => {
             let length = usize::try_from(length.as_i64().unwrap_or(0)).unwrap_or(0);
@@ -163,10 +157,9 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
         ("eq", [first, rest @ ..]) if !rest.is_empty() => Ok(rest.contains(first).into()),
         ("ne", [first, second]) => Ok((first != second).into()),
         ("not", [value]) => Ok((!is_true(value)).into()),
-        _ if FUNCTIONS.contains(&name) => Err(format!(
-            "wrong number of arguments for \"{name}\": {}",
-            args.len()
-        )),
+        _ if FUNCTIONS.contains(&name) => {
+            Err(format!("wrong number of arguments for \"{name}\": {}", args.len()))
+        }
         _ => Err(format!("unknown function \"{name}\"")),
     }
 }
@@ -177,9 +170,8 @@ const FUNCTIONS: [&str; 15] = [
 ];
 
 /// Functions that return a column header unchanged.
-const KEEPS_HEADERS: [&str; 8] = [
-    "json", "upper", "lower", "title", "join", "split", "truncate", "index",
-];
+const KEEPS_HEADERS: [&str; 8] =
+    ["json", "upper", "lower", "title", "join", "split", "truncate", "index"];
 
 fn printf(format: &str, values: &[Value]) -> Result<String> {
     let mut values = values.iter().map(text);
@@ -198,11 +190,7 @@ fn index(from: &Value, keys: &[Value]) -> Result<Value> {
             (Value::Array(items), Value::Number(at)) => {
                 let at = at.as_u64().and_then(|at| usize::try_from(at).ok());
                 let missing = || format!("index {key} is outside of the list");
-                Some(
-                    at.and_then(|at| items.get(at))
-                        .cloned()
-                        .ok_or_else(missing)?,
-                )
+                Some(at.and_then(|at| items.get(at)).cloned().ok_or_else(missing)?)
             }
             (Value::Object(_), Value::String(name)) => object::field(&value, name).cloned(),
             (Value::Null, _) => None,

@@ -91,9 +91,7 @@ impl From<&Operation> for v1::OperationRecord {
             slot: operation.slot,
             node_id: id_bytes(operation.node.to_bytes()),
             target: operation.target.clone(),
-            work: Some(v1::OperationWork {
-                kind: Some(work(&operation.work)),
-            }),
+            work: Some(v1::OperationWork { kind: Some(work(&operation.work)) }),
             phase: OperationPhase::from(operation.phase).into(),
             outcome: Some((&operation.outcome).into()),
         }
@@ -134,11 +132,9 @@ fn work(work: &OperationKind) -> Kind {
             let (method, service, timeout) = match method {
                 Method::Snapshot(pause) => (MethodRecord::SnapshotMs(millis(*pause)), "", None),
                 Method::Live => (MethodRecord::Live(true), "", None),
-                Method::Command {
-                    service,
-                    line,
-                    timeout,
-                } => (MethodRecord::Command(line.clone()), &**service, *timeout),
+                Method::Command { service, line, timeout } => {
+                    (MethodRecord::Command(line.clone()), &**service, *timeout)
+                }
             };
             Kind::Backup(v1::BackupWork {
                 method: Some(method),

@@ -6,11 +6,7 @@ const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 50));
 const TICK: Duration = Duration::from_millis(100);
 
 fn assignment(duty: Duty) -> AddressAssignment {
-    AddressAssignment {
-        address: ADDRESS,
-        generation: 1,
-        duty,
-    }
+    AddressAssignment { address: ADDRESS, generation: 1, duty }
 }
 
 /// A keeper with the kernel that executes its effects.
@@ -24,10 +20,7 @@ impl Machine {
     fn new(duty: Duty) -> Self {
         let mut machine = Self {
             keeper: Keeper::new(ADDRESS),
-            seen: Observation {
-                is_on_link: true,
-                ..Observation::default()
-            },
+            seen: Observation { is_on_link: true, ..Observation::default() },
             now: Duration::ZERO,
         };
         machine.assign(duty);
@@ -51,10 +44,11 @@ impl Machine {
     /// Runs for some seconds, and returns the effects with their times in milliseconds. With
     /// `claim`, each step hears an announcement (`true`) or an answer (`false`).
     fn run(&mut self, seconds: u32, claim: Option<bool>) -> Vec<(u128, Effect)> {
-        let claims = Vec::from_iter(claim.map(|is_announcement| Claim {
-            mac: "02:00:00:00:00:09".to_owned(),
-            is_announcement,
-        }));
+        let claims =
+            Vec::from_iter(claim.map(|is_announcement| Claim {
+                mac: "02:00:00:00:00:09".to_owned(),
+                is_announcement,
+            }));
         let (start, mut all) = (self.now, Vec::new());
         for _ in 0..seconds * 10 {
             for effect in self.keeper.step(self.seen, &claims, self.now) {

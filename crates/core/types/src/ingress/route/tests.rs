@@ -6,9 +6,7 @@ use crate::entropy::SeededEntropy;
 
 #[test]
 fn the_short_and_the_long_form_mean_the_same() {
-    let short: Route = " Shop.Example.com./api/:80, strip, drain=1m30s"
-        .parse()
-        .unwrap();
+    let short: Route = " Shop.Example.com./api/:80, strip, drain=1m30s".parse().unwrap();
     let long = "host=shop.example.com,path=/api,port=80,strip=true,drain=90s";
     assert_eq!(short.to_string(), long);
 }

@@ -25,13 +25,7 @@ pub enum Content {
 }
 
 impl Content {
-    const ALL: [Self; 5] = [
-        Self::Missing,
-        Self::Empty,
-        Self::Directory,
-        Self::File,
-        Self::Special,
-    ];
+    const ALL: [Self; 5] = [Self::Missing, Self::Empty, Self::Directory, Self::File, Self::Special];
 
     /// The value of [`HEADER`].
     pub fn name(self) -> &'static str {

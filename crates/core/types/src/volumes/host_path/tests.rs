@@ -11,10 +11,7 @@ fn converted(path: &str, options: &BindOptions) -> Mount {
         target: "/data".to_owned(),
         volume: Some(VolumeOptions {
             labels: [(LABEL.to_owned(), label_value(options))].into(),
-            driver: Some(Driver {
-                name: String::new(),
-                options: driver_options(path),
-            }),
+            driver: Some(Driver { name: String::new(), options: driver_options(path) }),
             ..<_>::default()
         }),
         ..Mount::default()
@@ -53,9 +50,7 @@ fn each_path_has_its_own_valid_name_that_never_changes() {
     assert_eq!(volume_name("/srv/db"), "host-srv-db-8573fe21");
     assert_eq!(volume_name("/srv//db/"), volume_name("/srv/db"));
     let long = ["a", "b"].map(|end| format!("/{}/{end}", "x".repeat(4_000)));
-    let paths = [
-        "/srv/a-b", "/srv/a/b", "/srv/a_b", "/日本", &long[0], &long[1],
-    ];
+    let paths = ["/srv/a-b", "/srv/a/b", "/srv/a_b", "/日本", &long[0], &long[1]];
     let names: std::collections::BTreeSet<_> = paths.map(volume_name).into();
     assert_eq!(names.len(), paths.len());
     for name in names {
@@ -78,20 +73,14 @@ fn a_converted_mount_keeps_every_combination_of_bind_options() {
             };
             let bind = converted("/srv/db", &options).original_bind().unwrap();
             assert_eq!((bind.kind, &*bind.source), (MountKind::Bind, "/srv/db"));
-            assert_eq!(
-                (bind.bind.unwrap_or_default(), bind.volume),
-                (options, None)
-            );
+            assert_eq!((bind.bind.unwrap_or_default(), bind.volume), (options, None));
         }
     }
 }
 
 #[test]
 fn a_path_that_held_data_is_not_created_again_unless_it_is_temporary() {
-    let creates = BindOptions {
-        create_mountpoint: true,
-        ..<_>::default()
-    };
+    let creates = BindOptions { create_mountpoint: true, ..<_>::default() };
     for (path, options) in [("/srv/db", None), ("/tmp/cache", Some(creates.clone()))] {
         let mut mount = converted(path, &creates);
         labels(&mut mount).insert(MUST_EXIST_LABEL.to_owned(), "true".to_owned());

@@ -101,15 +101,7 @@ mod tests {
 
     #[test]
     fn reads_sizes_as_people_write_them() {
-        for text in [
-            "20G",
-            "20g",
-            "20GB",
-            "20 GiB",
-            " 20gb ",
-            "20480m",
-            "21474836480",
-        ] {
+        for text in ["20G", "20g", "20GB", "20 GiB", " 20gb ", "20480m", "21474836480"] {
             assert_eq!(text.parse(), Ok(Replication::Size(20 << 30)), "{text}");
         }
         assert_eq!("1.5G".parse(), Ok(Replication::Size(1536 * MIB)));
@@ -120,9 +112,7 @@ mod tests {
     #[test]
     fn names_the_cause_of_a_refusal() {
         let cause = |text: &str| text.parse::<Replication>().unwrap_err();
-        for text in [
-            "", "true", "G", "-1G", "1.2.3G", "20Gi", "20X", "1e9", "２0G",
-        ] {
+        for text in ["", "true", "G", "-1G", "1.2.3G", "20Gi", "20X", "1e9", "２0G"] {
             assert!(cause(text).starts_with("expected"), "{text}");
         }
         assert!(cause("20").contains("at least"));

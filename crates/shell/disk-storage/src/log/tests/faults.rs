@@ -34,19 +34,14 @@ impl History {
                 .map(|i| entry(i, term, random.below(2_000) as usize))
                 .collect();
             let commit = commit + random.below(first - commit);
-            log.append(batch(&entries, hard_state(term, commit)))
-                .unwrap();
+            log.append(batch(&entries, hard_state(term, commit))).unwrap();
             model.entries.retain(|e| e.index < first);
             model.entries.extend(entries);
             model.hard_state = hard_state(term, commit);
             states.push((sectors(&path), model.clone()));
         }
         drop(log);
-        Self {
-            _dir: dir,
-            path,
-            states,
-        }
+        Self { _dir: dir, path, states }
     }
 
     fn newest(&self) -> usize {
@@ -68,8 +63,7 @@ impl History {
     /// Sectors that the append of a step wrote.
     fn written(&self, step: usize) -> Vec<usize> {
         let all = 0..self.bytes(step).len().div_ceil(SECTOR);
-        all.filter(|at| self.sector(step, *at) != self.sector(step - 1, *at))
-            .collect()
+        all.filter(|at| self.sector(step, *at) != self.sector(step - 1, *at)).collect()
     }
 
     /// Opens the log from `bytes`. It must match the state after one of `steps`, or be rejected.

@@ -8,19 +8,13 @@ use crate::Keys;
 const CANARY: &[u8] = b"canary";
 
 fn secret(index: u64) -> Entry {
-    Entry {
-        data: Bytes::from_static(CANARY),
-        ..entry(index, 1, 0)
-    }
+    Entry { data: Bytes::from_static(CANARY), ..entry(index, 1, 0) }
 }
 
 fn member(raft: &Path, keys: &[&Key]) -> EngineLogConfig {
     let held = Keys::default();
     held.set(keys.iter().copied().cloned().collect());
-    EngineLogConfig {
-        budget: DiskBudget::NONE,
-        ..EngineLogConfig::of_member(raft, &held)
-    }
+    EngineLogConfig { budget: DiskBudget::NONE, ..EngineLogConfig::of_member(raft, &held) }
 }
 
 fn holds_canary(path: &Path) -> bool {
@@ -37,11 +31,8 @@ fn written(config: &EngineLogConfig) -> (EngineLog, LoadedLog) {
     log.append(batch(&entries, hard_state(1, 500))).unwrap();
     let snapshot = SnapshotMark { index: 20, term: 1 };
     log.truncate_prefix(snapshot, 10).unwrap();
-    let loaded = LoadedLog {
-        hard_state: hard_state(1, 500),
-        snapshot,
-        entries: entries[9..].to_vec(),
-    };
+    let loaded =
+        LoadedLog { hard_state: hard_state(1, 500), snapshot, entries: entries[9..].to_vec() };
     (log, loaded)
 }
 
@@ -51,16 +42,11 @@ fn a_resealed_log_keeps_nothing_in_clear_and_needs_only_the_newest_key() {
     let config = member(dir.path(), &[]);
     let (mut log, mut expected) = written(&config);
     assert!(holds_canary(dir.path()));
-    for (index, keys) in [
-        (601, vec![first.clone()]),
-        (603, vec![second.clone(), first.clone()]),
-    ] {
+    for (index, keys) in [(601, vec![first.clone()]), (603, vec![second.clone(), first.clone()])] {
         config.keys.set(keys);
-        log.append(batch(&[secret(index)], hard_state(1, 500)))
-            .unwrap();
+        log.append(batch(&[secret(index)], hard_state(1, 500))).unwrap();
         log.reseal().unwrap();
-        log.append(batch(&[secret(index + 1)], hard_state(1, 500)))
-            .unwrap();
+        log.append(batch(&[secret(index + 1)], hard_state(1, 500))).unwrap();
         expected.entries.extend([secret(index), secret(index + 1)]);
         assert!(!holds_canary(dir.path()));
     }
@@ -97,10 +83,7 @@ fn a_crash_at_any_step_of_the_replacement_leaves_the_whole_log() {
         drop(log);
         fs::rename(at("log"), at(before)).unwrap();
         fs::rename(other.path().join("log"), at(copy)).unwrap();
-        for file in partial
-            .iter()
-            .flat_map(|name| fs::read_dir(at(name)).unwrap())
-        {
+        for file in partial.iter().flat_map(|name| fs::read_dir(at(name)).unwrap()) {
             fs::write(file.unwrap().path(), "half").unwrap();
         }
         let (_, loaded) = EngineLog::open(member(dir.path(), &[&key])).unwrap();
@@ -118,29 +101,20 @@ fn resealing_on_a_full_disk_leaves_the_log_usable() {
     config.faults.set_full(true);
     assert_eq!(log.reseal().unwrap_err().kind(), io::ErrorKind::StorageFull);
     config.faults.set_full(false);
-    log.append(batch(&[secret(601)], hard_state(1, 500)))
-        .unwrap();
+    log.append(batch(&[secret(601)], hard_state(1, 500))).unwrap();
     log.reseal().unwrap();
 }
 
 #[test]
 fn distinguishes_torn_from_damaged_in_a_sealed_log() {
     let (dir, key) = (scratch(), Key::generate());
-    let config = EngineLogConfig {
-        end_mark: None,
-        ..member(dir.path(), &[&key])
-    };
+    let config = EngineLogConfig { end_mark: None, ..member(dir.path(), &[&key]) };
     let (mut log, expected) = written(&config);
     log.reseal().unwrap();
-    log.append(batch(&[entry(601, 1, 4000)], hard_state(1, 500)))
-        .unwrap();
+    log.append(batch(&[entry(601, 1, 4000)], hard_state(1, 500))).unwrap();
     drop(log);
-    let mut files = fs::read_dir(&config.dir)
-        .unwrap()
-        .map(|f| f.unwrap().path());
-    let file = files
-        .find(|f| f.extension().is_some_and(|e| e == "raftlog"))
-        .unwrap();
+    let mut files = fs::read_dir(&config.dir).unwrap().map(|f| f.unwrap().path());
+    let file = files.find(|f| f.extension().is_some_and(|e| e == "raftlog")).unwrap();
     let mut bytes = fs::read(&file).unwrap();
     let inside = bytes.len() - 2000;
     bytes[inside] ^= 1;

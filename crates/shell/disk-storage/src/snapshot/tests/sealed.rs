@@ -77,9 +77,7 @@ fn resealing_waits_for_writers_and_leaves_nothing_under_a_former_key() {
         let mut writer = store.create(meta(index, 1)).unwrap();
         writer.write_all(&payload).unwrap();
         let key = Key::generate();
-        store
-            .keys
-            .set([vec![key.clone()], store.keys.all()].concat());
+        store.keys.set([vec![key.clone()], store.keys.all()].concat());
         assert!(!store.reseal().unwrap());
         writer.finish().unwrap();
         assert!(store.reseal().unwrap());
@@ -87,10 +85,7 @@ fn resealing_waits_for_writers_and_leaves_nothing_under_a_former_key() {
         assert!(!holds(&store, &payload));
         let all = store.list().unwrap();
         assert_eq!((&all[0], all.len() as u64), (&old, index));
-        assert!(
-            all.iter()
-                .all(|info| read(&store, info).unwrap() == payload)
-        );
+        assert!(all.iter().all(|info| read(&store, info).unwrap() == payload));
     }
     assert_eq!(sending.read_at(0, usize::MAX).unwrap(), bytes);
 }

@@ -125,9 +125,7 @@ impl Hetzner {
     /// Sends an update without fields, which changes nothing but fails with a read-only token.
     pub(super) async fn check_write(&self, ip: &FloatingIp) -> Result<()> {
         let path = format!("/floating_ips/{}", ip.id);
-        self.call(Method::PUT, &path, Some(json!({})))
-            .await
-            .map(drop)
+        self.call(Method::PUT, &path, Some(json!({}))).await.map(drop)
     }
 
     /// Assigns a Floating IP to a server, and waits until that action has finished.
@@ -190,9 +188,7 @@ impl Servers {
     /// Returns the name of a server, unless it is switched off.
     pub(super) fn name_if_running(&self, id: u64) -> Option<&str> {
         let server = self.0.iter().find(|server| server["id"] == id)?;
-        server["name"]
-            .as_str()
-            .filter(|_| server["status"] != "off")
+        server["name"].as_str().filter(|_| server["status"] != "off")
     }
 }
 

@@ -76,9 +76,7 @@ impl Controller for AddressProviders {
     const NAME: &'static str = "providers of floating addresses";
 
     async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
-        let rows = state
-            .enabled_ingress()
-            .map_or(&[][..], |i| &i.addresses[..]);
+        let rows = state.enabled_ingress().map_or(&[][..], |i| &i.addresses[..]);
         let (mut before, now) = (std::mem::take(&mut self.idle), Instant::now());
         for row in rows {
             let wanted = wanted(&state, row).filter(|_| !self.busy.contains(&row.address));
@@ -87,20 +85,12 @@ impl Controller for AddressProviders {
             };
             let subject = (row.generation, row.counter, provider.clone());
             let known = before.remove(&row.address).filter(|s| s.subject == subject);
-            let schedule = known.unwrap_or(Schedule {
-                subject,
-                due: now,
-                backoff: RETRY_BACKOFF,
-            });
+            let schedule = known.unwrap_or(Schedule { subject, due: now, backoff: RETRY_BACKOFF });
             if schedule.due > now {
                 self.idle.insert(row.address, schedule);
                 continue;
             }
-            let job = Job {
-                state: state.clone(),
-                row: row.clone(),
-                holder,
-            };
+            let job = Job { state: state.clone(), row: row.clone(), holder };
             self.busy.push(row.address);
             self.jobs.push(Box::pin(job.run(store.clone(), schedule)));
         }

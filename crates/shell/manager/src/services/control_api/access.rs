@@ -66,11 +66,7 @@ impl Masks {
             let base = earlier.as_ref().map_or(&nothing, |entry| &entry.masked);
             let masked = base.follow(&state, &principal);
             let visible = masked.state().clone();
-            let entry = Entry {
-                principal,
-                source,
-                masked,
-            };
+            let entry = Entry { principal, source, masked };
             let mut kept = locked();
             kept.retain(|other| other.principal != entry.principal);
             kept.truncate(MASKED_MAX - 1);

@@ -62,13 +62,7 @@ pub struct ControlApi {
 impl ControlApi {
     /// Creates the service.
     pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>) -> Self {
-        Self {
-            store,
-            quorum,
-            masks: access::Masks::default(),
-            credentials: None,
-            images: None,
-        }
+        Self { store, quorum, masks: access::Masks::default(), credentials: None, images: None }
     }
 
     /// Performs a linearizable read, and masks the state for the caller.
@@ -107,9 +101,7 @@ impl ControlApi {
         let rows = rows_max.min(state.tasks().len() + state.services().len());
         let answer = blocking_if_large(rows, || read(&state));
         let mut answer = Response::new(answer.map_err(error_status)?);
-        answer
-            .metadata_mut()
-            .insert(VERSION_KEY, state.version().into());
+        answer.metadata_mut().insert(VERSION_KEY, state.version().into());
         Ok(answer)
     }
 

@@ -48,9 +48,7 @@ impl Control for ControlApi {
         let members = self.quorum.members();
         self.view_of(1, |state| {
             let found = crud::find(state.nodes(), &request.node_id)?;
-            Ok(api::GetNodeResponse {
-                node: Some(node::to_api(found, &members)),
-            })
+            Ok(api::GetNodeResponse { node: Some(node::to_api(found, &members)) })
         })
         .await
     }
@@ -64,10 +62,7 @@ impl Control for ControlApi {
         self.view(|state| {
             let nodes = node::list(state, &filters);
             check_size(api::ListNodesResponse {
-                nodes: nodes
-                    .into_iter()
-                    .map(|n| node::to_api(n, &members))
-                    .collect(),
+                nodes: nodes.into_iter().map(|n| node::to_api(n, &members)).collect(),
             })
         })
         .await
@@ -88,9 +83,7 @@ impl Control for ControlApi {
         }
         self.edit(|draft| {
             let updated = node::update(draft, &request.node_id, version, spec, &members)?;
-            Ok(api::UpdateNodeResponse {
-                node: Some(node::to_api(&updated, &members)),
-            })
+            Ok(api::UpdateNodeResponse { node: Some(node::to_api(&updated, &members)) })
         })
         .await
     }
@@ -116,9 +109,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = task::for_clients(state, task::find(state, &request.task_id)?);
-            Ok(api::GetTaskResponse {
-                task: Some((&**found).into()),
-            })
+            Ok(api::GetTaskResponse { task: Some((&**found).into()) })
         })
         .await
     }
@@ -150,9 +141,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = service::get(state, &request)?;
-            Ok(api::GetServiceResponse {
-                service: Some(found),
-            })
+            Ok(api::GetServiceResponse { service: Some(found) })
         })
         .await
     }
@@ -164,9 +153,7 @@ impl Control for ControlApi {
         let filters = request.into_inner().filters.unwrap_or_default();
         let named = Some(filters.names.len()).filter(|names| *names > 0);
         self.view_of(named.unwrap_or(usize::MAX), |state| {
-            check_size(api::ListServicesResponse {
-                services: service::list(state, &filters),
-            })
+            check_size(api::ListServicesResponse { services: service::list(state, &filters) })
         })
         .await
     }
@@ -179,9 +166,7 @@ impl Control for ControlApi {
         self.edit(|draft| {
             let now = draft.state().time();
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
-            Ok(api::CreateServiceResponse {
-                service: Some(service::to_api(&created)),
-            })
+            Ok(api::CreateServiceResponse { service: Some(service::to_api(&created)) })
         })
         .await
     }
@@ -196,12 +181,7 @@ impl Control for ControlApi {
         let (id, spec) = (request.service_id, service::spec(request.spec).or_status()?);
         let login = transport::current_login()?;
         self.edit(|draft| {
-            let update = service::ServiceUpdate {
-                id,
-                version,
-                spec,
-                rollback,
-            };
+            let update = service::ServiceUpdate { id, version, spec, rollback };
             let now = draft.state().time();
             let updated = match Principal::of(draft.state(), login, replicated_store::clock::now())
             {
@@ -209,9 +189,7 @@ impl Control for ControlApi {
                 // The masked state, on which a rejected edit is replayed, has no users.
                 _ => service::update_as_deployer(draft, update, now)?,
             };
-            Ok(api::UpdateServiceResponse {
-                service: Some(service::to_api(&updated)),
-            })
+            Ok(api::UpdateServiceResponse { service: Some(service::to_api(&updated)) })
         })
         .await
     }
@@ -234,9 +212,7 @@ impl Control for ControlApi {
     ) -> Reply<api::ListServiceStatusesResponse> {
         let services = request.into_inner().services;
         self.view(|state| {
-            Ok(api::ListServiceStatusesResponse {
-                statuses: service::statuses(state, &services),
-            })
+            Ok(api::ListServiceStatusesResponse { statuses: service::statuses(state, &services) })
         })
         .await
     }
@@ -248,9 +224,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = network::find(state, &request.network_id, &request.name)?;
-            Ok(api::GetNetworkResponse {
-                network: Some(found.as_ref().into()),
-            })
+            Ok(api::GetNetworkResponse { network: Some(found.as_ref().into()) })
         })
         .await
     }
@@ -276,9 +250,7 @@ impl Control for ControlApi {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = network::create(draft, spec, &mut SystemEntropy)?;
-            Ok(api::CreateNetworkResponse {
-                network: Some(created.as_ref().into()),
-            })
+            Ok(api::CreateNetworkResponse { network: Some(created.as_ref().into()) })
         })
         .await
     }
@@ -302,9 +274,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = cluster::find(state, &request.cluster_id)?;
-            Ok(api::GetClusterResponse {
-                cluster: Some(cluster::to_api(found)),
-            })
+            Ok(api::GetClusterResponse { cluster: Some(cluster::to_api(found)) })
         })
         .await
     }
@@ -315,9 +285,7 @@ impl Control for ControlApi {
     ) -> Reply<api::ListClustersResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            Ok(api::ListClustersResponse {
-                clusters: cluster::list(state, &filters),
-            })
+            Ok(api::ListClustersResponse { clusters: cluster::list(state, &filters) })
         })
         .await
     }
@@ -330,11 +298,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         let version = crud::version(request.cluster_version).or_status()?;
         let rotation = request.rotation.unwrap_or_default();
-        let mut spec = request
-            .spec
-            .map(|spec| crud::spec(Some(spec)))
-            .transpose()
-            .or_status()?;
+        let mut spec = request.spec.map(|spec| crud::spec(Some(spec))).transpose().or_status()?;
         let roots = match &mut spec {
             Some(spec) => self.roots((version, spec)).await?,
             None => None,
@@ -355,9 +319,7 @@ impl Control for ControlApi {
             if let Some(roots) = roots {
                 updated = control::ca::rotation::install(draft, &updated, roots)?;
             }
-            Ok(api::UpdateClusterResponse {
-                cluster: Some(cluster::to_api(&updated)),
-            })
+            Ok(api::UpdateClusterResponse { cluster: Some(cluster::to_api(&updated)) })
         })
         .await
     }
@@ -369,9 +331,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = crud::find(state.secrets(), &request.secret_id)?;
-            Ok(api::GetSecretResponse {
-                secret: Some(redacted_secret(found)),
-            })
+            Ok(api::GetSecretResponse { secret: Some(redacted_secret(found)) })
         })
         .await
     }
@@ -385,9 +345,7 @@ impl Control for ControlApi {
         let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
             let updated = secret::update(draft, &request.secret_id, version, spec)?;
-            Ok(api::UpdateSecretResponse {
-                secret: Some(redacted_secret(&updated)),
-            })
+            Ok(api::UpdateSecretResponse { secret: Some(redacted_secret(&updated)) })
         })
         .await
     }
@@ -413,9 +371,7 @@ impl Control for ControlApi {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = secret::create(draft, spec, &mut SystemEntropy)?;
-            Ok(api::CreateSecretResponse {
-                secret: Some(redacted_secret(&created)),
-            })
+            Ok(api::CreateSecretResponse { secret: Some(redacted_secret(&created)) })
         })
         .await
     }
@@ -439,9 +395,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = crud::find(state.configs(), &request.config_id)?;
-            Ok(api::GetConfigResponse {
-                config: Some(found.as_ref().into()),
-            })
+            Ok(api::GetConfigResponse { config: Some(found.as_ref().into()) })
         })
         .await
     }
@@ -455,9 +409,7 @@ impl Control for ControlApi {
         let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
             let updated = config::update(draft, &request.config_id, version, spec)?;
-            Ok(api::UpdateConfigResponse {
-                config: Some(updated.as_ref().into()),
-            })
+            Ok(api::UpdateConfigResponse { config: Some(updated.as_ref().into()) })
         })
         .await
     }
@@ -483,9 +435,7 @@ impl Control for ControlApi {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = config::create(draft, spec, &mut SystemEntropy)?;
-            Ok(api::CreateConfigResponse {
-                config: Some(created.as_ref().into()),
-            })
+            Ok(api::CreateConfigResponse { config: Some(created.as_ref().into()) })
         })
         .await
     }
@@ -509,9 +459,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = crud::find(state.extensions(), &request.extension_id)?;
-            Ok(api::GetExtensionResponse {
-                extension: Some(found.as_ref().into()),
-            })
+            Ok(api::GetExtensionResponse { extension: Some(found.as_ref().into()) })
         })
         .await
     }
@@ -525,9 +473,7 @@ impl Control for ControlApi {
         self.edit(|draft| {
             let created =
                 extension::create(draft, annotations, request.description, &mut SystemEntropy)?;
-            Ok(api::CreateExtensionResponse {
-                extension: Some(created.as_ref().into()),
-            })
+            Ok(api::CreateExtensionResponse { extension: Some(created.as_ref().into()) })
         })
         .await
     }
@@ -551,9 +497,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.view_of(1, |state| {
             let found = crud::find(state.resources(), &request.resource_id)?;
-            Ok(api::GetResourceResponse {
-                resource: Some(found.as_ref().into()),
-            })
+            Ok(api::GetResourceResponse { resource: Some(found.as_ref().into()) })
         })
         .await
     }
@@ -565,9 +509,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.edit(|draft| {
             let updated = extension::update_resource(draft, request)?;
-            Ok(api::UpdateResourceResponse {
-                resource: Some(updated.as_ref().into()),
-            })
+            Ok(api::UpdateResourceResponse { resource: Some(updated.as_ref().into()) })
         })
         .await
     }
@@ -597,9 +539,7 @@ impl Control for ControlApi {
         let request = request.into_inner();
         self.edit(|draft| {
             let created = extension::create_resource(draft, request, &mut SystemEntropy)?;
-            Ok(api::CreateResourceResponse {
-                resource: Some(created.as_ref().into()),
-            })
+            Ok(api::CreateResourceResponse { resource: Some(created.as_ref().into()) })
         })
         .await
     }

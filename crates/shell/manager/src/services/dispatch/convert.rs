@@ -27,10 +27,7 @@ pub(super) fn status(error: &CallError) -> Status {
 
 pub(super) fn session_message(message: &SessionMessage) -> api::SessionMessage {
     let manager = |m: &dispatcher::Manager| api::WeightedPeer {
-        peer: Some(api::Peer {
-            node_id: m.node.to_string(),
-            addr: m.addr.clone(),
-        }),
+        peer: Some(api::Peer { node_id: m.node.to_string(), addr: m.addr.clone() }),
         weight: m.weight,
     };
     api::SessionMessage {
@@ -89,10 +86,8 @@ fn assigned_task(task: &Task) -> api::Task {
     let labels = &mut assigned.service_annotations.get_or_insert_default().labels;
     let routes = task.service_spec.options.routes.iter();
     for (name, route) in routes.filter(|(_, route)| route.has_tasks()) {
-        labels.insert(
-            format!("{}{name}", types::route::LABEL_PREFIX),
-            route.for_node().to_string(),
-        );
+        labels
+            .insert(format!("{}{name}", types::route::LABEL_PREFIX), route.for_node().to_string());
     }
     if assigned.log_driver.is_none() {
         assigned.log_driver = spec.log_driver.as_ref().map(Into::into);
@@ -109,10 +104,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
     // Any unique ID works, because engines look these networks up by name.
     let (id, _) = (1..).zip(NODE_NETWORKS).find(|(_, known)| *known == name)?;
     let driver = if name == "none" { "null" } else { name };
-    let driver = api::Driver {
-        name: driver.to_owned(),
-        ..Default::default()
-    };
+    let driver = api::Driver { name: driver.to_owned(), ..Default::default() };
     let annotations = api::Annotations {
         name: name.to_owned(),
         labels: [(PREDEFINED_LABEL.to_owned(), "true".to_owned())].into(),
@@ -127,33 +119,22 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
         }),
         // Engines dereference both drivers without a nil check, and would panic.
         driver_state: Some(driver),
-        ipam: Some(api::IpamOptions {
-            driver: Some(api::Driver::default()),
-            ..Default::default()
-        }),
+        ipam: Some(api::IpamOptions { driver: Some(api::Driver::default()), ..Default::default() }),
         ..Default::default()
     };
-    Some(api::NetworkAttachment {
-        network: Some(network),
-        ..Default::default()
-    })
+    Some(api::NetworkAttachment { network: Some(network), ..Default::default() })
 }
 
 /// Returns an item with only its ID set, which is all that a removal needs.
 fn item_reference(id: ItemId) -> Choice {
     match id {
-        ItemId::Task(id) => Choice::Task(api::Task {
-            id: id.to_string(),
-            ..Default::default()
-        }),
-        ItemId::Secret(id) => Choice::Secret(api::Secret {
-            id: id.to_string(),
-            ..Default::default()
-        }),
-        ItemId::Config(id) => Choice::Config(api::Config {
-            id: id.to_string(),
-            ..Default::default()
-        }),
+        ItemId::Task(id) => Choice::Task(api::Task { id: id.to_string(), ..Default::default() }),
+        ItemId::Secret(id) => {
+            Choice::Secret(api::Secret { id: id.to_string(), ..Default::default() })
+        }
+        ItemId::Config(id) => {
+            Choice::Config(api::Config { id: id.to_string(), ..Default::default() })
+        }
     }
 }
 
@@ -166,10 +147,7 @@ mod tests {
 
     /// Returns the assignment for a task with this spec.
     fn sent(spec: TaskSpec) -> api::Task {
-        let service_spec = ServiceSpec {
-            task: spec,
-            ..ServiceSpec::default()
-        };
+        let service_spec = ServiceSpec { task: spec, ..ServiceSpec::default() };
         let task = Task::new(TaskId::MIN, service_spec);
         let update = change(&AssignmentChange::Update(Item::Task(task.into())));
         match update.assignment.and_then(|a| a.item) {
@@ -184,10 +162,7 @@ mod tests {
             name: "json-file".into(),
             options: [("max-size".to_owned(), "1m".to_owned())].into(),
         };
-        let task = sent(TaskSpec {
-            log_driver: Some(driver.clone()),
-            ..TaskSpec::default()
-        });
+        let task = sent(TaskSpec { log_driver: Some(driver.clone()), ..TaskSpec::default() });
         assert_eq!(task.log_driver, Some(api::Driver::from(&driver)));
         assert_eq!(sent(TaskSpec::default()).log_driver, None);
     }
@@ -199,10 +174,7 @@ mod tests {
                 target: name.to_owned(),
                 ..NetworkAttachmentConfig::default()
             };
-            let task = sent(TaskSpec {
-                networks: vec![wanted],
-                ..TaskSpec::default()
-            });
+            let task = sent(TaskSpec { networks: vec![wanted], ..TaskSpec::default() });
             // Our own agents must be able to read it as well.
             let task = Task::try_from(task).unwrap();
             let network = &task.networks[0].network;

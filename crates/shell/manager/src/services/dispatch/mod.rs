@@ -93,10 +93,7 @@ impl DispatchApi {
 
     /// Like `new`, after a restore or a forced new cluster. Workers get extra time to reconnect.
     pub fn after_recovery() -> Self {
-        Self {
-            recovered_at: Some(Instant::now()),
-            ..Self::default()
-        }
+        Self { recovered_at: Some(Instant::now()), ..Self::default() }
     }
 
     fn install(&self, calls: Option<mpsc::Sender<Command>>) {
@@ -105,19 +102,14 @@ impl DispatchApi {
 
     fn calls(&self) -> Result<mpsc::Sender<Command>, Status> {
         let calls = self.calls.read().unwrap_or_else(|e| e.into_inner());
-        calls
-            .clone()
-            .ok_or_else(|| Status::unavailable("this manager is not the leader"))
+        calls.clone().ok_or_else(|| Status::unavailable("this manager is not the leader"))
     }
 
     /// Starts to queue calls for [`DispatchApi::lead`].
     pub fn open(&self) -> (Calls, ServiceGuard) {
         let (calls, queue) = mpsc::channel(CALLS_QUEUE);
         self.install(Some(calls));
-        let calls = Calls {
-            queue,
-            recovered_at: self.recovered_at,
-        };
+        let calls = Calls { queue, recovered_at: self.recovered_at };
         (calls, ServiceGuard(self.clone()))
     }
 
@@ -132,9 +124,7 @@ impl DispatchApi {
         if let Some(clock) = store.clock(leadership) {
             let mut driver = Driver::new(store, managers, (leadership, clock), own);
             if let Some(at) = calls.recovered_at {
-                driver
-                    .core
-                    .extend_after_recovery(at.elapsed(), &driver.view);
+                driver.core.extend_after_recovery(at.elapsed(), &driver.view);
             }
             driver.run(calls).await;
         }
@@ -209,11 +199,8 @@ impl Driver {
         own: NodeId,
     ) -> Self {
         let (view, cursor) = store.subscribe();
-        let leader_info = LeaderInfo {
-            term: leadership.term,
-            node: own,
-            managers: members.current().0,
-        };
+        let leader_info =
+            LeaderInfo { term: leadership.term, node: own, managers: members.current().0 };
         let core = Dispatcher::new(leader_info, &view, clock.now());
         Self {
             store,
@@ -284,14 +271,7 @@ impl Driver {
 
     fn command(&mut self, command: Command) {
         let input = match command {
-            Command::Session {
-                node,
-                description,
-                session,
-                addr,
-                machine,
-                out,
-            } => {
+            Command::Session { node, description, session, addr, machine, out } => {
                 let stream = self.streams.add_session(out);
                 Input::OpenSession(OpenSession {
                     stream,
@@ -305,35 +285,15 @@ impl Driver {
             Command::Assignments { node, session, out } => {
                 return self.confirm_assignments(node, session, out);
             }
-            Command::Heartbeat {
-                node,
-                session,
-                reply,
-            } => Input::Heartbeat {
-                call: self.call(reply),
-                node,
-                session,
-            },
-            Command::Absent {
-                node,
-                absence,
-                reply,
-            } => Input::Absent {
-                call: self.call(reply),
-                node,
-                absence,
-            },
-            Command::Status {
-                node,
-                session,
-                updates,
-                reply,
-            } => Input::UpdateStatus {
-                call: self.call(reply),
-                node,
-                session,
-                updates,
-            },
+            Command::Heartbeat { node, session, reply } => {
+                Input::Heartbeat { call: self.call(reply), node, session }
+            }
+            Command::Absent { node, absence, reply } => {
+                Input::Absent { call: self.call(reply), node, absence }
+            }
+            Command::Status { node, session, updates, reply } => {
+                Input::UpdateStatus { call: self.call(reply), node, session, updates }
+            }
         };
         self.feed(input);
     }
@@ -342,22 +302,12 @@ impl Driver {
         let quorum = self.members.quorum.clone();
         self.opening.push(Box::pin(async move {
             let confirmed = quorum.read_barrier().await;
-            PendingAssignments {
-                node,
-                session,
-                out,
-                confirmed,
-            }
+            PendingAssignments { node, session, out, confirmed }
         }));
     }
 
     fn open_assignments(&mut self, opening: PendingAssignments) {
-        let PendingAssignments {
-            node,
-            session,
-            out,
-            confirmed,
-        } = opening;
+        let PendingAssignments { node, session, out, confirmed } = opening;
         if let Err(why) = confirmed {
             // The agent may have gone; the stream ends either way.
             let _gone = out.try_send(Err(Status::unavailable(why)));
@@ -366,11 +316,7 @@ impl Driver {
         // The complete set must include everything up to the read barrier.
         self.catch_up();
         let stream = self.streams.add_assignments(out);
-        self.feed(Input::OpenAssignments {
-            stream,
-            node,
-            session,
-        });
+        self.feed(Input::OpenAssignments { stream, node, session });
     }
 
     fn catch_up(&mut self) {
@@ -401,28 +347,20 @@ impl Driver {
                 }
             }
             Effect::SendSession { stream, message } => {
-                self.streams
-                    .send_session(stream, convert::session_message(&message));
+                self.streams.send_session(stream, convert::session_message(&message));
             }
             Effect::SendAssignments { stream, message } => {
-                self.streams
-                    .send_assignments(stream, convert::assignments(&message));
+                self.streams.send_assignments(stream, convert::assignments(&message));
             }
             Effect::Close { stream, error } => {
-                if let dispatcher::CallError::Duplicate {
-                    node,
-                    original,
-                    copy,
-                } = &error
-                {
+                if let dispatcher::CallError::Duplicate { node, original, copy } = &error {
                     tracing::warn!(%node, original, copy, "refused a copy of a node that is alive");
                 }
                 self.streams.close(stream, convert::status(&error));
             }
             Effect::Propose { batch, plan } => {
                 let proposals = self.store.propose_plan(self.leadership, plan);
-                self.settling
-                    .push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
+                self.settling.push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
             }
         }
     }

@@ -126,10 +126,7 @@ impl Dispatcher for DispatchApi {
                 "description: {size} bytes, at most {DESCRIPTION_BYTES_MAX} are kept of a node"
             )));
         }
-        let description = request
-            .description
-            .map(NodeDescription::try_from)
-            .transpose();
+        let description = request.description.map(NodeDescription::try_from).transpose();
         let description = description.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let (out, stream) = mpsc::channel(1);
         self.enqueue(Command::Session {
@@ -159,16 +156,8 @@ impl Dispatcher for DispatchApi {
                 .map(|machine| Absence::Left { machine }),
         };
         let command = |reply| match absence {
-            Some(absence) => Command::Absent {
-                node,
-                absence,
-                reply,
-            },
-            None => Command::Heartbeat {
-                node,
-                session,
-                reply,
-            },
+            Some(absence) => Command::Absent { node, absence, reply },
+            None => Command::Heartbeat { node, session, reply },
         };
         match self.request(command).await? {
             Answer::Heartbeat { period } => Ok(Response::new(api::HeartbeatResponse {
@@ -184,17 +173,8 @@ impl Dispatcher for DispatchApi {
     ) -> Result<Response<api::UpdateTaskStatusResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (metadata, _, request) = request.into_parts();
-        let (session, updates) = (
-            request.session_id,
-            decode_updates(request.updates, &metadata),
-        );
-        self.request(|reply| Command::Status {
-            node,
-            session,
-            updates,
-            reply,
-        })
-        .await?;
+        let (session, updates) = (request.session_id, decode_updates(request.updates, &metadata));
+        self.request(|reply| Command::Status { node, session, updates, reply }).await?;
         Ok(Response::new(api::UpdateTaskStatusResponse {}))
     }
 
@@ -212,9 +192,7 @@ impl Dispatcher for DispatchApi {
         &self,
         _: Request<api::TasksRequest>,
     ) -> Result<Response<Self::TasksStream>, Status> {
-        Err(Status::unimplemented(
-            "engines older than 1.13 are not supported; use Assignments",
-        ))
+        Err(Status::unimplemented("engines older than 1.13 are not supported; use Assignments"))
     }
 
     type AssignmentsStream = BoxStream<'static, Result<api::AssignmentsMessage, Status>>;
@@ -226,8 +204,7 @@ impl Dispatcher for DispatchApi {
         let node = Caller::of(&request)?.node_id()?;
         let session = request.into_inner().session_id;
         let (out, stream) = mpsc::channel(1);
-        self.enqueue(Command::Assignments { node, session, out })
-            .await?;
+        self.enqueue(Command::Assignments { node, session, out }).await?;
         Ok(Response::new(until_stopped(stream)))
     }
 }

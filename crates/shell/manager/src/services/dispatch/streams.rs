@@ -49,20 +49,12 @@ pub(super) struct Streams {
 impl Streams {
     pub(super) fn add_session(&mut self, out: SessionOut) -> StreamId {
         let id = self.register(&out);
-        self.insert(
-            id,
-            out.try_reserve_owned()
-                .map_or(SendPermit::Gone, SendPermit::Session),
-        )
+        self.insert(id, out.try_reserve_owned().map_or(SendPermit::Gone, SendPermit::Session))
     }
 
     pub(super) fn add_assignments(&mut self, out: AssignmentsOut) -> StreamId {
         let id = self.register(&out);
-        self.insert(
-            id,
-            out.try_reserve_owned()
-                .map_or(SendPermit::Gone, SendPermit::Assignments),
-        )
+        self.insert(id, out.try_reserve_owned().map_or(SendPermit::Gone, SendPermit::Assignments))
     }
 
     fn register<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
@@ -105,20 +97,13 @@ impl Streams {
         permit: fn(OwnedPermit<Item<T>>) -> SendPermit,
     ) {
         self.waiting.push(Box::pin(async move {
-            (
-                id,
-                out.reserve_owned().await.map_or(SendPermit::Gone, permit),
-            )
+            (id, out.reserve_owned().await.map_or(SendPermit::Gone, permit))
         }));
     }
 
     fn gone(&mut self, id: StreamId, permit: Option<SendPermit>) {
-        debug_assert!(
-            matches!(permit, Some(SendPermit::Gone)),
-            "one message at a time on {id:?}"
-        );
-        self.waiting
-            .push(Box::pin(std::future::ready((id, SendPermit::Gone))));
+        debug_assert!(matches!(permit, Some(SendPermit::Gone)), "one message at a time on {id:?}");
+        self.waiting.push(Box::pin(std::future::ready((id, SendPermit::Gone))));
     }
 
     /// Closes a stream with an error, which follows any buffered message.
@@ -162,10 +147,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     fn message(session: &str) -> api::SessionMessage {
-        api::SessionMessage {
-            session_id: session.into(),
-            ..Default::default()
-        }
+        api::SessionMessage { session_id: session.into(), ..Default::default() }
     }
 
     #[tokio::test]

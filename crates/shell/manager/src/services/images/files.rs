@@ -75,11 +75,7 @@ impl Files {
                 let _kept = fs::remove_file(entry.path());
             }
         }
-        Self {
-            dir,
-            partials: AtomicU64::new(0),
-            claims: Mutex::new(0),
-        }
+        Self { dir, partials: AtomicU64::new(0), claims: Mutex::new(0) }
     }
 
     fn path(&self, blob: Blob) -> PathBuf {
@@ -156,22 +152,12 @@ impl Files {
         let path = self.dir.join(format!("{PARTIAL}{number}"));
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path);
-        Ok(Partial {
-            files: self,
-            file: file.map_err(disk_error)?,
-            path,
-            unsynced_bytes: 0,
-        })
+        Ok(Partial { files: self, file: file.map_err(disk_error)?, path, unsynced_bytes: 0 })
     }
 
     pub(super) fn writer(&self, blob: Blob) -> Result<Writer<'_>, Status> {
         self.require_free_space(blob.size_bytes)?;
-        Ok(Writer {
-            partial: self.partial()?,
-            blob,
-            hasher: Hasher::default(),
-            written_bytes: 0,
-        })
+        Ok(Writer { partial: self.partial()?, blob, hasher: Hasher::default(), written_bytes: 0 })
     }
 
     pub(super) fn reader(&self, blob: Blob) -> Result<Reader, Status> {
@@ -229,9 +215,7 @@ impl Writer<'_> {
         } else if found != self.blob.digest {
             return Err(self.wrong(&format!("arrived with the digest {found}")));
         }
-        let Partial {
-            files, path, file, ..
-        } = &self.partial;
+        let Partial { files, path, file, .. } = &self.partial;
         file.sync_all().map_err(disk_error)?;
         fs::rename(path, files.path(self.blob)).map_err(disk_error)?;
         disk_storage::sync_dir(&files.dir).map_err(disk_error)
@@ -274,10 +258,7 @@ mod tests {
     const CONTENT: &[u8] = b"a layer";
 
     fn blob() -> Blob {
-        Blob {
-            digest: Hasher::digest(CONTENT),
-            size_bytes: CONTENT.len() as u64,
-        }
+        Blob { digest: Hasher::digest(CONTENT), size_bytes: CONTENT.len() as u64 }
     }
 
     fn store(files: &Files, content: &[u8]) -> Result<(), Status> {
@@ -290,11 +271,7 @@ mod tests {
     fn wrong_content_and_interrupted_writes_leave_no_file() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::open(dir.path().to_owned());
-        for (content, why) in [
-            ("a lay", "short"),
-            ("a layers", "longer"),
-            ("A LAYER", "digest"),
-        ] {
+        for (content, why) in [("a lay", "short"), ("a layers", "longer"), ("A LAYER", "digest")] {
             let refused = store(&files, content.as_bytes()).unwrap_err();
             assert!(refused.message().contains(why), "{refused}");
         }
@@ -331,14 +308,8 @@ mod tests {
     fn rejects_blobs_that_would_fill_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let size_bytes = disk_storage::available_bytes(dir.path()).unwrap();
-        let large = [Blob {
-            size_bytes,
-            ..blob()
-        }]
-        .into();
-        let refused = Files::open(dir.path().to_owned())
-            .claim(&large)
-            .unwrap_err();
+        let large = [Blob { size_bytes, ..blob() }].into();
+        let refused = Files::open(dir.path().to_owned()).claim(&large).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
     }
 }

@@ -154,9 +154,7 @@ impl Peers {
         let members = self.quorum.members();
         let answers = join_all(members.iter().map(|member| self.holdings_of(member))).await;
         let answers = members.iter().zip(answers);
-        answers
-            .filter_map(|(member, held)| Some((member.node_id, held.ok()?)))
-            .collect()
+        answers.filter_map(|(member, held)| Some((member.node_id, held.ok()?))).collect()
     }
 
     async fn holdings_of(&self, member: &Member) -> Result<BTreeSet<Blob>, Status> {

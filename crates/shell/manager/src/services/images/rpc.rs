@@ -52,14 +52,9 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
-        let reference = self
-            .finish(parse_push_manifest(request)?, ImageKind::Tagged)
-            .await?;
+        let reference = self.finish(parse_push_manifest(request)?, ImageKind::Tagged).await?;
         let is_name_exposed = control::access::is_name_exposed(&self.store.state(), &reference);
-        Ok(Response::new(pb::CommitImageResponse {
-            reference,
-            is_name_exposed,
-        }))
+        Ok(Response::new(pb::CommitImageResponse { reference, is_name_exposed }))
     }
 
     async fn prepare_content(&self, request: Request<pb::ImageBlob>) -> Reply<pb::BlobList> {
@@ -86,9 +81,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         };
         let errors = locked(&self.copy_errors).clone();
         let warning = |name: &str| {
-            let why = errors
-                .get(name)
-                .map_or("it is being fetched", String::as_str);
+            let why = errors.get(name).map_or("it is being fetched", String::as_str);
             format!("the managers have no copy of {name}: {why}")
         };
         Ok(Response::new(pb::ListImagesResponse {
@@ -140,9 +133,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         let mut allowed = image::of_node(&state, Caller::of(&request)?.node_id()?);
         match allowed.find(|i| i.reference() == *name || i.manifest.engine_name() == *name) {
             Some(image) => Ok(Response::new((&image.manifest).into())),
-            None => Err(Status::not_found(
-                "no task of this node uses a stored image of that name",
-            )),
+            None => Err(Status::not_found("no task of this node uses a stored image of that name")),
         }
     }
 
@@ -158,9 +149,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
             && !allowed.any(|image| image.manifest.blobs().contains(&blob))
             && !image::content::may_fetch(&state, node, blob)
         {
-            return Err(Status::permission_denied(
-                "no task of this node uses that blob",
-            ));
+            return Err(Status::permission_denied("no task of this node uses that blob"));
         }
         let mut reader = self.peers.files.reader(blob)?;
         let chunk = |data| pb::BlobChunk { blob: None, data };

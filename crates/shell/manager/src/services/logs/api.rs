@@ -38,16 +38,9 @@ fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result
         return Err(Status::invalid_argument("name a service, a task or a node"));
     }
     let state = broker.store.state();
-    principal(&state)?
-        .may_read_logs(&state, selector)
-        .or_status()?;
+    principal(&state)?.may_read_logs(&state, selector).or_status()?;
     for id in &selector.service_ids {
-        if id
-            .parse()
-            .ok()
-            .and_then(|id| state.services().get(id))
-            .is_none()
-        {
+        if id.parse().ok().and_then(|id| state.services().get(id)).is_none() {
             return Err(Status::not_found(format!("service {id} not found")));
         }
     }
@@ -77,11 +70,7 @@ impl rpc::api::log_broker_server::LogBroker for LogBroker {
     ) -> Result<Response<pb::PublishLogsResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let token = self.admit(node)?;
-        let publishing = Publisher {
-            source: self.source(node),
-            broker: self.clone(),
-            open: None,
-        };
+        let publishing = Publisher { source: self.source(node), broker: self.clone(), open: None };
         tokio::select! {
             done = publishing.run(request.into_inner()) => done,
             () = token.cancelled() => Err(Status::aborted(
@@ -124,8 +113,7 @@ impl Publisher {
         }
         if message.close {
             self.open = None;
-            self.send(&events, Event::Ended(self.source, StreamEnd::Complete))
-                .await?;
+            self.send(&events, Event::Ended(self.source, StreamEnd::Complete)).await?;
         }
         Ok(message.close)
     }

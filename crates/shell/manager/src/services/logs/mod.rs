@@ -80,10 +80,7 @@ pub struct LogBroker {
 impl LogBroker {
     /// Creates a broker without subscriptions.
     pub fn new(store: Arc<ReplicatedStore>) -> Self {
-        Self {
-            store,
-            inner: Arc::default(),
-        }
+        Self { store, inner: Arc::default() }
     }
 
     /// Ends all subscriptions and listeners after a leader change.
@@ -102,10 +99,7 @@ impl LogBroker {
         // node.
         let state = self.store.state();
         let known = inner.listeners.keys().chain(inner.publishing.keys());
-        let gone: Vec<_> = known
-            .copied()
-            .filter(|id| !state.nodes().contains(*id))
-            .collect();
+        let gone: Vec<_> = known.copied().filter(|id| !state.nodes().contains(*id)).collect();
         gone.into_iter().for_each(|id| inner.forget(id));
     }
 
@@ -157,11 +151,7 @@ impl LogBroker {
             close: false,
         };
         let cancel = inner.cancel.clone();
-        let subscription = Arc::new(Subscription {
-            message,
-            events,
-            cancel,
-        });
+        let subscription = Arc::new(Subscription { message, events, cancel });
         inner.subscriptions.insert(id, subscription.clone());
         subscription
     }
@@ -170,10 +160,7 @@ impl LogBroker {
     fn unregister(&self, id: &str) {
         let mut inner = self.inner();
         if let Some(subscription) = inner.subscriptions.remove(id) {
-            let close = pb::SubscriptionMessage {
-                close: true,
-                ..subscription.message.clone()
-            };
+            let close = pb::SubscriptionMessage { close: true, ..subscription.message.clone() };
             for listener in inner.listeners.values() {
                 // A node that misses this stops when the broker rejects its next message.
                 let _full_or_gone = listener.try_send(Ok(close.clone()));
@@ -269,9 +256,7 @@ mod tests {
             actions: vec![Action::Create(node.into())],
         };
         state.apply(&create).unwrap();
-        LogBroker::new(ReplicatedStore::new(state, Box::new(NoLog), |_| {
-            Bytes::new()
-        }))
+        LogBroker::new(ReplicatedStore::new(state, Box::new(NoLog), |_| Bytes::new()))
     }
 
     #[tokio::test]
@@ -280,11 +265,7 @@ mod tests {
         let broker = broker(node);
         let (events, mut queue) = mpsc::channel(1);
         let selector = pb::LogSelector::default();
-        broker.register(
-            selector,
-            pb::LogSubscriptionOptions::default(),
-            events.clone(),
-        );
+        broker.register(selector, pb::LogSubscriptionOptions::default(), events.clone());
         let waiting = Event::Lines(broker.source(node), Vec::new());
         events.send(waiting).await.unwrap();
         let _listening = broker.listen(node).unwrap();
@@ -311,10 +292,8 @@ mod tests {
         let broker = broker(node);
         let (events, queue) = mpsc::channel(16);
         let (reader, mut read) = mpsc::channel(16);
-        let options = pb::LogSubscriptionOptions {
-            follow: true,
-            ..pb::LogSubscriptionOptions::default()
-        };
+        let options =
+            pb::LogSubscriptionOptions { follow: true, ..pb::LogSubscriptionOptions::default() };
         let subscription = broker.register(pb::LogSelector::default(), options, events.clone());
         let (first, second) = (broker.source(node), broker.source(node));
         let lines = |source, numbers: std::ops::RangeInclusive<u64>| {
@@ -349,10 +328,8 @@ mod tests {
         let listening = broker.listen(node).unwrap();
         let (events, queue) = mpsc::channel(16);
         let (reader, mut read) = mpsc::channel(16);
-        let selector = pb::LogSelector {
-            node_ids: vec![node.to_string()],
-            ..pb::LogSelector::default()
-        };
+        let selector =
+            pb::LogSelector { node_ids: vec![node.to_string()], ..pb::LogSelector::default() };
         let subscription = broker.register(selector, pb::LogSubscriptionOptions::default(), events);
         tokio::spawn(subscription::run(broker, subscription, queue, reader));
         let hour = std::time::Duration::from_secs(3_600);

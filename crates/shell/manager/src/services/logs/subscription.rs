@@ -52,9 +52,7 @@ pub(super) async fn run(
     forwarder.ask(&state);
     drop(state);
     while !forwarder.relay.is_over() && forwarder.step(&mut cursor).await {}
-    forwarder
-        .broker
-        .unregister(&forwarder.subscription.message.id);
+    forwarder.broker.unregister(&forwarder.subscription.message.id);
     // The warning is sent as the stream's final status.
     if let Some(warning) = forwarder.relay.warning() {
         let end = rpc::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
@@ -116,8 +114,7 @@ impl Forwarder {
                 false
             }
             Event::Ended(source, end) => {
-                self.relay
-                    .stream_ended(&self.broker.store.state(), source, end)
+                self.relay.stream_ended(&self.broker.store.state(), source, end)
             }
             Event::Listening(node) => self.relay.node_connected(node),
         };
@@ -142,12 +139,11 @@ impl Forwarder {
     }
 
     fn ask(&mut self, state: &State) {
-        self.relay
-            .subscribe_nodes(state, self.began.elapsed(), |node| {
-                let subscription_for =
-                    subscription_for(&self.subscription.message, self.seen.get_mut(&node));
-                self.broker.push(node, &subscription_for)
-            });
+        self.relay.subscribe_nodes(state, self.began.elapsed(), |node| {
+            let subscription_for =
+                subscription_for(&self.subscription.message, self.seen.get_mut(&node));
+            self.broker.push(node, &subscription_for)
+        });
     }
 }
 

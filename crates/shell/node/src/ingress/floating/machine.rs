@@ -33,10 +33,7 @@ struct Slot {
 
 impl Slot {
     fn new(address: IpAddr) -> Self {
-        Self {
-            keeper: Keeper::new(address),
-            socket: None,
-        }
+        Self { keeper: Keeper::new(address), socket: None }
     }
 
     /// Opens or closes the socket as needed, and returns what has arrived on it.
@@ -55,10 +52,8 @@ impl Slot {
             None => NeighborSocket::open(address, link)?,
         };
         let heard = self.socket.insert(socket).receive(own).into_iter();
-        let claims = heard.map(|heard| Claim {
-            mac: heard.mac,
-            is_announcement: heard.is_announcement,
-        });
+        let claims =
+            heard.map(|heard| Claim { mac: heard.mac, is_announcement: heard.is_announcement });
         Ok(claims.collect())
     }
 }

@@ -17,10 +17,7 @@ pub(super) async fn facts(executor: &dyn Executor) -> Option<EngineFacts> {
         let (version, info) = tokio::join!(get(&*proxy, "/version"), get(&*proxy, "/info"));
         let info = info?;
         let mut facts = read(&version?, &info);
-        if let Some(dir) = info["DockerRootDir"]
-            .as_str()
-            .filter(|_| executor.is_local())
-        {
+        if let Some(dir) = info["DockerRootDir"].as_str().filter(|_| executor.is_local()) {
             facts.disk = machine::file_system(Path::new(dir)).await;
         }
         Some(facts)

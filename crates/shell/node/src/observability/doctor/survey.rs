@@ -24,11 +24,7 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
     }
     pb::SurveyResponse {
         is_manager: true,
-        nodes: state
-            .nodes()
-            .iter()
-            .map(|found| node(state, found))
-            .collect(),
+        nodes: state.nodes().iter().map(|found| node(state, found)).collect(),
         networks: control::network::survey(state),
         data_path_port: overlay::data_path_port(state).into(),
         encrypts_traffic: mode == Some(TrafficEncryption::On),
@@ -60,10 +56,7 @@ fn node(state: &State, node: &Node) -> pb::SurveyedNode {
         hostname: node.hostname().to_owned(),
         is_down: node.status.state == NodeState::Down,
         message: node.status.message.clone(),
-        ip: node
-            .data_path_ip()
-            .map(|ip| ip.to_string())
-            .unwrap_or_default(),
+        ip: node.data_path_ip().map(|ip| ip.to_string()).unwrap_or_default(),
         lacks_wireguard: node.carries_networks() && !node.can_encrypt(),
         wireguard: match &node.data_path.tunnel {
             Some(tunnel) if tunnel.is_userspace => "userspace".to_owned(),

@@ -18,10 +18,7 @@ fn labels(pairs: &[(&str, &str)]) -> String {
         let value = value.replace('\\', r"\\").replace('"', "\\\"");
         format!("{name}=\"{}\"", value.replace('\n', r"\n"))
     };
-    format!(
-        "{{{}}}",
-        pairs.iter().map(pair).collect::<Vec<_>>().join(",")
-    )
+    format!("{{{}}}", pairs.iter().map(pair).collect::<Vec<_>>().join(","))
 }
 
 fn number(value: u64) -> usize {
@@ -32,26 +29,11 @@ fn number(value: u64) -> usize {
 pub(super) fn render(out: &mut String, state: &State, alerts: &Alerts) {
     let managers = alerts.managers();
     let help = "1 if this manager knows a leader that a majority follows.";
-    gauge(
-        out,
-        "swarm_manager_quorum",
-        help,
-        [(String::new(), usize::from(managers.has_quorum))],
-    );
+    gauge(out, "swarm_manager_quorum", help, [(String::new(), usize::from(managers.has_quorum))]);
     let help = "Managers that may still fail before the quorum is lost.";
-    gauge(
-        out,
-        "swarm_manager_quorum_margin",
-        help,
-        [(String::new(), managers.margin())],
-    );
+    gauge(out, "swarm_manager_quorum_margin", help, [(String::new(), managers.margin())]);
     let voters = managers.members.iter().filter(|member| member.voter);
-    gauge(
-        out,
-        "swarm_manager_voters",
-        "Managers that vote.",
-        [(String::new(), voters.count())],
-    );
+    gauge(out, "swarm_manager_voters", "Managers that vote.", [(String::new(), voters.count())]);
     let problems = alerts.problems().into_iter().take(SERIES_MAX).map(|p| {
         let severity = if p.critical { "critical" } else { "warning" };
         let pairs = [
@@ -62,59 +44,28 @@ pub(super) fn render(out: &mut String, state: &State, alerts: &Alerts) {
         ];
         (labels(&pairs), 1)
     });
-    gauge(
-        out,
-        "swarm_problem",
-        "1 for each problem of the cluster.",
-        problems,
-    );
+    gauge(out, "swarm_problem", "1 for each problem of the cluster.", problems);
     services(out, state);
     let routes =
         control::ingress::status::routes(state, manager::clock::now(), |_, _| <_>::default());
     let certified = routes.iter().filter(|route| route.not_after_ns > 0);
-    let expiries = certified.map(|r| {
-        (
-            labels(&[("route", &r.route)]),
-            number(Timestamp(r.not_after_ns).secs()),
-        )
-    });
+    let expiries = certified
+        .map(|r| (labels(&[("route", &r.route)]), number(Timestamp(r.not_after_ns).secs())));
     let help = "When the certificate of a route expires.";
-    gauge(
-        out,
-        "swarm_route_certificate_expiry_timestamp_seconds",
-        help,
-        expiries,
-    );
+    gauge(out, "swarm_route_certificate_expiry_timestamp_seconds", help, expiries);
     counters(out, alerts);
 }
 
 fn services(out: &mut String, state: &State) {
     let all = state.services().iter().filter(|s| !s.spec.mode.is_job());
     let counted = |s: &std::sync::Arc<types::Service>| {
-        (
-            labels(&[("service", &s.spec.annotations.name)]),
-            TaskCounts::of(state, s),
-        )
+        (labels(&[("service", &s.spec.annotations.name)]), TaskCounts::of(state, s))
     };
     let all: Vec<_> = all.take(SERIES_MAX).map(counted).collect();
-    let desired = all
-        .iter()
-        .map(|(l, counts)| (l.clone(), number(counts.desired)));
-    gauge(
-        out,
-        "swarm_service_tasks_desired",
-        "Tasks that a service should run.",
-        desired,
-    );
-    let running = all
-        .iter()
-        .map(|(l, counts)| (l.clone(), number(counts.running)));
-    gauge(
-        out,
-        "swarm_service_tasks_running",
-        "Tasks that a service runs.",
-        running,
-    );
+    let desired = all.iter().map(|(l, counts)| (l.clone(), number(counts.desired)));
+    gauge(out, "swarm_service_tasks_desired", "Tasks that a service should run.", desired);
+    let running = all.iter().map(|(l, counts)| (l.clone(), number(counts.running)));
+    gauge(out, "swarm_service_tasks_running", "Tasks that a service runs.", running);
 }
 
 fn counters(out: &mut String, alerts: &Alerts) {

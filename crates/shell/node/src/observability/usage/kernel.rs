@@ -107,10 +107,7 @@ impl Cgroup {
                 field(&text(dir, "memory.stat")?, "inactive_file")?,
             ),
         };
-        Some(Counters {
-            cpu_ns,
-            memory_bytes: total.saturating_sub(cache),
-        })
+        Some(Counters { cpu_ns, memory_bytes: total.saturating_sub(cache) })
     }
 }
 
@@ -125,10 +122,7 @@ mod tests {
             ("proc/1/cgroup", "4:memory:/d/a\n2:cpu,cpuacct:/d/a\n0::/\n"),
             ("sys/fs/cgroup/cpuacct/d/a/cpuacct.usage", "7000\n"),
             ("sys/fs/cgroup/memory/d/a/memory.usage_in_bytes", "90\n"),
-            (
-                "sys/fs/cgroup/memory/d/a/memory.stat",
-                "total_inactive_file 30\n",
-            ),
+            ("sys/fs/cgroup/memory/d/a/memory.stat", "total_inactive_file 30\n"),
             ("proc/2/cgroup", "0::/b.scope\n"),
             ("sys/fs/cgroup/b.scope/cpu.stat", "usage_usec 7\n"),
             ("sys/fs/cgroup/b.scope/memory.current", "70\n"),

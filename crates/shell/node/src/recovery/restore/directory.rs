@@ -43,30 +43,19 @@ impl Previous {
             return Self::interrupted(dir, &String::from_utf8_lossy(&marker), cluster.as_deref());
         }
         match repair::cluster(dir) {
-            Ok(None) => Ok(Self {
-                is_empty: true,
-                ..Self::default()
-            }),
+            Ok(None) => Ok(Self { is_empty: true, ..Self::default() }),
             Ok(found) if found == cluster => {
                 if !force && may_have_intact_log(dir, key) {
-                    return Err(NodeError::IntactLog {
-                        dir: display_path(dir),
-                    });
+                    return Err(NodeError::IntactLog { dir: display_path(dir) });
                 }
-                Ok(Self {
-                    node: repair::node(dir),
-                    ..Self::default()
-                })
+                Ok(Self { node: repair::node(dir), ..Self::default() })
             }
-            Ok(Some(cluster)) => Err(NodeError::AlreadyMember {
-                action: "restore",
-                dir: display_path(dir),
-                cluster,
-            }),
-            Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => Ok(Self {
-                remembered: repair::node(dir),
-                ..Self::default()
-            }),
+            Ok(Some(cluster)) => {
+                Err(NodeError::AlreadyMember { action: "restore", dir: display_path(dir), cluster })
+            }
+            Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => {
+                Ok(Self { remembered: repair::node(dir), ..Self::default() })
+            }
             Err(error) => Err(error),
         }
     }
@@ -74,10 +63,9 @@ impl Previous {
     fn interrupted(dir: &StateDir, marker: &str, cluster: Option<&str>) -> Result<Self, NodeError> {
         match marker.split_once(' ') {
             None => Ok(Self::default()),
-            Some((marked, node)) if Some(marked) == cluster => Ok(Self {
-                node: node.parse().ok(),
-                ..Self::default()
-            }),
+            Some((marked, node)) if Some(marked) == cluster => {
+                Ok(Self { node: node.parse().ok(), ..Self::default() })
+            }
             Some((marked, _)) => Err(NodeError::AlreadyMember {
                 action: "restore",
                 dir: display_path(dir),
@@ -119,10 +107,8 @@ pub(super) fn begin(
 pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> {
     if files::has_raft_state(dir) {
         let partial = dir.retire_raft()?;
-        std::fs::remove_dir_all(&partial).map_err(|source| NodeError::File {
-            file: partial.display().to_string(),
-            source,
-        })?;
+        std::fs::remove_dir_all(&partial)
+            .map_err(|source| NodeError::File { file: partial.display().to_string(), source })?;
     }
     if was_empty && files::unverified_identity(dir).is_none() {
         files::remove_logs(dir)?;

@@ -60,11 +60,7 @@ fn choose(
         .filter(|c| c.is_running && Some(c.node) != own && (is_of_cluster(c) || has_same_name(c)));
     let mut names: Vec<_> = conflicting.map(|c| c.name.clone()).collect();
     names.sort();
-    if names.is_empty() {
-        Ok(own)
-    } else {
-        Err(names)
-    }
+    if names.is_empty() { Ok(own) } else { Err(names) }
 }
 
 #[cfg(test)]
@@ -97,17 +93,11 @@ mod tests {
         create(cluster.into());
         for (n, state) in [(UP, NodeState::Ready), (DOWN, NodeState::Down)] {
             let mut node = Node::new(id(n), Default::default());
-            let description = NodeDescription {
-                hostname: "host".into(),
-                ..Default::default()
-            };
+            let description = NodeDescription { hostname: "host".into(), ..Default::default() };
             (node.status.state, node.description) = (state, Some(description.into()));
             create(node.into());
         }
-        let spec = ServiceSpec {
-            annotations: Annotations::named("db"),
-            ..Default::default()
-        };
+        let spec = ServiceSpec { annotations: Annotations::named("db"), ..Default::default() };
         create(Service::new(ServiceId::MIN, spec).into());
         draft.finish().2
     }

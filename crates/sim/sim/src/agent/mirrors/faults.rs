@@ -86,10 +86,7 @@ impl World {
                 spec_text::edit(draft, &text, clock, &mut rng).expect("the line is valid")
             }
             Act::SwitchPrimary => {
-                let request = pb::PromoteMirrorRequest {
-                    volume,
-                    ..<_>::default()
-                };
+                let request = pb::PromoteMirrorRequest { volume, ..<_>::default() };
                 control::volume::mirrors::promote(draft, &request, &mut rng).map(drop)
             }
             _ => {
