@@ -155,9 +155,10 @@ fn origin(programs: &Path, is_quick: bool, was_idle: bool) -> anyhow::Result<Str
     let model = model.and_then(|line| line.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
     let cores = std::thread::available_parallelism()?;
-    let caveat = match was_idle {
-        true => "",
-        false => " The figures are preliminary, because the machine was not idle.",
+    let caveat = if was_idle {
+        ""
+    } else {
+        " The figures are preliminary, because the machine was not idle."
     };
     Ok(format!(
         "Measured on {} with the `{profile}` build of {}, on {cores} cores ({model}).{caveat}",

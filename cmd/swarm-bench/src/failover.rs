@@ -73,10 +73,8 @@ struct Report {
 /// # Errors
 /// Fails if the cluster does not recover, loses a write, or stops a task on another node.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut testbed = match args.power_cut {
-        true => cluster::on_hosts(MANAGERS)?,
-        false => cluster::with_executor("sim")?,
-    };
+    let mut testbed =
+        if args.power_cut { cluster::on_hosts(MANAGERS)? } else { cluster::with_executor("sim")? };
     testbed.form(MANAGERS, 0)?;
     let mut client = cluster::control(testbed.node(0)).await?;
     let spec = cluster::sleep_service("watched", "pretended", TASKS);
@@ -192,10 +190,8 @@ fn spread(values: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
 }
 
 fn print_table(r: &Report) {
-    let death = match r.power_cut {
-        true => "the power of the leader's host cut",
-        false => "the leader killed",
-    };
+    let death =
+        if r.power_cut { "the power of the leader's host cut" } else { "the leader killed" };
     println!("{MANAGERS} managers, {death} {} times", r.rounds.len());
     println!(
         "next acknowledged write  {:>7.2} s median, {:.2} s longest",

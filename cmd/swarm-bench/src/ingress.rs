@@ -185,9 +185,12 @@ fn print_table(report: &Report) {
     let crowd = format!("{} connections", report.connections);
     println!("memory in MiB, private (resident)");
     println!("{:12}{:>12}{:>18}{crowd:>20}", "", "µs/request", "idle");
-    let shown = |memory: Memory| match memory.resident_mib > 0.0 {
-        true => format!("{:.1} ({:.1})", memory.private_mib, memory.resident_mib),
-        false => String::new(),
+    let shown = |memory: Memory| {
+        if memory.resident_mib > 0.0 {
+            format!("{:.1} ({:.1})", memory.private_mib, memory.resident_mib)
+        } else {
+            String::new()
+        }
     };
     for row in &report.proxies {
         let (idle, crowded) = (shown(row.idle), shown(row.crowded));

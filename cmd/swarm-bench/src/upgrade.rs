@@ -64,9 +64,10 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let first = cluster::leader(&testbed, 0).await? + args.leader as usize;
     let mut steps = Vec::new();
     for node in (first..first + MANAGERS).map(|n| n % MANAGERS) {
-        let what = match cluster::leader(&testbed, node).await? == node {
-            true => "the leader is replaced",
-            false => "a follower is replaced",
+        let what = if cluster::leader(&testbed, node).await? == node {
+            "the leader is replaced"
+        } else {
+            "a follower is replaced"
         };
         let replace = || testbed.stop(node).and_then(|_| testbed.resume(node));
         steps.push(step(what, &writes, replace).await?);

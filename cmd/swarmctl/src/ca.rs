@@ -60,9 +60,10 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     if outgoing.is_some() && args.rotate && !args.wait.quiet {
         out::note(BACKUPS_OUTDATED);
     }
-    match args.wait.detach {
-        true => Ok(()),
-        false => root_ca::follow(client, &args.wait, outgoing.as_deref()).await,
+    if args.wait.detach {
+        Ok(())
+    } else {
+        root_ca::follow(client, &args.wait, outgoing.as_deref()).await
     }
 }
 

@@ -116,9 +116,10 @@ enum Command {
 
 fn project_name(text: &str) -> Result<String, &'static str> {
     let is_usual = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    match text.starts_with(is_usual) && text.chars().all(|c| is_usual(c) || "-_".contains(c)) {
-        true => Ok(text.to_owned()),
-        false => Err("use lowercase letters, digits, - and _, and begin with a letter or digit"),
+    if text.starts_with(is_usual) && text.chars().all(|c| is_usual(c) || "-_".contains(c)) {
+        Ok(text.to_owned())
+    } else {
+        Err("use lowercase letters, digits, - and _, and begin with a letter or digit")
     }
 }
 
@@ -168,10 +169,7 @@ pub(crate) async fn run(
             let client = connect().await?;
             let deployed = project.deployed(&client, &services).await?;
             let ids: Vec<_> = deployed.services.into_values().map(|service| service.id).collect();
-            match ids.is_empty() {
-                true => Ok(()),
-                false => Box::pin(args.run(&client, ids)).await,
-            }
+            if ids.is_empty() { Ok(()) } else { Box::pin(args.run(&client, ids)).await }
         }
     }
 }

@@ -41,10 +41,7 @@ pub(crate) async fn run(client: Result<Client>, is_local: bool, args: &DoctorArg
         announce(path);
     }
     out::print_formatted(&report, args.format.as_deref(), report::text, report::value)?;
-    match report.passes(args.strict) {
-        true => Ok(()),
-        false => Err(CliError::Ended(EXIT_FAILED.into())),
-    }
+    if report.passes(args.strict) { Ok(()) } else { Err(CliError::Ended(EXIT_FAILED.into())) }
 }
 
 fn announce(path: &Path) {

@@ -113,8 +113,9 @@ pub(crate) async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
 
 /// Completes a variable without a value from the local environment.
 pub(crate) fn variable(text: &str) -> Option<String> {
-    match text.contains('=') {
-        true => Some(text.to_owned()),
-        false => Some(format!("{text}={}", std::env::var(text).ok()?)),
+    if text.contains('=') {
+        Some(text.to_owned())
+    } else {
+        Some(format!("{text}={}", std::env::var(text).ok()?))
     }
 }

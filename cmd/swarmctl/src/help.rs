@@ -77,10 +77,7 @@ fn add_examples(mut command: Command, parents: &str) -> Command {
         command = command.after_help(format!("{}Examples:{examples}", before.unwrap_or_default()));
     }
     // Otherwise a positional argument inherits the heading of the flags declared before it.
-    let unheaded = |arg: Arg| match arg.is_positional() {
-        true => arg.help_heading(None),
-        false => arg,
-    };
+    let unheaded = |arg: Arg| if arg.is_positional() { arg.help_heading(None) } else { arg };
     command.mut_args(unheaded).mut_subcommands(|inner| add_examples(inner, &path))
 }
 

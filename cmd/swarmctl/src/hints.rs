@@ -134,9 +134,10 @@ pub(crate) async fn with_full_name(client: &Client, error: CliError) -> CliError
     let mut names: Vec<_> = names.map(|name| format!("{name}{slot}")).collect();
     names.sort();
     names.truncate(SUGGESTIONS_MAX);
-    match names.is_empty() {
-        true => error,
-        false => CliError::Failed(format!("{error}\nhint: did you mean {}?", names.join(" or "))),
+    if names.is_empty() {
+        error
+    } else {
+        CliError::Failed(format!("{error}\nhint: did you mean {}?", names.join(" or ")))
     }
 }
 

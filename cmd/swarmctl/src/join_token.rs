@@ -26,9 +26,10 @@ pub(crate) struct JoinTokenArgs {
 /// Prints the join command, after rotating the token if requested.
 pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     let manager = args.role == "manager";
-    let cluster = match args.rotate {
-        true => retry_on_conflict(async || rotate(client, manager).await).await?,
-        false => current_cluster(client).await?,
+    let cluster = if args.rotate {
+        retry_on_conflict(async || rotate(client, manager).await).await?
+    } else {
+        current_cluster(client).await?
     };
     let tokens = cluster.root_ca.and_then(|root| root.join_tokens).unwrap_or_default();
     let token = if manager { tokens.manager } else { tokens.worker };
@@ -42,9 +43,10 @@ pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     };
     let address = address(&status.node_id).or_else(|| address(&status.leader_node_id));
     let address = address.unwrap_or_else(|| "HOST:2377".into());
-    let done = match args.rotate {
-        true => format!("Successfully rotated {} join token.\n\n", args.role),
-        false => String::new(),
+    let done = if args.rotate {
+        format!("Successfully rotated {} join token.\n\n", args.role)
+    } else {
+        String::new()
     };
     out::print(&format!(
         "{done}To add a {} to this cluster, run the following command:\n\n    \

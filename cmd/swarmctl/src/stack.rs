@@ -69,9 +69,10 @@ pub(crate) struct LsArgs {
 /// Parses a stack name. An empty one is rejected, because it would match every stack.
 fn name(text: &str) -> Result<String, &'static str> {
     let is_usual = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_usual) {
-        true => Ok(text.to_owned()),
-        false => Err("a stack has a name of letters, digits and -_."),
+    if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_usual) {
+        Ok(text.to_owned())
+    } else {
+        Err("a stack has a name of letters, digits and -_.")
     }
 }
 

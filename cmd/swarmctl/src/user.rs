@@ -122,9 +122,10 @@ fn memory(text: &str) -> Result<u64, String> {
 
 fn endpoint(text: &str) -> Result<String, &'static str> {
     let address = text.strip_prefix("tcp://").and_then(|a| a.rsplit_once(':'));
-    match address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
-        true => Ok(text.to_owned()),
-        false => Err("expected tcp://HOST:PORT"),
+    if address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected tcp://HOST:PORT")
     }
 }
 
@@ -262,12 +263,13 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
 /// Rejects a quota below its feature level. An earlier leader would ignore it.
 async fn require_quotas(client: &Client, attempt: &str) -> Result<()> {
     let status = call(attempt, client.cluster().status(pb::StatusRequest {})).await?;
-    match status.feature_level < QUOTAS {
-        true => Err(CliError::Failed(format!(
+    if status.feature_level < QUOTAS {
+        Err(CliError::Failed(format!(
             "cannot {attempt}: a quota needs feature level {QUOTAS}, not {}",
             status.feature_level
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

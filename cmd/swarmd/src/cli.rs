@@ -459,9 +459,10 @@ fn gpus(text: &str) -> Result<BTreeSet<String>, String> {
 
 /// Rejects control characters, because some tools print host names without escaping.
 fn hostname(text: &str) -> Result<String, &'static str> {
-    match text.contains(char::is_control) {
-        true => Err("a host name has no control characters"),
-        false => Ok(text.to_owned()),
+    if text.contains(char::is_control) {
+        Err("a host name has no control characters")
+    } else {
+        Ok(text.to_owned())
     }
 }
 

@@ -82,9 +82,10 @@ impl KeepAliveConfig {
 
     async fn start(self, node: &Node) -> anyhow::Result<u32> {
         let began = Instant::now();
-        let limit = match shutdown::is_under_systemd() {
-            true => LAUNCH_TIME_MAX_UNDER_SYSTEMD,
-            false => LAUNCH_TIME_MAX,
+        let limit = if shutdown::is_under_systemd() {
+            LAUNCH_TIME_MAX_UNDER_SYSTEMD
+        } else {
+            LAUNCH_TIME_MAX
         };
         let handover = timeout(limit, node.handover()).await??;
         let left = limit.saturating_sub(began.elapsed());

@@ -16,9 +16,10 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         .context("cannot start the runtime")?;
     let left = runtime.block_on(async {
         // An executor may create files in the directory, so do not open one on a mistyped path.
-        let executor = match args.state_dir.exists() {
-            true => executors::of_stopped(&args.state_dir, args.docker_host.as_deref()).await,
-            false => Err(anyhow::anyhow!("there is no such directory")),
+        let executor = if args.state_dir.exists() {
+            executors::of_stopped(&args.state_dir, args.docker_host.as_deref()).await
+        } else {
+            Err(anyhow::anyhow!("there is no such directory"))
         };
         let executor = executor.map_err(|error| format!("{error:#}"));
         node::leave(&args.state_dir, args.force, executor).await

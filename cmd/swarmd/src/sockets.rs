@@ -11,9 +11,10 @@ use crate::cli::{ApiArg, CONTROL_SOCKET, NodeArgs};
 /// Returns the API socket of a node without `--api`. Next to a custom control socket, the plain
 /// name `docker.sock` could belong to a second node or to dockerd.
 pub(crate) fn default_socket(control_socket: &Path) -> PathBuf {
-    match control_socket == Path::new(CONTROL_SOCKET) {
-        true => control_socket.with_file_name("docker.sock"),
-        false => control_socket.with_extension("docker.sock"),
+    if control_socket == Path::new(CONTROL_SOCKET) {
+        control_socket.with_file_name("docker.sock")
+    } else {
+        control_socket.with_extension("docker.sock")
     }
 }
 

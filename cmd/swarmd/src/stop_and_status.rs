@@ -67,8 +67,9 @@ pub(crate) fn status(dir: &Path) -> anyhow::Result<ExitCode> {
     };
     report::print_line(page.trim_end());
     hint_if_missing(dir);
-    Ok(match page.starts_with(report::READY_LINE) {
-        true => exit::DONE,
-        false => ExitCode::from(exit::NOT_READY),
+    Ok(if page.starts_with(report::READY_LINE) {
+        exit::DONE
+    } else {
+        ExitCode::from(exit::NOT_READY)
     })
 }

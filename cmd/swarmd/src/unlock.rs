@@ -17,12 +17,11 @@ pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
         return Ok(None);
     };
     // A child in the background is given the key by its parent.
-    let (line, from) = match path == Path::new(join_token::STDIN) || detach::is_child() {
-        true => (join_token::first_line(std::io::stdin()), "standard input".into()),
-        false => {
-            let line = std::fs::File::open(path).and_then(join_token::first_line);
-            (line, path.to_string_lossy())
-        }
+    let (line, from) = if path == Path::new(join_token::STDIN) || detach::is_child() {
+        (join_token::first_line(std::io::stdin()), "standard input".into())
+    } else {
+        let line = std::fs::File::open(path).and_then(join_token::first_line);
+        (line, path.to_string_lossy())
     };
     let key = || anyhow::Ok(Some(line?.parse()?));
     key().with_context(|| format!("cannot read the unlock key from {from}"))

@@ -176,10 +176,7 @@ where
             }
             (Bug::UnknownIsRefused, method) if is_write(method) => Box::pin(async move {
                 let answer = inner.call(request).await?;
-                Ok(match has_unknown_outcome(&answer) {
-                    true => refusal(&path).into_http(),
-                    false => answer,
-                })
+                Ok(if has_unknown_outcome(&answer) { refusal(&path).into_http() } else { answer })
             }),
             _ => Box::pin(inner.call(request)),
         }
@@ -198,9 +195,10 @@ fn refusal(path: &str) -> Status {
     if path.contains("/Create") {
         return Status::already_exists("it is there already");
     }
-    match path.contains("/Update") {
-        true => Status::failed_precondition("update out of sequence"),
-        false => Status::not_found("it is not there"),
+    if path.contains("/Update") {
+        Status::failed_precondition("update out of sequence")
+    } else {
+        Status::not_found("it is not there")
     }
 }
 

@@ -102,9 +102,10 @@ fn a_manager_rebuilds_lost_metadata_and_init_does_not_overwrite_it() -> anyhow::
     for (lost, is_garbled) in losses.iter().flat_map(|lost| [(lost, false), (lost, true)]) {
         cluster.stop(0)?;
         for file in *lost {
-            match is_garbled {
-                true => fs::write(dir.join(file), "junk")?,
-                false => fs::remove_file(dir.join(file))?,
+            if is_garbled {
+                fs::write(dir.join(file), "junk")?
+            } else {
+                fs::remove_file(dir.join(file))?
             }
         }
         let stderr = cluster.swarmd(0, &["init"])?.refused(1)?;

@@ -259,9 +259,10 @@ fn a_worker_that_is_slow_to_find_the_recovered_manager_keeps_its_tasks() -> Resu
         let (file, before) = (backup(&cluster)?, processes(&cluster, "db"));
         cluster.freeze(3, true)?;
         (0..3).try_for_each(|node| cluster.kill(node))?;
-        match is_forced {
-            true => cluster.start(0, &["run", "--force-new-cluster"])?,
-            false => cluster.start(0, &["restore", "--force", &file])?,
+        if is_forced {
+            cluster.start(0, &["run", "--force-new-cluster"])?
+        } else {
+            cluster.start(0, &["restore", "--force", &file])?
         }
         cluster.ready(0)?;
         wait_state(&cluster, 0, 1, "Down")?;

@@ -197,10 +197,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     cluster
         .wait("the new node to report its volumes", SLOW, |cluster| {
             let done = ctl(cluster, new, "volume restore shop_data --node n3 --abandon n1")?;
-            match done.err.contains("does not report") {
-                true => Ok(None),
-                false => Ok(Some(done)),
-            }
+            if done.err.contains("does not report") { Ok(None) } else { Ok(Some(done)) }
         })?
         .ok()?;
     assert!(transactions(&cluster, 3)? >= before);

@@ -224,10 +224,7 @@ impl Site {
 }
 
 fn bracketed(address: &str) -> String {
-    match address.contains(':') {
-        true => format!("[{address}]"),
-        false => address.to_owned(),
-    }
+    if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 
 #[track_caller]

@@ -80,10 +80,7 @@ impl Testbed {
         let workers = 2;
         let on_hosts = ground == Hosting::Hosts;
         // Mount first, because hosts see only the mounts that exist when they are created.
-        let disk = match SmallDisk::is_possible() {
-            true => Some(SmallDisk::mount()?),
-            false => None,
-        };
+        let disk = if SmallDisk::is_possible() { Some(SmallDisk::mount()?) } else { None };
         let cluster = if on_hosts {
             let rig = Rig::up_bare(managers + workers)?;
             Cluster::on_rig_with(rig, binaries, "process")?

@@ -89,10 +89,8 @@ impl Suite {
             _ => self.ask(&[&["--color=never", "--exact"], &ignored[..]].concat())?,
         };
         let test = |name: &str| {
-            let tier = match ignored.contains(&name) {
-                true => tier_of_ignored(name, &report)?,
-                false => Tier::Gate,
-            };
+            let tier =
+                if ignored.contains(&name) { tier_of_ignored(name, &report)? } else { Tier::Gate };
             let name = name.to_owned();
             Ok(Test { name, tier })
         };
@@ -130,10 +128,7 @@ fn tier_of_ignored(name: &str, report: &str) -> anyhow::Result<Tier> {
     let line = report.lines().find(|line| line.starts_with(&start));
     let reason = line.and_then(|line| line.split_once(" ... ignored"));
     let (_, reason) = reason.with_context(|| format!("{name} is not reported as ignored"))?;
-    Ok(match reason.trim_start_matches(", ").starts_with(SOAK) {
-        true => Tier::Soak,
-        false => Tier::Manual,
-    })
+    Ok(if reason.trim_start_matches(", ").starts_with(SOAK) { Tier::Soak } else { Tier::Manual })
 }
 
 /// What is wrong with a line of source that ignores a test. A mistyped reason would take the test

@@ -72,9 +72,10 @@ fn populate(cluster: &Cluster, hundreds: u8) -> anyhow::Result<()> {
 /// Adds or removes the route of a host, and waits until a client sees that.
 fn change(cluster: &Cluster, proxy: &Contender, adds: bool) -> anyhow::Result<Duration> {
     let (host, began) = ("new.localhost", Instant::now());
-    let flag = match adds {
-        true => format!("--route-add {host},redirect={HOST}"),
-        false => format!("--route-rm {host}"),
+    let flag = if adds {
+        format!("--route-add {host},redirect={HOST}")
+    } else {
+        format!("--route-rm {host}")
     };
     ctl(cluster, &format!("service update -d {flag} task"))?;
     cluster.wait("the change", LOAD_TIME, |_| {

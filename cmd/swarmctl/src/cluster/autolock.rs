@@ -92,12 +92,13 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
     let change = KeyChange::begin(client, KeyChangeReason::Rotation, &shown).await?;
     let rotated = retry_on_conflict(async || rotate(client, &change).await).await;
     change.finish(client, rotated, &shown).await?;
-    match args.quiet {
-        true => Ok(()),
-        false => out::print(
+    if args.quiet {
+        Ok(())
+    } else {
+        out::print(
             "\nSuccessfully rotated manager unlock key.\nKeep the old one for managers that \
              are off now, and for backups that were taken with it.",
-        ),
+        )
     }
 }
 

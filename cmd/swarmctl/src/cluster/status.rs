@@ -157,13 +157,14 @@ fn row(m: &Member) -> Vec<String> {
     let known = |index: u64| {
         if index == 0 { "-".to_owned() } else { index.to_string() }
     };
-    let log = match m.receiving_snapshot {
-        true => format!(
+    let log = if m.receiving_snapshot {
+        format!(
             "snapshot, {} of {}",
             human::bytes(m.snapshot_bytes_sent),
             human::bytes(m.snapshot_bytes_total)
-        ),
-        false => known(m.match_index),
+        )
+    } else {
+        known(m.match_index)
     };
     vec![
         name(m).to_owned(),

@@ -46,9 +46,10 @@ pub(super) struct ConfigArgs {
 pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
     let host = Host::current();
     let mut project = project.load(&host, &args.services, false)?;
-    let refusals = match args.traefik_labels {
-        true => project.translate_traefik(&host).map_err(report::error)?,
-        false => Vec::new(),
+    let refusals = if args.traefik_labels {
+        project.translate_traefik(&host).map_err(report::error)?
+    } else {
+        Vec::new()
     };
     report::unset(&project, "");
     report::warnings(&project.warnings);
@@ -75,8 +76,9 @@ pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
         _ => [project.to_yaml()].into(),
     };
     lines.iter().try_for_each(|line| out::print(line))?;
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(report::error(ComposeError::Unsupported(refusals))),
+    if refusals.is_empty() {
+        Ok(())
+    } else {
+        Err(report::error(ComposeError::Unsupported(refusals)))
     }
 }

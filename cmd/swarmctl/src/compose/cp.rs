@@ -99,10 +99,7 @@ async fn tasks(
         statuses.any(|RuntimeStatus::Container(container)| !container.container_id.is_empty())
     });
     tasks.sort_by_key(|task| !replicas::runs(task));
-    match tasks.is_empty() {
-        true => Err(no_container(name)),
-        false => Ok(tasks),
-    }
+    if tasks.is_empty() { Err(no_container(name)) } else { Ok(tasks) }
 }
 
 fn spool_stdin() -> io::Result<File> {
@@ -208,9 +205,10 @@ async fn upload(
     }
     let source = &args.source;
     let unreadable = |why| CliError::Failed(format!("cannot read {source}: {why}"));
-    let path = match args.follow_link {
-        true => std::fs::canonicalize(source).map_err(unreadable)?,
-        false => source.into(),
+    let path = if args.follow_link {
+        std::fs::canonicalize(source).map_err(unreadable)?
+    } else {
+        source.into()
     };
     let is_dir = path.symlink_metadata().map_err(unreadable)?.is_dir();
     let Place { dir, name } = Place::of((source, is_dir), (&to, existing))?;

@@ -47,9 +47,10 @@ pub(super) async fn run(
     }
     let removed: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
-    let volumes = match args.volumes {
-        true => volumes::to_delete(client, &deployed, &owners(&deployed, args), &removed).await?,
-        false => Vec::new(),
+    let volumes = if args.volumes {
+        volumes::to_delete(client, &deployed, &owners(&deployed, args), &removed).await?
+    } else {
+        Vec::new()
     };
     if dry_run {
         let services = removed.iter().map(|name| format!("- service {name}"));
@@ -57,11 +58,12 @@ pub(super) async fn run(
         return services.chain(volumes).try_for_each(|line| out::print(&line));
     }
     if args.timeout.is_some() {
-        match deploy::feature_level(client).await? < STOPPED_SERVICES {
-            true => out::note(&format!(
+        if deploy::feature_level(client).await? < STOPPED_SERVICES {
+            out::note(&format!(
                 "warning: --timeout is ignored below feature level {STOPPED_SERVICES}"
-            )),
-            false => stop::stop(client, services.clone(), args.timeout, false).await?,
+            ))
+        } else {
+            stop::stop(client, services.clone(), args.timeout, false).await?
         }
     }
     match remove(client, &deployed.name, (&services, &kept), args).await {

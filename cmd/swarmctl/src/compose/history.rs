@@ -75,9 +75,10 @@ fn status(release: &Release) -> String {
         release.is_current.then(|| "current".to_owned()),
     ];
     let remarks: Vec<_> = remarks.into_iter().flatten().collect();
-    match remarks.is_empty() {
-        true => release.outcome.clone(),
-        false => format!("{} ({})", release.outcome, remarks.join(", ")),
+    if remarks.is_empty() {
+        release.outcome.clone()
+    } else {
+        format!("{} ({})", release.outcome, remarks.join(", "))
     }
 }
 
@@ -95,10 +96,7 @@ fn row(release: &Release, is_short: bool) -> Row {
     let changed = services.filter(|s| is_baseline || s.action() != ReleaseAction::Keep);
     let images = changed.map(|service| service.image.as_str());
     let images: BTreeSet<_> = images.filter(|image| !image.is_empty()).collect();
-    let shown = |image: &str| match is_short {
-        true => short(image),
-        false => image.to_owned(),
-    };
+    let shown = |image: &str| if is_short { short(image) } else { image.to_owned() };
     let images: Vec<_> = images.into_iter().map(shown).collect();
     let started = Timestamp(release.started_at_ns);
     let fields = [
@@ -123,10 +121,7 @@ async fn show(client: &Client, stack: &str, releases: &[Release], number: u64) -
     let release =
         release.ok_or_else(|| CliError::NoSuch { kind: "release", wanted: number.to_string() })?;
     let created = human::ago(Timestamp(release.started_at_ns), human::now());
-    let obstacle = match release.failure.is_empty() {
-        true => release.obstacle.as_str(),
-        false => "",
-    };
+    let obstacle = if release.failure.is_empty() { release.obstacle.as_str() } else { "" };
     let facts = [
         ("Release:", &*number.to_string()),
         ("Status:", &status(release)),

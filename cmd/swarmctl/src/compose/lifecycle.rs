@@ -51,10 +51,11 @@ pub(super) async fn update(
 
 /// Fails unless the cluster has a feature level. `what` names the feature.
 pub(super) async fn require_level(client: &Client, level: u32, what: &str) -> Result<()> {
-    match deploy::feature_level(client).await? < level {
-        true => Err(CliError::Failed(format!(
+    if deploy::feature_level(client).await? < level {
+        Err(CliError::Failed(format!(
             "{what} needs feature level {level}; nothing was changed\nhint: upgrade all managers"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

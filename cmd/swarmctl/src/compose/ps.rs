@@ -73,10 +73,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &PsArgs) -
         rows,
     };
     let list = ListArgs { quiet: args.quiet, format: args.format.clone(), ..<_>::default() };
-    match args.names_only {
-        true => Ok(()),
-        false => out::list(&listing, &list),
-    }
+    if args.names_only { Ok(()) } else { out::list(&listing, &list) }
 }
 
 fn state(task: &Task) -> TaskState {
@@ -91,9 +88,10 @@ fn is_lost(task: &Task, node: Option<&api::Node>) -> bool {
 }
 
 fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>) -> Row {
-    let state = match is_lost(task, node) {
-        true => "lost".to_owned(),
-        false => state(task).as_str_name().to_lowercase(),
+    let state = if is_lost(task, node) {
+        "lost".to_owned()
+    } else {
+        state(task).as_str_name().to_lowercase()
     };
     let status = match task.status.as_ref().map_or("", |status| &status.err) {
         "" => state.clone(),
@@ -103,9 +101,10 @@ fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>
     let image = image_of(Some(&spec)).split('@').next().unwrap_or_default();
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports: Vec<_> = ports.map(port::shown).collect();
-    let slot = match crate::wait::Target::of(service).global {
-        true => short(&task.node_id),
-        false => task.slot.to_string(),
+    let slot = if crate::wait::Target::of(service).global {
+        short(&task.node_id)
+    } else {
+        task.slot.to_string()
     };
     let fields = [
         ("ID", task.id.as_str()),

@@ -109,8 +109,9 @@ async fn look_up(
         return Ok(Found::Skipped("the cluster stores it"));
     }
     let newest = pin::in_registry(client, image, args.with_registry_auth).await?;
-    Ok(match is_deployed && !newest.is_empty() && newest != image_of(before) {
-        true => Found::Newer,
-        false => Found::Current,
+    Ok(if is_deployed && !newest.is_empty() && newest != image_of(before) {
+        Found::Newer
+    } else {
+        Found::Current
     })
 }

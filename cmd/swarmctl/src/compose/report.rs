@@ -53,9 +53,10 @@ pub(crate) async fn replace_traefik(
     project: &mut Project,
     host: &Host,
 ) -> Result<()> {
-    match project.mentions_traefik() && crate::ingress::serves_traefik_labels(client).await? {
-        true => project.replace_traefik(host).map_err(error),
-        false => Ok(()),
+    if project.mentions_traefik() && crate::ingress::serves_traefik_labels(client).await? {
+        project.replace_traefik(host).map_err(error)
+    } else {
+        Ok(())
     }
 }
 

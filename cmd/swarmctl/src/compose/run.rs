@@ -197,9 +197,10 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
     let created = Box::pin(create(client, (project, &host), args, &how)).await?;
     drop(diverted);
     let job = Job::new(client, created, args.quiet);
-    match args.streams.detach {
-        true => Box::pin(job.detach()).await.and_then(|()| out::print(&how.name)),
-        false => Box::pin(job.attach(how.takes_input, how.tty)).await,
+    if args.streams.detach {
+        Box::pin(job.detach()).await.and_then(|()| out::print(&how.name))
+    } else {
+        Box::pin(job.attach(how.takes_input, how.tty)).await
     }
 }
 

@@ -64,9 +64,10 @@ pub(super) async fn stop(
         let running = layer.iter().filter(|s| options_of(s).stopped.is_none());
         let running: Vec<_> = running.collect();
         for service in &running {
-            match dry_run {
-                true => out::note(&format!("would stop service {}", service.name())),
-                false => _ = lifecycle::update(client, ("stop", service), &mark).await?,
+            if dry_run {
+                out::note(&format!("would stop service {}", service.name()))
+            } else {
+                _ = lifecycle::update(client, ("stop", service), &mark).await?;
             }
         }
         if dry_run {

@@ -102,10 +102,7 @@ async fn pack(files: &[(&str, String)], archive: &File) -> io::Result<()> {
     tar.args(["-czf", "-", ROOT]).current_dir(dir.path());
     let status = tar.stdout(archive.try_clone()?).status().await;
     let status = status.map_err(|why| io::Error::other(format!("cannot run tar: {why}")))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("tar failed ({status})"))),
-    }
+    if status.success() { Ok(()) } else { Err(io::Error::other(format!("tar failed ({status})"))) }
 }
 
 /// What a command prints, or why it cannot be run.

@@ -15,12 +15,11 @@ pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
     let mut report = DoctorReport::default();
     let mut daemon = report.check(Check::Daemon, "");
     if let Some(why) = &evidence.daemon_error {
-        let fix = match evidence.is_denied {
-            true => "run this command on a node or over SSH; users cannot run it over https://",
-            false => {
-                "start, unlock or upgrade the daemon; its log says why it stopped \
+        let fix = if evidence.is_denied {
+            "run this command on a node or over SSH; users cannot run it over https://"
+        } else {
+            "start, unlock or upgrade the daemon; its log says why it stopped \
                  (`journalctl -u swarmd`)"
-            }
         };
         daemon.fail(why.clone(), fix);
         return report;

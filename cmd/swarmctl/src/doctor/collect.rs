@@ -73,9 +73,10 @@ async fn is_user(client: &Client) -> bool {
 
 fn reason(error: &CliError) -> String {
     let text = error.to_string();
-    match error.is_unimplemented() || text.contains(UNKNOWN_REQUEST) {
-        true => "the node or the leader runs a version of swarmd before 0.3.0".to_owned(),
-        false => text,
+    if error.is_unimplemented() || text.contains(UNKNOWN_REQUEST) {
+        "the node or the leader runs a version of swarmd before 0.3.0".to_owned()
+    } else {
+        text
     }
 }
 
@@ -117,9 +118,10 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         running.spawn(async move {
             let _permit = permits.acquire().await;
             let attempt = "examine the node";
-            let answer = match is_local {
-                true => call(attempt, client.doctor().examine(request)).await,
-                false => call(attempt, through_leader(&client, &id, request)).await,
+            let answer = if is_local {
+                call(attempt, client.doctor().examine(request)).await
+            } else {
+                call(attempt, through_leader(&client, &id, request)).await
             };
             (id, answer)
         });

@@ -112,10 +112,11 @@ impl Channel {
 }
 
 fn explain(attempt: &str, error: CliError) -> CliError {
-    match TOO_OLD.iter().any(|text| error.to_string().contains(text)) {
-        true => CliError::Failed(format!(
+    if TOO_OLD.iter().any(|text| error.to_string().contains(text)) {
+        CliError::Failed(format!(
             "cannot {attempt}: this needs swarmd 0.4.0 on the managers and on the task's node"
-        )),
-        false => error,
+        ))
+    } else {
+        error
     }
 }

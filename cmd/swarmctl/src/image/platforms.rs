@@ -22,9 +22,10 @@ impl Platform {
         Self {
             os: os.to_lowercase(),
             // Nodes report 32-bit ARM with its variant, as in `armv7l`.
-            architecture: match architecture.starts_with("armv") {
-                true => "arm".to_owned(),
-                false => normalize_arch(architecture),
+            architecture: if architecture.starts_with("armv") {
+                "arm".to_owned()
+            } else {
+                normalize_arch(architecture)
             },
         }
     }

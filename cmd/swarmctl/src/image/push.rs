@@ -48,9 +48,10 @@ pub(crate) struct PushArgs {
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
-    match text.contains('@') {
-        true => Err("name the image by a tag, without a digest"),
-        false => Ok(short_name(text)),
+    if text.contains('@') {
+        Err("name the image by a tag, without a digest")
+    } else {
+        Ok(short_name(text))
     }
 }
 
@@ -114,10 +115,7 @@ fn save(tag: &str, source: &str) -> Result<File> {
     save.args(["image", "save", "--", tag]).stdout(output);
     let saved = save.output().map_err(no_docker)?;
     let errors = String::from_utf8_lossy(&saved.stderr);
-    match saved.status.success() {
-        true => Ok(file),
-        false => Err(unusable(source, errors.trim())),
-    }
+    if saved.status.success() { Ok(file) } else { Err(unusable(source, errors.trim())) }
 }
 
 /// Runs slow work on another thread. The runtime has one, which must keep renewing the lease of a
@@ -202,9 +200,10 @@ fn names_to_push<'a>(images: &'a [Image], wanted: &'a [String]) -> Result<Vec<&'
         [] => listed.filter(|name| seen.insert(*name)).collect(),
         _ => wanted.iter().collect(),
     };
-    match names.is_empty() {
-        true => Err("its image has no name\nhint: add a name to the command".to_owned()),
-        false => Ok(names),
+    if names.is_empty() {
+        Err("its image has no name\nhint: add a name to the command".to_owned())
+    } else {
+        Ok(names)
     }
 }
 

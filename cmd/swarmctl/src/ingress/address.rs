@@ -75,9 +75,10 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 fn with_old_managers(error: CliError) -> CliError {
-    match error.is_unimplemented() {
-        true => CliError::Failed("floating addresses need swarmd 0.4.0 on all managers".to_owned()),
-        false => error,
+    if error.is_unimplemented() {
+        CliError::Failed("floating addresses need swarmd 0.4.0 on all managers".to_owned())
+    } else {
+        error
     }
 }
 

@@ -69,11 +69,12 @@ pub(crate) struct AddArgs {
 
 /// Refuses a setting that an older leader would ignore, or would not know.
 pub(super) async fn require_level(client: &Client, what: &str) -> Result<()> {
-    match deploy::feature_level(client).await? < DNS_ZONES {
-        true => Err(CliError::Failed(format!(
+    if deploy::feature_level(client).await? < DNS_ZONES {
+        Err(CliError::Failed(format!(
             "{what} needs feature level {DNS_ZONES}\nhint: upgrade all managers first"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

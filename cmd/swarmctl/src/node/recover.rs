@@ -119,9 +119,10 @@ fn confirm(plan: &RecoveryPlan) -> Result<()> {
         "Whatever was written after these backups stays behind. Is node {} off for good?",
         plan.hostname
     );
-    match crate::confirm::ask(&question) {
-        true => Ok(()),
-        false => Err(CliError::Failed("nothing was changed; --yes does not ask".to_owned())),
+    if crate::confirm::ask(&question) {
+        Ok(())
+    } else {
+        Err(CliError::Failed("nothing was changed; --yes does not ask".to_owned()))
     }
 }
 

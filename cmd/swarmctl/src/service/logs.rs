@@ -426,9 +426,10 @@ impl Printer<'_> {
             text.extend_from_slice(format!("{} ", escape::line(&line.attrs)).as_bytes());
         }
         let escapes = if line.stderr { self.escapes_errors } else { self.escapes };
-        match escapes {
-            true => text.extend(escape::coloured(&String::from_utf8_lossy(&line.data)).bytes()),
-            false => text.extend_from_slice(&line.data),
+        if escapes {
+            text.extend(escape::coloured(&String::from_utf8_lossy(&line.data)).bytes())
+        } else {
+            text.extend_from_slice(&line.data)
         }
         text.push(b'\n');
         if line.stderr {

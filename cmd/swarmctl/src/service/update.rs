@@ -70,9 +70,10 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
             let before = image_of(service.spec.as_ref());
             let mut spec = service.spec.clone().unwrap_or_default();
             let labels = &container_mut(spec.task.get_or_insert_default())?.labels;
-            Some(match args.spec.run.never_pulls(labels) {
-                true => Pinned::as_named(image),
-                false => pin::image(client, image, before, &args.spec).await?,
+            Some(if args.spec.run.never_pulls(labels) {
+                Pinned::as_named(image)
+            } else {
+                pin::image(client, image, before, &args.spec).await?
             })
         }
         None => None,
@@ -86,10 +87,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let send = async || change::send(client, changed().await?).await;
     // Never retry a rollback. If the conflicting change was a rollback too, a second rollback would
     // undo the first.
-    let target = match args.rollback {
-        true => send().await?,
-        false => retry_on_conflict(send).await?,
-    };
+    let target = if args.rollback { send().await? } else { retry_on_conflict(send).await? };
     out::print(&target.name)?;
     change::follow(client, vec![target], &args.wait).await
 }

@@ -56,10 +56,7 @@ impl<'a> Rows<'a> {
 
     /// Returns the sort order that allows printing rows before the list is complete.
     pub(super) fn order(&self) -> TaskOrder {
-        match self.by_ids {
-            true => TaskOrder::ServiceId,
-            false => TaskOrder::ServiceName,
-        }
+        if self.by_ids { TaskOrder::ServiceId } else { TaskOrder::ServiceName }
     }
 
     /// Buffers more tasks.

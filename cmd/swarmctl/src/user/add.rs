@@ -52,10 +52,8 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     };
     let attempt = format!("add user {}", args.name);
     let user = call(&attempt, client.users().add(request)).await?;
-    let grants = match user.grants.is_empty() {
-        true => grant_separately(client, &args).await?,
-        false => user.grants,
-    };
+    let grants =
+        if user.grants.is_empty() { grant_separately(client, &args).await? } else { user.grants };
     for stack in &grants {
         out::note(&describe(stack));
     }
@@ -110,8 +108,9 @@ fn describe(grants: &pb::StackGrants) -> String {
     let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
     let ports = grants.ports.iter().map(|port| format!("port {port}"));
     let all: Vec<_> = objects.chain(hosts).chain(ports).collect();
-    match all.is_empty() {
-        true => format!("stack {} has no objects, hosts or ports", grants.stack),
-        false => format!("stack {} has {}", grants.stack, all.join(", ")),
+    if all.is_empty() {
+        format!("stack {} has no objects, hosts or ports", grants.stack)
+    } else {
+        format!("stack {} has {}", grants.stack, all.join(", "))
     }
 }

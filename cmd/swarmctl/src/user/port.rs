@@ -132,9 +132,10 @@ pub(crate) fn urls(status: &StatusResponse) -> Vec<String> {
     let of = |member: &Member, address: &str| {
         let address: SocketAddr = address.parse().ok()?;
         let (advertised, _) = member.addr.rsplit_once(':')?;
-        Some(match address.ip().is_unspecified() {
-            true => format!("https://{advertised}:{}", address.port()),
-            false => format!("https://{address}"),
+        Some(if address.ip().is_unspecified() {
+            format!("https://{advertised}:{}", address.port())
+        } else {
+            format!("https://{address}")
         })
     };
     let mut urls = Vec::new();

@@ -61,8 +61,11 @@ pub(super) fn progress(operation: &OperationStatus) -> Option<String> {
     let outcome = operation.outcome.as_ref()?;
     let [copied, total] = [outcome.copied_bytes, outcome.total_bytes].map(human::bytes);
     let is_copying = operation.phase() == OperationPhase::Running && outcome.total_bytes > 0;
-    is_copying.then(|| match outcome.copied_bytes < outcome.total_bytes {
-        true => format!("copied {copied} of {total}"),
-        false => format!("copied {total}; catching up with changes"),
+    is_copying.then(|| {
+        if outcome.copied_bytes < outcome.total_bytes {
+            format!("copied {copied} of {total}")
+        } else {
+            format!("copied {total}; catching up with changes")
+        }
     })
 }

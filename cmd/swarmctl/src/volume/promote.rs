@@ -61,10 +61,7 @@ pub(super) async fn run(client: &Client, args: PromoteArgs) -> Result<()> {
 
 /// What a forced promotion of a node may lose.
 fn loss(group: &MirrorStatus, node_id: &str, hostname: &str) -> String {
-    let other = match is_primary(group, node_id) {
-        true => &group.standby,
-        false => &group.primary,
-    };
+    let other = if is_primary(group, node_id) { &group.standby } else { &group.primary };
     let other = other.as_ref().map_or_else(
         || "any other copy".to_owned(),
         |copy| format!("the copy on node {}", copy.hostname),

@@ -74,10 +74,7 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
     let release = async |at: &VolumeLocation, dry_run| {
         let request = ReleaseVolumeRequest {
             name: name.to_owned(),
-            node_id: match is_replica(at) {
-                true => String::new(),
-                false => at.node_id.clone(),
-            },
+            node_id: if is_replica(at) { String::new() } else { at.node_id.clone() },
             force: args.force,
             dry_run,
         };
@@ -87,10 +84,8 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         release(at, true).await?;
     }
     for at in locations.iter().filter(|at| !is_replica(at)) {
-        let path = match at.node_is_up {
-            true => host_paths::path_on(client, &at.node_id, name).await,
-            false => None,
-        };
+        let path =
+            if at.node_is_up { host_paths::path_on(client, &at.node_id, name).await } else { None };
         match delete_when_unused(client, &attempt, name, at).await {
             Ok(Ok(())) => {}
             Ok(Err(Refusal { is_in_use, mut why })) => {

@@ -61,9 +61,10 @@ fn row(volume: &LocalVolume, location: &VolumeLocation, backups: &[BackupHealth]
     let last_backup = backup::show::last_backup(backups, &volume.name, &location.slots);
     let is_copy = matches!(location.status(), Status::Primary | Status::Standby);
     let group = volume.mirror.as_ref().filter(|_| is_copy);
-    let detail = match location.node_is_up {
-        true => group.map(|group| state_of(group, &volume.name)),
-        false => Some("node unavailable".to_owned()),
+    let detail = if location.node_is_up {
+        group.map(|group| state_of(group, &volume.name))
+    } else {
+        Some("node unavailable".to_owned())
     };
     let status = match detail.filter(|detail| detail != REPLICATED) {
         Some(detail) => format!("{} ({detail})", status(location)),

@@ -485,9 +485,10 @@ fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Scrip
             version: None,
         };
         let pages: Vec<_> = pages.iter().map(page).collect();
-        match breaks {
-            true => ended(pages, Status::unavailable("no manager leads the cluster")),
-            false => Box::pin(futures_util::stream::iter(pages.into_iter().map(Ok))),
+        if breaks {
+            ended(pages, Status::unavailable("no manager leads the cluster"))
+        } else {
+            Box::pin(futures_util::stream::iter(pages.into_iter().map(Ok)))
         }
     })
 }

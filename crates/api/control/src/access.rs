@@ -102,9 +102,10 @@ impl Principal {
         (kind, name): (&str, &str),
         is_in: impl Fn(&Owned) -> bool,
     ) -> Result<()> {
-        match !self.is_confined() || owner(state, is_in).is_some_and(|stack| self.has(stack)) {
-            true => Ok(()),
-            false => not_yours(kind, name),
+        if !self.is_confined() || owner(state, is_in).is_some_and(|stack| self.has(stack)) {
+            Ok(())
+        } else {
+            not_yours(kind, name)
         }
     }
 
@@ -122,9 +123,10 @@ impl Principal {
     /// # Errors
     /// If the principal is confined, and may not work in the stack.
     pub fn require_stack(&self, state: &State, name: &str) -> Result<()> {
-        match !self.is_confined() || state.stack(name).is_some_and(|stack| self.has(stack)) {
-            true => Ok(()),
-            false => forbid(format!("stack {name:?} is not one of your stacks")),
+        if !self.is_confined() || state.stack(name).is_some_and(|stack| self.has(stack)) {
+            Ok(())
+        } else {
+            forbid(format!("stack {name:?} is not one of your stacks"))
         }
     }
 
@@ -208,10 +210,7 @@ impl Principal {
     /// # Errors
     /// If the deployer could not record the image.
     pub fn may_push(&self, state: &State, manifest: &Manifest) -> Result<()> {
-        match self.is_confined() {
-            true => push::authorize(state, self, manifest).map(drop),
-            false => Ok(()),
-        }
+        if self.is_confined() { push::authorize(state, self, manifest).map(drop) } else { Ok(()) }
     }
 }
 

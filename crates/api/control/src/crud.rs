@@ -135,12 +135,13 @@ where
 
 /// Rejects the feature named `what` if the cluster's feature level is below `needed`.
 pub(crate) fn require_level(state: &State, needed: u32, what: &str) -> Result<(), ControlError> {
-    match state.feature_level() < needed {
-        true => Err(ControlError::Precondition(format!(
+    if state.feature_level() < needed {
+        Err(ControlError::Precondition(format!(
             "{what} needs feature level {needed}; upgrade all managers, and see \
              `swarmctl cluster status` for what the level waits for"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

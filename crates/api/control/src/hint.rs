@@ -11,9 +11,10 @@ pub(crate) fn activate(host: &str) -> String {
 /// Nodes choose their own host names.
 pub(crate) fn node_argument(hostname: &str, id: NodeId) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
-        true => hostname.to_owned(),
-        false => id.to_string(),
+    if hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
+        hostname.to_owned()
+    } else {
+        id.to_string()
     }
 }
 
@@ -22,9 +23,10 @@ pub(crate) fn node_argument(hostname: &str, id: NodeId) -> String {
 pub(crate) fn node(state: &State, id: NodeId) -> String {
     let name = state.node_name(id);
     let mut others = state.nodes().iter().filter(|other| other.id != id);
-    match others.any(|other| other.hostname().eq_ignore_ascii_case(&name)) {
-        true => id.to_string(),
-        false => node_argument(&name, id),
+    if others.any(|other| other.hostname().eq_ignore_ascii_case(&name)) {
+        id.to_string()
+    } else {
+        node_argument(&name, id)
     }
 }
 

@@ -96,11 +96,12 @@ pub(crate) fn check_new_secret(state: &State, name: &str) -> Result<()> {
     let console = console::published(state).map(|console| &console.certificate);
     let named = all_routes(state).map(|(_, route)| &route.certificate);
     let mut named = named.chain(console).flatten();
-    match named.any(|named| named.eq_ignore_ascii_case(name)) {
-        true => Err(ControlError::Precondition(format!(
+    if named.any(|named| named.eq_ignore_ascii_case(name)) {
+        Err(ControlError::Precondition(format!(
             "a route has certificate={name}, which means the local CA; choose another name"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -204,9 +205,10 @@ fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     if key_id.is_empty() != secret.is_empty() || !is_word(key_id) {
         return invalid("external account binding needs a key ID and a secret".to_owned());
     }
-    match settings.acme_roots.len() > ROOTS_BYTES_MAX {
-        true => invalid("the root certificates of the ACME CA exceed 64 KiB".to_owned()),
-        false => Ok(()),
+    if settings.acme_roots.len() > ROOTS_BYTES_MAX {
+        invalid("the root certificates of the ACME CA exceed 64 KiB".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -262,9 +264,10 @@ fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy
     let is_same_account = (&old.settings.acme_directory, &old.settings.acme_email)
         == (&settings.acme_directory, &settings.acme_email)
         && ["", &old.settings.acme_eab_key_id].contains(&settings.acme_eab_key_id.as_str());
-    match is_same_account {
-        true => certificates::retry_now(draft)?,
-        false => certificates::edit_attempts(draft, |attempts| *attempts = <_>::default())?,
+    if is_same_account {
+        certificates::retry_now(draft)?
+    } else {
+        certificates::edit_attempts(draft, |attempts| *attempts = <_>::default())?
     }
     let mut ingress = Ingress::clone(old);
     (ingress.is_enabled, ingress.settings) = (true, settings);
@@ -346,9 +349,10 @@ fn check_certificate(
     let specs = service.iter().flat_map(|s| s.previous_spec.iter().chain([&s.spec]));
     let mut known = specs.flat_map(|spec| spec.options.routes.values());
     let is_known = known.any(|r| r.host == route.host && r.certificate == route.certificate);
-    match is_known && !names_local_ca(state, name) {
-        true => secret_certificate(state, name, &route.host).map(drop)?,
-        false => check_replacement(state, name, &route.host)?,
+    if is_known && !names_local_ca(state, name) {
+        secret_certificate(state, name, &route.host).map(drop)?
+    } else {
+        check_replacement(state, name, &route.host)?
     }
     let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
     let all = others.map(|(_, route)| route).chain(spec.options.routes.values());

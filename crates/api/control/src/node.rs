@@ -34,9 +34,10 @@ pub fn to_api(node: &Node, members: &[Member]) -> api::Node {
         raft_id: m.raft_id,
         addr: m.addr.clone(),
         leader: m.leader,
-        reachability: match m.reachable {
-            true => api::raft_member_status::Reachability::Reachable.into(),
-            false => api::raft_member_status::Reachability::Unreachable.into(),
+        reachability: if m.reachable {
+            api::raft_member_status::Reachability::Reachable.into()
+        } else {
+            api::raft_member_status::Reachability::Unreachable.into()
         },
     });
     shown

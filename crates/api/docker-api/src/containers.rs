@@ -83,10 +83,13 @@ pub fn choose<'a>(
     candidates: Vec<&'a Arc<Task>>,
     local: Option<&Value>,
 ) -> Result<Option<&'a Arc<Task>>> {
-    let named = |task: &'a Arc<Task>| match id(task).starts_with(wanted) {
-        true => (id(task), task_name(task), Some(task)),
-        // `SERVICE.SLOT` counts as a name, but a container with that exact name takes precedence.
-        false => (id(task), wanted.to_owned(), Some(task)),
+    let named = |task: &'a Arc<Task>| {
+        if id(task).starts_with(wanted) {
+            (id(task), task_name(task), Some(task))
+        } else {
+            // `SERVICE.SLOT` counts as a name, but a container with that exact name takes precedence.
+            (id(task), wanted.to_owned(), Some(task))
+        }
     };
     let mut found: Vec<_> = candidates.into_iter().map(named).collect();
     if let Some(local) = local {

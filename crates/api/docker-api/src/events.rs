@@ -86,10 +86,11 @@ impl EventFilter {
         let Some(tasks) = self.tasks else {
             return BTreeSet::new();
         };
-        let mut nodes = match self.wants_past() {
+        let mut nodes = if self.wants_past() {
             // Past events include those of containers that were removed.
-            true => standalone::engines(state).map(|node| node.id).collect(),
-            false => standalone::nodes(state),
+            standalone::engines(state).map(|node| node.id).collect()
+        } else {
+            standalone::nodes(state)
         };
         nodes.retain(|node| Some(*node) != tasks.except_on);
         nodes

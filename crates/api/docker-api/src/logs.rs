@@ -67,9 +67,10 @@ impl LogReader {
 
     /// Returns the media type of the response.
     pub fn content_type(&self, version: Version) -> &'static str {
-        match self.tty || version < MULTIPLEXED_SINCE {
-            true => "application/vnd.docker.raw-stream",
-            false => "application/vnd.docker.multiplexed-stream",
+        if self.tty || version < MULTIPLEXED_SINCE {
+            "application/vnd.docker.raw-stream"
+        } else {
+            "application/vnd.docker.multiplexed-stream"
         }
     }
 

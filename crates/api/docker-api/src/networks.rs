@@ -157,9 +157,10 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
     let is_foreign = |key: &String| key.starts_with("com.docker.network.") && key != MTU_OPTION;
     let foreign: Vec<_> = driver.options.keys().filter(|key| is_foreign(key)).cloned().collect();
     driver.options.retain(|key, _| !is_foreign(key));
-    match foreign.is_empty() {
-        true => String::new(),
-        false => format!("These options are ignored: {}", foreign.join(", ")),
+    if foreign.is_empty() {
+        String::new()
+    } else {
+        format!("These options are ignored: {}", foreign.join(", "))
     }
 }
 

@@ -182,9 +182,10 @@ impl PlacementRequest {
     /// Returns the error for an unschedulable container: the scheduler's reason and the
     /// requirements.
     pub fn unschedulable(&self, reason: &str) -> ApiError {
-        ApiError::unavailable(match self.requirements.is_empty() {
-            true => reason.to_owned(),
-            false => format!("{reason}; the container needs {}", self.requirements.join(", ")),
+        ApiError::unavailable(if self.requirements.is_empty() {
+            reason.to_owned()
+        } else {
+            format!("{reason}; the container needs {}", self.requirements.join(", "))
         })
     }
 }

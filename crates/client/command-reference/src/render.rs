@@ -63,10 +63,7 @@ fn argument_tables(command: &Command, is_program: bool, parts: &mut Vec<String>)
 }
 
 fn heading(arg: &Arg) -> &str {
-    match arg.is_positional() {
-        true => "Argument",
-        false => arg.get_help_heading().unwrap_or("Option"),
-    }
+    if arg.is_positional() { "Argument" } else { arg.get_help_heading().unwrap_or("Option") }
 }
 
 fn syntax(arg: &Arg) -> String {

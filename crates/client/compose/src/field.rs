@@ -150,9 +150,12 @@ impl<'a> Field<'a> {
         if !self.value.is_object() {
             return self.texts();
         }
-        let pair = |(key, value): (&str, Field<'_>)| match value.is_null() {
-            true => Ok(key.to_owned()),
-            false => Ok(format!("{key}={}", value.text()?)),
+        let pair = |(key, value): (&str, Field<'_>)| {
+            if value.is_null() {
+                Ok(key.to_owned())
+            } else {
+                Ok(format!("{key}={}", value.text()?))
+            }
         };
         self.map()?.into_iter().map(pair).collect()
     }
@@ -174,9 +177,12 @@ pub(crate) fn quoted(words: &[String]) -> String {
 
 /// `key=value` pairs in one value of a flag.
 pub(crate) fn keyed(pairs: &[(&str, String)]) -> String {
-    let pair = |(key, value): &(&str, String)| match value.contains([',', '"']) {
-        true => format!("\"{key}={}\"", value.replace('"', "\"\"")),
-        false => format!("{key}={value}"),
+    let pair = |(key, value): &(&str, String)| {
+        if value.contains([',', '"']) {
+            format!("\"{key}={}\"", value.replace('"', "\"\""))
+        } else {
+            format!("{key}={value}")
+        }
     };
     pairs.iter().map(pair).collect::<Vec<_>>().join(",")
 }

@@ -225,9 +225,10 @@ impl Plan {
             self.level = feature_level(client).await?;
         }
         let may_be_replicated = self.stack.has_places() && self.level >= REPLICATED_VOLUMES;
-        let volumes = match is_compose || may_be_replicated {
-            true => Volumes::list(client).await?,
-            false => Volumes::default(),
+        let volumes = if is_compose || may_be_replicated {
+            Volumes::list(client).await?
+        } else {
+            Volumes::default()
         };
         replication::reconcile(&mut self.stack, &volumes);
         self.place()?;

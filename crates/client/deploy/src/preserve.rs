@@ -101,9 +101,10 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     keep_order(&old.secrets, &mut new.secrets, Clone::clone);
     keep_order(&old.configs, &mut new.configs, Clone::clone);
     let mut options = old.mounts.iter().flat_map(|mount| &mount.volume_options);
-    let ignored: &[_] = match options.any(|volume| volume.labels.contains_key(EXTERNAL_LABEL)) {
-        true => &[STACK_LABEL],
-        false => &[STACK_LABEL, EXTERNAL_LABEL],
+    let ignored: &[_] = if options.any(|volume| volume.labels.contains_key(EXTERNAL_LABEL)) {
+        &[STACK_LABEL]
+    } else {
+        &[STACK_LABEL, EXTERNAL_LABEL]
     };
     keep_order(&old.mounts, &mut new.mounts, |mount| without_labels(mount, ignored));
     // If a name has two addresses, the first wins, so the order matters.

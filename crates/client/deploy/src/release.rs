@@ -151,12 +151,13 @@ impl Plan {
             ..<_>::default()
         };
         for (step, service) in steps.iter().zip(&self.stack.services) {
-            match step.is_sent() {
-                true => request.services.push(pb::ServiceToRelease {
+            if step.is_sent() {
+                request.services.push(pb::ServiceToRelease {
                     spec: Some(step.spec.clone()),
                     keeps_failure: service.keeps_failure,
-                }),
-                false => request.unchanged.push(step.name.clone()),
+                })
+            } else {
+                request.unchanged.push(step.name.clone())
             }
         }
         let release = call("deploy the stack", client.releases().start(request)).await?;

@@ -94,9 +94,10 @@ pub async fn remove_in_order(
     wait: &WaitArgs,
 ) -> Result<()> {
     let (began, mut errors) = (Instant::now(), Vec::new());
-    let groups = match wait.detach {
-        true => vec![services.iter().map(|s| s.name().to_owned()).collect()],
-        false => stop_order(services),
+    let groups = if wait.detach {
+        vec![services.iter().map(|s| s.name().to_owned()).collect()]
+    } else {
+        stop_order(services)
     };
     for group in groups {
         // The timeout is for all groups together.

@@ -94,9 +94,10 @@ impl Report {
         let (screen, stack) = (&*self.screen, subject.stack.clone());
         let mut observer = Box::pin(Observer::begin(client, subject)).await;
         let is_shown = !self.is_quiet && !wait.detach;
-        match is_shown {
-            true => screen.open(observer.names()),
-            false => screen.stop_holding(),
+        if is_shown {
+            screen.open(observer.names())
+        } else {
+            screen.stop_holding()
         }
         let mut change = Box::pin(change);
         let outcome = tokio::select! {

@@ -139,14 +139,13 @@ impl Plan {
                 continue;
             }
             let content = Box::pin(self.new_content(client, &seed)).await?;
-            let text = match content.secrets.is_empty() {
-                true => {
-                    format!("the data of {shown} is kept in volume {name}, on the node of the task")
-                }
-                false => format!(
+            let text = if content.secrets.is_empty() {
+                format!("the data of {shown} is kept in volume {name}, on the node of the task")
+            } else {
+                format!(
                     "{shown} is copied to volume {name} once, when the volume is created; add :ro \
                      to deploy every change of its files"
-                ),
+                )
             };
             warn(&seed, &text);
             self.each_container(|container| content.add_to(container, name))?;

@@ -41,9 +41,10 @@ impl Plan {
         let edges = others.filter_map(|(index, other)| {
             let is_owner = joined(spec) == Some(&other.name);
             // An update of its owner would interrupt a job, so the job waits until that is over.
-            let condition = match is_owner && mode::is_job(spec.mode.as_ref()) {
-                true => DependencyCondition::Healthy,
-                false => DependencyCondition::Started,
+            let condition = if is_owner && mode::is_job(spec.mode.as_ref()) {
+                DependencyCondition::Healthy
+            } else {
+                DependencyCondition::Started
             };
             (is_owner || gives_up_port(other)).then_some((index, condition))
         });

@@ -331,10 +331,7 @@ const CONNECTION_LOST: &str = "the connection to swarmd broke";
 
 /// Replaces a stream's transport error with a message that users understand.
 pub fn map_transport_error(status: Status) -> Status {
-    match is_broken(&status) {
-        true => Status::unavailable(CONNECTION_LOST),
-        false => status,
-    }
+    if is_broken(&status) { Status::unavailable(CONNECTION_LOST) } else { status }
 }
 
 /// Returns whether a status comes from a broken connection rather than from the manager. tonic

@@ -42,10 +42,8 @@ pub(crate) fn address(url: &str) -> Option<(String, u16)> {
     let uri: Uri = url.parse().ok()?;
     let authority = uri.authority().filter(|a| !a.as_str().contains('@'))?;
     let is_plain = uri.scheme_str() == Some("https") && uri.path() == "/" && uri.query().is_none();
-    let port = match authority.as_str() == authority.host() {
-        true => PORT_DEFAULT,
-        false => authority.port_u16()?,
-    };
+    let port =
+        if authority.as_str() == authority.host() { PORT_DEFAULT } else { authority.port_u16()? };
     let host = authority.host().trim_matches(['[', ']']);
     (is_plain && !host.is_empty()).then(|| (host.to_owned(), port))
 }

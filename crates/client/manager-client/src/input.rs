@@ -11,9 +11,10 @@ use docker_cli::parse::text::{decode, read_bounded};
 /// # Errors
 /// If it cannot be read or is too long.
 pub fn bytes(path: &Path) -> io::Result<Vec<u8>> {
-    match path.as_os_str() == "-" {
-        true => read_bounded(io::stdin()),
-        false => read_bounded(File::open(path)?),
+    if path.as_os_str() == "-" {
+        read_bounded(io::stdin())
+    } else {
+        read_bounded(File::open(path)?)
     }
 }
 

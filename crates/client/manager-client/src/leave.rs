@@ -47,9 +47,10 @@ pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
         sleep(POLL).await;
     }
     swarmd(&["stop"], &args.state_dir)?;
-    match args.force {
-        true => swarmd(&["leave", "--force"], &args.state_dir),
-        false => swarmd(&["leave"], &args.state_dir),
+    if args.force {
+        swarmd(&["leave", "--force"], &args.state_dir)
+    } else {
+        swarmd(&["leave"], &args.state_dir)
     }
 }
 

@@ -20,9 +20,10 @@ pub(crate) async fn check(
         return Ok(());
     };
     let status = call(attempt, client.cluster().status(StatusRequest {})).await?;
-    match status.feature_level < level {
-        true => Err(CliError::Failed(format!("cannot {attempt}: {refusal}"))),
-        false => Ok(()),
+    if status.feature_level < level {
+        Err(CliError::Failed(format!("cannot {attempt}: {refusal}")))
+    } else {
+        Ok(())
     }
 }
 
@@ -33,12 +34,13 @@ fn needed(spec: &api::ServiceSpec) -> Option<(u32, String)> {
         .filter_map(|(carrier, key)| Some((settings::client_level(carrier, key)?, key)));
     // Unlike `max_by_key`, this returns the first of several equal levels.
     let ((level, feature), key) = levels.min_by_key(|((level, _), _)| std::cmp::Reverse(*level))?;
-    let error = match key.starts_with(port_scope::PREFIX) {
-        true => format!("{feature} needs feature level {level}; upgrade all managers"),
-        false => format!(
+    let error = if key.starts_with(port_scope::PREFIX) {
+        format!("{feature} needs feature level {level}; upgrade all managers")
+    } else {
+        format!(
             "{feature} needs feature level {level}; upgrade all managers, and see \
              `swarmctl cluster status` for what the level waits for"
-        ),
+        )
     };
     Some((level, error))
 }

@@ -134,10 +134,7 @@ pub async fn in_registry(client: &Client, image: &str, with_login: bool) -> Resu
 async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {
     // Use credentials only with --with-registry-auth. Otherwise, the lookup could find a private
     // image that the nodes cannot pull.
-    let login = match args.with_registry_auth {
-        true => registry::auth(image)?,
-        false => None,
-    };
+    let login = if args.with_registry_auth { registry::auth(image)? } else { None };
     let request =
         ResolveImageRequest { image: image.to_owned(), registry_auth: login.unwrap_or_default() };
     let attempt = format!("look up image {image}");

@@ -61,9 +61,10 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
             _ => drop(authority.options.insert(key, value)),
         }
     }
-    match authority.url.is_empty() {
-        true => Err(refuse("expected protocol=cfssl,url=URL")),
-        false => Ok(authority),
+    if authority.url.is_empty() {
+        Err(refuse("expected protocol=cfssl,url=URL"))
+    } else {
+        Ok(authority)
     }
 }
 

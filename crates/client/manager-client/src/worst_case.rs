@@ -28,9 +28,10 @@ pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
     let mut answer = answer.ok()?.ok()?.into_inner();
     let worst = answer.nodes.pop()?;
     let is_harmless = worst.remedy.is_empty();
-    let effect = match is_harmless {
-        true => "if one node fails, every service keeps running or moves".to_owned(),
-        false => format!("{}; {}", worst.summary, worst.remedy),
+    let effect = if is_harmless {
+        "if one node fails, every service keeps running or moves".to_owned()
+    } else {
+        format!("{}; {}", worst.summary, worst.remedy)
     };
     let scope = match answer.nodes_omitted {
         0 => String::new(),

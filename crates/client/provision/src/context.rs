@@ -264,10 +264,7 @@ fn select(config: &mut Config, name: &str) -> Result<()> {
 
 fn remove(config: &mut Config, name: &str) -> Result<()> {
     config.contexts.remove(name).ok_or_else(|| unknown(name))?;
-    match config.current.as_deref() == Some(name) {
-        true => select(config, DEFAULT),
-        false => Ok(()),
-    }
+    if config.current.as_deref() == Some(name) { select(config, DEFAULT) } else { Ok(()) }
 }
 
 fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {

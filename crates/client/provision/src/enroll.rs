@@ -118,12 +118,13 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         config.current = Some(name.clone());
         context::add(config, &name, access.context())
     })?;
-    match selection.name(&Config::load()?) == name {
-        true => out::print(&format!("The current context is now {name}.")),
-        false => out::print(&format!(
+    if selection.name(&Config::load()?) == name {
+        out::print(&format!("The current context is now {name}."))
+    } else {
+        out::print(&format!(
             "Saved context {name}, but a local daemon or an environment variable takes precedence. \
              To reach this cluster, add --context {name}."
-        )),
+        ))
     }
 }
 
@@ -153,10 +154,7 @@ async fn choose_address(machine: &mut Machine, is_encrypted: bool) -> Result<Str
     if !is_encrypted {
         ports::warn_if_public(machine, choice.ip, VXLAN_PORT);
     }
-    Ok(match choice.is_default {
-        true => String::new(),
-        false => choice.ip.to_string(),
-    })
+    Ok(if choice.is_default { String::new() } else { choice.ip.to_string() })
 }
 
 fn access(machine: &Machine) -> Access {

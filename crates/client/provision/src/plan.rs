@@ -215,12 +215,13 @@ fn files<'a>(facts: &Facts) -> Vec<Step<'a>> {
 }
 
 fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, PlanError> {
-    match facts.has("apt-get") {
-        true => Ok(Step::InstallPackage(package)),
-        false => refuse(
+    if facts.has("apt-get") {
+        Ok(Step::InstallPackage(package))
+    } else {
+        refuse(
             "the machine cannot install a .deb package",
             "install the package of its distribution, or use --from with a directory",
-        ),
+        )
     }
 }
 
@@ -269,12 +270,13 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
 /// Fails unless the machine is the node with this ID. A recorded login can lead to a different
 /// machine if its host name was reassigned.
 pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), PlanError> {
-    match facts.node.as_deref() == Some(node) {
-        true => Ok(()),
-        false => refuse(
+    if facts.node.as_deref() == Some(node) {
+        Ok(())
+    } else {
+        refuse(
             format!("the machine with this login is not node {node}"),
             "add the node's machine again with its current login",
-        ),
+        )
     }
 }
 

@@ -130,9 +130,10 @@ fn download(url: &str, limit: u64) -> Result<Vec<u8>, String> {
     if content.len() as u64 > limit {
         return Err(format!("it is larger than {} MiB", limit >> 20));
     }
-    match ended.status.success() {
-        true => Ok(content),
-        false => Err(String::from_utf8_lossy(&ended.stderr).trim().to_owned()),
+    if ended.status.success() {
+        Ok(content)
+    } else {
+        Err(String::from_utf8_lossy(&ended.stderr).trim().to_owned())
     }
 }
 

@@ -234,9 +234,10 @@ async fn check_volumes(
     names.truncate(NAMED_MAX);
     let (name, names) = (node.name(), names.join(", "));
     let state = node.status.as_ref().map(|status| status.state());
-    let hint = match state == Some(node_status::State::Down) {
-        true => "restore them with `swarmctl node recover NODE` first, or add --abandon-volumes",
-        false => "move or remove these volumes first, or add --abandon-volumes",
+    let hint = if state == Some(node_status::State::Down) {
+        "restore them with `swarmctl node recover NODE` first, or add --abandon-volumes"
+    } else {
+        "move or remove these volumes first, or add --abandon-volumes"
     };
     Err(failed(
         format!("cannot remove node {name}: it holds the only copy of volumes: {names}{more}"),

@@ -71,9 +71,10 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
 /// Returns the nodes in upgrade order: followers, the leader, then workers. The leader is the last
 /// manager, so that leadership changes only once.
 async fn nodes(client: &Client, args: &UpgradeArgs) -> Result<Vec<Node>> {
-    let mut nodes = match args.all {
-        true => list::nodes(client, Vec::new()).await?,
-        false => cluster::named(client, &args.nodes).await?,
+    let mut nodes = if args.all {
+        list::nodes(client, Vec::new()).await?
+    } else {
+        cluster::named(client, &args.nodes).await?
     };
     let is_stock = |node: &mut Node| args.all && cluster::version(node).is_none();
     for node in nodes.extract_if(.., is_stock) {

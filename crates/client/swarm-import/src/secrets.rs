@@ -62,9 +62,10 @@ impl<'a> Secrets<'a> {
     ) -> Result<Self> {
         let image = args.secrets_image.as_deref();
         let is_asked = args.secrets || image.is_some();
-        let locations = match is_asked {
-            true => locations(&source.tasks("node", &swarm.node_id).await?),
-            false => BTreeMap::new(),
+        let locations = if is_asked {
+            locations(&source.tasks("node", &swarm.node_id).await?)
+        } else {
+            BTreeMap::new()
         };
         for item in secrets_to_read(plan) {
             let is_template =

@@ -59,9 +59,10 @@ fn is_refreshed(path: &str) -> bool {
 
 /// Returns the page for a request that no manager has answered. After a read, it reloads itself.
 pub(crate) fn unanswered(visitor: &Visitor, is_read: bool) -> Reply {
-    let (text, freshness) = match is_read {
-        true => ("This page keeps trying. Tasks run without it.", Freshness::Unanswered),
-        false => ("Nothing was done. Try again in a moment.", Freshness::Static),
+    let (text, freshness) = if is_read {
+        ("This page keeps trying. Tasks run without it.", Freshness::Unanswered)
+    } else {
+        ("Nothing was done. Try again in a moment.", Freshness::Static)
     };
     let page = Page {
         freshness,
@@ -74,10 +75,7 @@ pub(crate) fn unanswered(visitor: &Visitor, is_read: bool) -> Reply {
 fn admit(account: &Account, path: &str) -> Result<()> {
     policy::console_row(path).ok_or_else(|| no_such("page", path))?;
     let why = || Status::permission_denied(format!("your role is {}", account.role()));
-    match account.may_use(path) {
-        true => Ok(()),
-        false => Err(CliError::call("use this page", &why())),
-    }
+    if account.may_use(path) { Ok(()) } else { Err(CliError::call("use this page", &why())) }
 }
 
 /// Returns an error page without navigation, for a visitor who is not logged in.

@@ -255,10 +255,8 @@ pub(crate) async fn recovery_plan(
 async fn overview(client: &Client, snapshot: &Snapshot) -> Result<Page> {
     let request = pb::ListProblemsRequest {};
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;
-    let worst_case = match snapshot.status.has_quorum {
-        true => worst_case::of(client, "").await,
-        false => None,
-    };
+    let worst_case =
+        if snapshot.status.has_quorum { worst_case::of(client, "").await } else { None };
     let problems = problems::grouped(snapshot, &listed.problems);
     Ok(cluster::overview(snapshot, problems, worst_case))
 }

@@ -55,10 +55,7 @@ pub(crate) async fn logs(visitor: &Visitor, kind: &str, query: &Fields) -> Resul
     let (client, id) = (&visitor.client, query.get("id"));
     let (selector, names) = Box::pin(select(visitor, kind, id)).await?;
     let search = query.get("search").to_lowercase();
-    let tail = match search.is_empty() {
-        true => TAIL_LINES,
-        false => SEARCHED_LINES,
-    };
+    let tail = if search.is_empty() { TAIL_LINES } else { SEARCHED_LINES };
     let request = api::SubscribeLogsRequest {
         selector: Some(selector),
         options: Some(api::LogSubscriptionOptions {

@@ -122,8 +122,9 @@ fn normalized(dir: &str, name: &str) -> Result<String, ArchiveError> {
             part => parts.push(part),
         }
     }
-    match escapes {
-        true => invalid(format!("the path {name:?} leads out of the archive")),
-        false => Ok(parts.join("/")),
+    if escapes {
+        invalid(format!("the path {name:?} leads out of the archive"))
+    } else {
+        Ok(parts.join("/"))
     }
 }

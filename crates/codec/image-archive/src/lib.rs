@@ -90,8 +90,9 @@ pub fn is_gzip(data: &mut impl BufRead) -> io::Result<bool> {
 /// # Errors
 /// If it cannot be read.
 pub fn decompressed<'a>(mut data: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    Ok(match is_gzip(&mut data)? {
-        true => Box::new(flate2::bufread::MultiGzDecoder::new(data)),
-        false => Box::new(data),
+    Ok(if is_gzip(&mut data)? {
+        Box::new(flate2::bufread::MultiGzDecoder::new(data))
+    } else {
+        Box::new(data)
     })
 }

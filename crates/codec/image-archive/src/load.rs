@@ -34,10 +34,13 @@ pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -
     for blob in layers.chain([manifest.config]).collect::<BTreeSet<_>>() {
         add(&mut parts, &path(blob), blob.size_bytes, Part::Blob(blob));
     }
-    let layer = |(blob, diff_id): (&Blob, _)| match blob.digest == diff_id {
-        true => descriptor(LAYER_TYPE, *blob),
-        // The engine detects the actual compression.
-        false => descriptor(&format!("{LAYER_TYPE}.gzip"), *blob),
+    let layer = |(blob, diff_id): (&Blob, _)| {
+        if blob.digest == diff_id {
+            descriptor(LAYER_TYPE, *blob)
+        } else {
+            // The engine detects the actual compression.
+            descriptor(&format!("{LAYER_TYPE}.gzip"), *blob)
+        }
     };
     let layers = manifest.layers.iter().zip(config.diff_ids.iter().copied());
     let described = json!({

@@ -69,9 +69,10 @@ impl<F: Read + Seek> Archive<F> {
         } else {
             Vec::new()
         };
-        match images.is_empty() {
-            true => invalid("the archive lists no image: it is cut short, or not from docker save"),
-            false => Ok(images),
+        if images.is_empty() {
+            invalid("the archive lists no image: it is cut short, or not from docker save")
+        } else {
+            Ok(images)
         }
     }
 
@@ -222,10 +223,9 @@ fn digest_in(path: &str) -> Option<Sha256> {
 }
 
 fn check_digest(path: &str, found: Sha256, expected: Sha256) -> Result<()> {
-    match found == expected {
-        true => Ok(()),
-        false => {
-            invalid(format!("{path:?} is damaged: its digest is {found} instead of {expected}"))
-        }
+    if found == expected {
+        Ok(())
+    } else {
+        invalid(format!("{path:?} is damaged: its digest is {found} instead of {expected}"))
     }
 }

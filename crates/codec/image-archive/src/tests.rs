@@ -128,9 +128,10 @@ proptest! {
     #[test]
     fn damaged_archive_never_yields_wrong_blobs(at in 0..4096_usize, byte: u8, cut: bool) {
         let mut bytes = intact();
-        match cut {
-            true => bytes.truncate(at),
-            false => bytes[at] = byte,
+        if cut {
+            bytes.truncate(at)
+        } else {
+            bytes[at] = byte
         }
         if let Ok(found) = read(&bytes) {
             prop_assert_eq!(found.blobs(), read(&intact()).unwrap().blobs());

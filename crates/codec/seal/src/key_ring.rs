@@ -120,9 +120,10 @@ impl KeyRing {
     ) -> Self {
         // Do nothing without data or keys. The node may have just been demoted, and a worker must
         // not lock itself.
-        match (has_data || !self.keys.is_empty()) && self.is_superseded_by(wanted, leads) {
-            true => self.adopt(wanted, has_data, fresh),
-            false => self,
+        if (has_data || !self.keys.is_empty()) && self.is_superseded_by(wanted, leads) {
+            self.adopt(wanted, has_data, fresh)
+        } else {
+            self
         }
     }
 

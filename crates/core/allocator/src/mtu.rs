@@ -28,9 +28,6 @@ pub(crate) fn reduced(view: &State, spec: &NetworkSpec) -> Option<u16> {
     let nodes = view.nodes().iter();
     let links = nodes.filter_map(|node| network_status::link_mtu(node));
     let fitting = encapsulation(view, spec).path_mtu(links.fold(mtu::ETHERNET, u16::min));
-    let usable = match spec.ipv6_enabled {
-        true => fitting.max(dual_stack::MTU_MIN),
-        false => fitting,
-    };
+    let usable = if spec.ipv6_enabled { fitting.max(dual_stack::MTU_MIN) } else { fitting };
     (usable < MTU_DEFAULT).then_some(usable)
 }

@@ -84,9 +84,10 @@ impl Allocator {
         match change {
             Change::Service(diff) => {
                 let id = diff.latest().id;
-                match diff.new.as_deref().is_some_and(is_updating) {
-                    true => self.updating.insert(id),
-                    false => self.updating.remove(&id),
+                if diff.new.as_deref().is_some_and(is_updating) {
+                    self.updating.insert(id)
+                } else {
+                    self.updating.remove(&id)
                 };
                 self.requeue(id);
                 self.wake_dependents(&diff.latest().spec.annotations.name);
@@ -239,9 +240,10 @@ impl Allocator {
             return;
         }
         dirty.sort_by_key(|s| (s.meta.created_at, s.id));
-        let mut ports = match dirty.iter().any(|s| mesh::has_ingress_ports(s)) {
-            true => PortsInUse::of(view, &self.updating),
-            false => PortsInUse::default(),
+        let mut ports = if dirty.iter().any(|s| mesh::has_ingress_ports(s)) {
+            PortsInUse::of(view, &self.updating)
+        } else {
+            PortsInUse::default()
         };
         for service in dirty {
             match endpoint(view, service, &ports, &mut cache.addresses) {

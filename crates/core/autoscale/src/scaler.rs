@@ -87,9 +87,10 @@ fn describe(policy: &Autoscale, load: Load) -> String {
         format!("{used:.2} CPUs in use (target {target} per task)")
     });
     let parts: Vec<_> = requests.into_iter().chain(cpu).collect();
-    match parts.is_empty() {
-        true => format!("{:.1} open requests", units(load.requests)),
-        false => parts.join(", "),
+    if parts.is_empty() {
+        format!("{:.1} open requests", units(load.requests))
+    } else {
+        parts.join(", ")
     }
 }
 

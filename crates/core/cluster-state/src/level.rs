@@ -117,10 +117,7 @@ impl State {
             | Action::Desire { .. } => return Ok(()),
         };
         let (have, needed) = (self.feature_level(), *allowed.start());
-        match allowed.contains(&have) {
-            true => Ok(()),
-            false => Err(ApplyError::Level { have, needed }),
-        }
+        if allowed.contains(&have) { Ok(()) } else { Err(ApplyError::Level { have, needed }) }
     }
 
     /// Returns the actions that migrate the state to `level`. They depend only on the state, so

@@ -221,10 +221,11 @@ impl<T: Record> Table<T> {
 
 /// Folds the case of a name for comparison.
 fn fold_case(name: &str) -> SmolStr {
-    match name.is_ascii() {
-        true => name.to_ascii_lowercase_smolstr(),
+    if name.is_ascii() {
+        name.to_ascii_lowercase_smolstr()
+    } else {
         // Convert the whole string, because the lower case of a sigma depends on its position.
-        false => name.to_lowercase().into(),
+        name.to_lowercase().into()
     }
 }
 

@@ -86,9 +86,10 @@ impl TaskTable {
         let slots = (service, 0, TaskId::MIN)..=(service, u64::MAX, TaskId::MAX);
         let mut there = self.by_node.range((node, TaskId::MIN)..=(node, TaskId::MAX));
         let is_both = |t: &&Arc<Task>| t.service_id == Some(service) && t.node_id == Some(node);
-        match self.by_slot.range(slots).all(|_| there.next().is_some()) {
-            true => self.of_service(service).filter(is_both).collect(),
-            false => self.on_node(node).filter(is_both).collect(),
+        if self.by_slot.range(slots).all(|_| there.next().is_some()) {
+            self.of_service(service).filter(is_both).collect()
+        } else {
+            self.on_node(node).filter(is_both).collect()
         }
     }
 

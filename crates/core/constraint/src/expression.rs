@@ -271,9 +271,10 @@ fn check_value(value: &str) -> Result<(), Problem> {
         return Err(Problem::NoValue);
     }
     let is_regex = regex_of(value).is_some();
-    let allowed = |c: char| match is_regex {
-        true => !c.is_control(),
-        false => {
+    let allowed = |c: char| {
+        if is_regex {
+            !c.is_control()
+        } else {
             c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || VALUE_PUNCTUATION.contains(c)
         }
     };

@@ -44,10 +44,7 @@ pub const UNROUTED_GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Returns when `pause` has passed after `since`. A time far in the future comes from a clock that
 /// has been corrected since, and delays nothing.
 fn due(since: Timestamp, pause: Duration, now: Timestamp) -> Timestamp {
-    match since.is_set() && since <= now.plus(pause) {
-        true => since.plus(pause),
-        false => now,
-    }
+    if since.is_set() && since <= now.plus(pause) { since.plus(pause) } else { now }
 }
 
 /// Returns the hosts of all routes, and that of the published console.

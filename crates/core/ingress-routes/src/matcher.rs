@@ -101,10 +101,7 @@ impl<T> Host<T> {
 
     /// Returns `None` if the routes of a less specific host should be tried.
     fn find(&self, request: &Request<'_>, is_lenient: bool) -> Option<Found<'_, T>> {
-        let scheme = match request.is_secure {
-            true => Scheme::Https,
-            false => Scheme::Http,
-        };
+        let scheme = if request.is_secure { Scheme::Https } else { Scheme::Http };
         let serves = |(route, _): &(Route, T)| route.options.scheme.overlaps(scheme);
         let mut redirect = None;
         for group in &self.groups {
@@ -140,10 +137,11 @@ impl Group {
         request: &Request<'_>,
         is_lenient: bool,
     ) -> Result<bool, Miss<'a>> {
-        let is_below = match is_lenient {
-            true => path::strip_ignoring_case(&path::canonical_pattern(prefix), request.path)
-                .is_some_and(|rest| path::below("", rest).is_some()),
-            false => path::below(prefix, request.path).is_some(),
+        let is_below = if is_lenient {
+            path::strip_ignoring_case(&path::canonical_pattern(prefix), request.path)
+                .is_some_and(|rest| path::below("", rest).is_some())
+        } else {
+            path::below(prefix, request.path).is_some()
         };
         match &self.rule {
             Some(Ok(rule)) if is_below => {
@@ -217,9 +215,10 @@ impl<T> Matcher<T> {
             let options = &route.options;
             options.is_protected() && options.middlewares != found[0].0.options.middlewares
         };
-        match std::ptr::eq(other, found) || !self.of_host(request.host).any(is_unpassed) {
-            true => Ok(found),
-            false => Err(Miss::Ambiguous),
+        if std::ptr::eq(other, found) || !self.of_host(request.host).any(is_unpassed) {
+            Ok(found)
+        } else {
+            Err(Miss::Ambiguous)
         }
     }
 

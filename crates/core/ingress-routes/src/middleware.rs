@@ -109,9 +109,10 @@ pub fn check(route: &types::route::Route) -> Result<()> {
         rule.parse::<Rule>().map_err(|why| format!("match: {why}"))?;
     }
     let all = parse(&route.middlewares)?;
-    match route.strip && all.iter().any(|one| matches!(one, Middleware::Rewrite(_))) {
-        true => Err("together with a rewrite, use strip-prefix in place of strip".to_owned()),
-        false => Ok(()),
+    if route.strip && all.iter().any(|one| matches!(one, Middleware::Rewrite(_))) {
+        Err("together with a rewrite, use strip-prefix in place of strip".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -167,10 +168,7 @@ fn networks(value: &str) -> Result<Vec<Network>> {
         network::parse(text).ok_or_else(|| format!("{text:?} is not an address or a CIDR network"))
     };
     let all: Vec<_> = list(value).map(parse).collect::<Result<_>>()?;
-    match all.is_empty() {
-        true => Err("name at least one address or network".to_owned()),
-        false => Ok(all),
-    }
+    if all.is_empty() { Err("name at least one address or network".to_owned()) } else { Ok(all) }
 }
 
 /// Reads a duration such as `500ms`, `1m30s` or `365d`. A bare number counts seconds.

@@ -141,10 +141,7 @@ fn is_catch_all(pattern: &str) -> bool {
 
 impl Node {
     fn constant(value: bool) -> Self {
-        match value {
-            true => Self::All(Vec::new()),
-            false => Self::Any(Vec::new()),
-        }
+        if value { Self::All(Vec::new()) } else { Self::Any(Vec::new()) }
     }
 
     fn as_constant(&self) -> Option<bool> {

@@ -95,9 +95,10 @@ impl Basis {
     /// Returns whether the head was committed under the `present` leadership, or `None` if it is
     /// still in flight. Versions of different leaderships are not comparable.
     pub fn is_committed(&self, present: Option<Leadership>, committed: u64) -> Option<bool> {
-        match present == Some(self.leadership) {
-            true => (committed >= self.version).then_some(true),
-            false => Some(false),
+        if present == Some(self.leadership) {
+            (committed >= self.version).then_some(true)
+        } else {
+            Some(false)
         }
     }
 }
@@ -158,10 +159,7 @@ impl LeaderState {
     /// whether it has stayed far behind, because the wall clock was corrected or the machine slept.
     /// The leadership must then end, and the next one starts from the wall clock.
     pub fn is_behind(&mut self, now: Timestamp, wall: Timestamp) -> bool {
-        self.behind = match wall.since(now) > BEHIND_MAX {
-            true => self.behind + 1,
-            false => 0,
-        };
+        self.behind = if wall.since(now) > BEHIND_MAX { self.behind + 1 } else { 0 };
         self.behind >= BEHIND_CHECKS
     }
 

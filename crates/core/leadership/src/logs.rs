@@ -114,9 +114,10 @@ impl Relay {
         let mut nodes: BTreeSet<NodeId> = tasks.filter_map(|t| t.node_id).chain(named).collect();
         nodes.retain(|node| !self.nodes.contains_key(node));
         for node in nodes {
-            match send(node) {
-                true => _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX)),
-                false => self.abandon(view, node, "is not available"),
+            if send(node) {
+                _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX));
+            } else {
+                self.abandon(view, node, "is not available")
             }
         }
     }
@@ -189,9 +190,10 @@ impl Relay {
             // After a power failure, the connection can still appear open when the node is down.
             let known = view.nodes().get(node);
             let is_up = known.is_some_and(|n| n.status.state != NodeState::Down);
-            match is_up && listens(node) {
-                true => _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX)),
-                false => self.abandon(view, node, "did not answer in time"),
+            if is_up && listens(node) {
+                _ = self.nodes.insert(node, NodePhase::Subscribed(now + BEGIN_MAX));
+            } else {
+                self.abandon(view, node, "did not answer in time")
             }
         }
         debug_assert!(self.due().is_none_or(|due| due > now), "nothing stays late");
@@ -204,13 +206,12 @@ impl Relay {
 
     /// Records that this manager has lost leadership.
     pub fn deposed(&mut self) {
-        match self.follow {
+        if self.follow {
             // A following client reconnects to the new leader, which may have the missing logs.
-            true => self.gaps.clear(),
-            false => {
-                let gap = "another manager leads now; the rest was not read";
-                self.gaps.insert(gap.to_owned());
-            }
+            self.gaps.clear()
+        } else {
+            let gap = "another manager leads now; the rest was not read";
+            self.gaps.insert(gap.to_owned());
         }
     }
 

@@ -84,10 +84,7 @@ impl Pipeline {
         assert_eq!(self.turns, self.stages.len(), "every stage has had its turn");
         // Stages that planned before a change have observed it but not acted on it. This includes a
         // client's write that caused all steps of a plan to be dropped.
-        match self.head.version() == self.began {
-            true => self.timer,
-            false => Some(now),
-        }
+        if self.head.version() == self.began { self.timer } else { Some(now) }
     }
 }
 

@@ -71,9 +71,10 @@ pub fn control(order: &Order, node: NodeId, seen: &Observed) -> Option<Control> 
             return Some(Control::Connect { discards_changes });
         }
     }
-    match duty.is_primary {
-        true => lead(&duty, device, seen),
-        false => (seen.has_resync_permit && device.is_in_sync()).then_some(Control::RevokeResync),
+    if duty.is_primary {
+        lead(&duty, device, seen)
+    } else {
+        (seen.has_resync_permit && device.is_in_sync()).then_some(Control::RevokeResync)
     }
 }
 

@@ -86,10 +86,7 @@ pub(crate) fn choose(
         }
     }
     reasons.truncate(NAMED_MAX);
-    Err(match reasons.is_empty() {
-        true => "there is no other node".to_owned(),
-        false => reasons.join("; "),
-    })
+    Err(if reasons.is_empty() { "there is no other node".to_owned() } else { reasons.join("; ") })
 }
 
 /// Returns the primary and the standby of a new mirror. The primary is the node that has the

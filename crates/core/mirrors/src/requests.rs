@@ -47,9 +47,10 @@ pub fn promote(
     let node = node
         .or(mirror.spec.standby)
         .ok_or_else(|| Refusal::new(format!("volume {volume:?} has no standby"), "name a node"))?;
-    let next = match is_forced && !is_serving(view, mirror) {
-        true => forced(view, mirror, node)?,
-        false => planned(view, mirror, node)?,
+    let next = if is_forced && !is_serving(view, mirror) {
+        forced(view, mirror, node)?
+    } else {
+        planned(view, mirror, node)?
     };
     Ok(commit::step(view, (mirror, next), now, entropy))
 }

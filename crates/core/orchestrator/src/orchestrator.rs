@@ -464,9 +464,12 @@ impl Work<'_> {
 /// Whether a slot keeps a task on a node that is down, or holds a successor back for a volume.
 fn is_stalled(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let mut active = slot.records.iter().filter(|task| task.is_active());
-    active.any(|task| match service_view.is_wanted(task) {
-        true => service_view.is_lost(task),
-        false => volume_claims::blocks_successor(service_view.view, task, &task.service_spec),
+    active.any(|task| {
+        if service_view.is_wanted(task) {
+            service_view.is_lost(task)
+        } else {
+            volume_claims::blocks_successor(service_view.view, task, &task.service_spec)
+        }
     })
 }
 

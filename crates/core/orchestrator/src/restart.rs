@@ -151,10 +151,7 @@ fn on_another_node<'t>(
     // The candidate's own record counts towards the history limit.
     let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
     let is_quick = nodes.len() <= QUICK_REJECTIONS_MAX && nodes.len() < kept;
-    Some(match is_quick {
-        true => DELAY_MIN,
-        false => base.max(LOOP_DELAY_MIN),
-    })
+    Some(if is_quick { DELAY_MIN } else { base.max(LOOP_DELAY_MIN) })
 }
 
 /// Returns the delay after `ends` consecutive early exits, of which `failures` were failures.
@@ -194,9 +191,12 @@ pub(crate) fn start_at(
     let after_delay = candidate.created_at.plus(delay(service_view, candidate, slot));
     // A standby is created long before its predecessor is asked to stop, so its wait counts from
     // the predecessor's last change instead.
-    let since = |old: &Task| match standby::may_follow(service_view, old, candidate.spec) {
-        true => candidate.created_at.max(old.meta.updated_at),
-        false => candidate.created_at,
+    let since = |old: &Task| {
+        if standby::may_follow(service_view, old, candidate.spec) {
+            candidate.created_at.max(old.meta.updated_at)
+        } else {
+            candidate.created_at
+        }
     };
     let waits = others()
         .filter(|t| service_view.occupies(t))

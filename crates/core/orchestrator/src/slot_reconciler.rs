@@ -227,9 +227,10 @@ impl SlotReconciler<'_, '_> {
             }
             return;
         }
-        let monitored_until = match self.service_view.starts_first() {
-            true => monitored_until(self.service_view, new),
-            false => Some(Timestamp::ZERO),
+        let monitored_until = if self.service_view.starts_first() {
+            monitored_until(self.service_view, new)
+        } else {
+            Some(Timestamp::ZERO)
         };
         let Some(monitored_until) = monitored_until else {
             return;
@@ -371,9 +372,10 @@ impl SlotReconciler<'_, '_> {
             return self.wake(due);
         }
         self.step.stop(last);
-        match starts_first {
-            true => self.step.create_beside(outdated, version),
-            false => self.step.create_standby(outdated),
+        if starts_first {
+            self.step.create_beside(outdated, version)
+        } else {
+            self.step.create_standby(outdated)
         }
     }
 

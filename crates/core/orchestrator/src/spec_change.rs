@@ -31,10 +31,7 @@ impl UpdateEffect {
         let old = &service.spec;
         let state = service.update_status.as_ref().map(|u| u.state);
         if only_stops_or_starts(old, spec) {
-            return match state.is_none_or(UpdateState::is_over) {
-                true => Self::Scaled,
-                false => Self::Kept,
-            };
+            return if state.is_none_or(UpdateState::is_over) { Self::Scaled } else { Self::Kept };
         }
         // A deploy that scales may also change a label of the service.
         let is_scaled = || {

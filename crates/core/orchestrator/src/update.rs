@@ -346,9 +346,8 @@ pub(crate) fn replace<'a>(
     let old: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
     let running = old.iter().find(|t| t.status.state == TaskState::Running);
     let starts_first = service_view.starts_first();
-    let kept = running.filter(|t| match starts_first {
-        true => !service_view.is_lost(t),
-        false => standby::is_needed(service_view, t),
+    let kept = running.filter(|t| {
+        if starts_first { !service_view.is_lost(t) } else { standby::is_needed(service_view, t) }
     });
     for task in &old {
         if kept.is_none_or(|k| k.id != task.id) {

@@ -88,9 +88,10 @@ impl NodeNetworks {
         let has_client = fallbacks.iter().any(|(is_client, _)| *is_client);
         let fallbacks = fallbacks.into_iter();
         let fallbacks = fallbacks.filter(|(is_client, _)| *is_client == has_client);
-        Some(match serving.is_empty() {
-            true => fallbacks.map(|(_, address)| address).collect(),
-            false => serving.into_iter().collect(),
+        Some(if serving.is_empty() {
+            fallbacks.map(|(_, address)| address).collect()
+        } else {
+            serving.into_iter().collect()
         })
     }
 

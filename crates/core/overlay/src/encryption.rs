@@ -114,9 +114,10 @@ impl TunnelUsers {
     pub fn of(view: &State) -> Self {
         let mode = view.cluster().map(|c| c.traffic_encryption);
         let has_network = || view.networks().iter().any(|n| n.spec.is_encrypted());
-        match mode.unwrap_or_default() != TrafficEncryption::Off || has_network() {
-            true => Self::All,
-            false => Self::Only(mirror_nodes(view)),
+        if mode.unwrap_or_default() != TrafficEncryption::Off || has_network() {
+            Self::All
+        } else {
+            Self::Only(mirror_nodes(view))
         }
     }
 

@@ -13,10 +13,7 @@ pub const SHORT_ID_LEN: usize = 12;
 pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool) -> String {
     let (name, id) = (&network.spec.annotations.name, network.id.to_string());
     let shared = format!("{name}.{id:.SHORT_ID_LEN$}");
-    match has_hostname {
-        true => format!("{shared}.{service}"),
-        false => shared,
-    }
+    if has_hostname { format!("{shared}.{service}") } else { shared }
 }
 
 /// The suffix of the names from [`attached_network_name`].

@@ -161,9 +161,10 @@ impl Registry {
             Change::Task(diff) => {
                 let task = diff.new.as_ref();
                 let (id, backend) = (diff.latest().id, task.and_then(|t| Backend::of(t, view)));
-                match backend.as_ref().is_some_and(|b| !b.matching.is_empty()) {
-                    true => self.constrained.insert(id),
-                    false => self.constrained.remove(&id),
+                if backend.as_ref().is_some_and(|b| !b.matching.is_empty()) {
+                    self.constrained.insert(id)
+                } else {
+                    self.constrained.remove(&id)
                 };
                 put(&mut mesh.backends, id, backend)
             }

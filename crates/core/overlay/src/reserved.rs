@@ -41,9 +41,10 @@ impl Reservations {
         }
         for (network, _) in self.by_service.remove(&id).unwrap_or_default() {
             let left = self.on(network).without(&id);
-            match left.is_empty() {
-                true => self.by_network.remove(&network),
-                false => self.by_network.insert(network, left),
+            if left.is_empty() {
+                self.by_network.remove(&network)
+            } else {
+                self.by_network.insert(network, left)
             };
         }
         for (network, names) in &new {

@@ -95,10 +95,7 @@ pub fn held_key(certificate: &Certificate, now: Timestamp) -> Vec<u8> {
     let repeats = certificate.state == IssuanceState::Issued
         && !certificate.previous_key.is_empty()
         && chain.claimed_identity().is_ok_and(is_early);
-    match repeats {
-        true => certificate.previous_key.clone(),
-        false => chain.public_key().unwrap_or_default(),
-    }
+    if repeats { certificate.previous_key.clone() } else { chain.public_key().unwrap_or_default() }
 }
 
 /// Proof that the caller holds the key of a certificate that this cluster issued.
@@ -123,9 +120,10 @@ impl Proof {
         let identity =
             roots.verify(chain.leaf(), &chain.certificates()[1..], end, Usage::Client)?;
         let csr = CheckedCsr::parse(csr)?;
-        match csr.is_for(chain.leaf()) && csr.name.as_deref() == Some(REQUEST_NAME) {
-            true => Ok(Self { identity, csr }),
-            false => Err(ExpiredRenewalError::NoProof),
+        if csr.is_for(chain.leaf()) && csr.name.as_deref() == Some(REQUEST_NAME) {
+            Ok(Self { identity, csr })
+        } else {
+            Err(ExpiredRenewalError::NoProof)
         }
     }
 
@@ -162,9 +160,10 @@ impl Proof {
         }
         let by = now.since(self.identity.not_after);
         let is_manager = node.role == NodeRole::Manager && self.identity.role == NodeRole::Manager;
-        match by > grace && !is_manager {
-            true => Err(ExpiredRenewalError::TooLate { by, grace }),
-            false => Ok(()),
+        if by > grace && !is_manager {
+            Err(ExpiredRenewalError::TooLate { by, grace })
+        } else {
+            Ok(())
         }
     }
 }

@@ -336,9 +336,10 @@ fn finish_without_faults(mut world: World) -> TestResult<usize> {
     for _ in 0..STEPS {
         if world.roots.root_rotation.is_none() {
             let trusts = |m: &Machine| m.disk.root == world.roots.ca_cert;
-            return match world.machines.iter().all(trusts) {
-                true => Ok(world.switches),
-                false => Err("a node is left with an old root".into()),
+            return if world.machines.iter().all(trusts) {
+                Ok(world.switches)
+            } else {
+                Err("a node is left with an old root".into())
             };
         }
         world.step(true)?;

@@ -124,9 +124,10 @@ fn choice(text: &str) -> Result<GpuChoice, String> {
 /// If the name is malformed, or refers to several GPUs.
 pub fn gpu_name(text: &str) -> Result<String, String> {
     let name = cdi_parts(text).map_or(text, |(_, _, name)| name);
-    match is_name(name) && name != "all" {
-        true => Ok(text.to_owned()),
-        false => Err("name each GPU by its index, its ID or its CDI name".to_owned()),
+    if is_name(name) && name != "all" {
+        Ok(text.to_owned())
+    } else {
+        Err("name each GPU by its index, its ID or its CDI name".to_owned())
     }
 }
 

@@ -191,10 +191,7 @@ impl RunOptions {
 }
 
 fn require(text: &str, is_valid: bool, expected: &str) -> Result<Option<String>, String> {
-    match is_valid {
-        true => Ok(Some(text.to_owned())),
-        false => Err(expected.to_owned()),
-    }
+    if is_valid { Ok(Some(text.to_owned())) } else { Err(expected.to_owned()) }
 }
 
 fn number(text: &str, least: i64, most: i64, expected: &str) -> Result<Option<i64>, String> {

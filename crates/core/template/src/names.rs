@@ -86,9 +86,6 @@ impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
     }
 
     fn variable(&mut self, name: &'a str) -> Result<(), E> {
-        match self.variables.contains(&name) {
-            true => Ok(()),
-            false => (self.visit)(Name::Undeclared(name)),
-        }
+        if self.variables.contains(&name) { Ok(()) } else { (self.visit)(Name::Undeclared(name)) }
     }
 }

@@ -239,10 +239,7 @@ fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
         *rest = after;
         push(&mut calls, term);
     }
-    match calls.iter().any(Vec::is_empty) {
-        true => Err(ParseError::Empty),
-        false => Ok(calls),
-    }
+    if calls.iter().any(Vec::is_empty) { Err(ParseError::Empty) } else { Ok(calls) }
 }
 
 fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
@@ -293,9 +290,10 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
         fields.split('.').filter(|_| !fields.is_empty()).map(str::to_owned).collect();
     // Everything after `.Service.Labels` is the name of a label, which may have dots anywhere.
     let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
-    match !is_label && fields.iter().any(String::is_empty) {
-        true => syntax_error(format!("a field has no name in \".{}\"", fields.join("."))),
-        false => Ok(Term::Path { variable, fields }),
+    if !is_label && fields.iter().any(String::is_empty) {
+        syntax_error(format!("a field has no name in \".{}\"", fields.join(".")))
+    } else {
+        Ok(Term::Path { variable, fields })
     }
 }
 

@@ -223,9 +223,10 @@ impl Scope<'_> {
             return Err(format!("{name} is for secrets and configs only").into());
         }
         // A token that is not an identifier may be a Go character or number literal.
-        match among(UNSUPPORTED) || !name.starts_with(char::is_alphabetic) {
-            true => Err(format!("it uses {name}").into()),
-            false => Err(TemplateError::Undefined(name.to_owned())),
+        if among(UNSUPPORTED) || !name.starts_with(char::is_alphabetic) {
+            Err(format!("it uses {name}").into())
+        } else {
+            Err(TemplateError::Undefined(name.to_owned()))
         }
     }
 

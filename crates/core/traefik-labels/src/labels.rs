@@ -126,10 +126,7 @@ impl Labels {
     pub fn proxies_with<'a>(&'a self, more: impl IntoIterator<Item = &'a str>) -> String {
         let mut names = self.proxies().unwrap_or_default();
         names.extend(more);
-        match names.is_empty() {
-            true => NO_PROXIES.to_owned(),
-            false => Vec::from_iter(names).join(","),
-        }
+        if names.is_empty() { NO_PROXIES.to_owned() } else { Vec::from_iter(names).join(",") }
     }
 
     /// Returns the value of `traefik.enable`. One that is not a Boolean disables the service.

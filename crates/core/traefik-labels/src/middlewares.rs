@@ -172,9 +172,10 @@ fn intersect(first: &str, second: &str) -> Result<String, String> {
         network::contains(wide, narrow.0).then(|| format!("{}/{}", narrow.0, narrow.1))
     });
     let common = common.collect::<Vec<_>>().join(" ");
-    match common.is_empty() {
-        true => Err("has no address in common with an earlier allow list".to_owned()),
-        false => Ok(common),
+    if common.is_empty() {
+        Err("has no address in common with an earlier allow list".to_owned())
+    } else {
+        Ok(common)
     }
 }
 

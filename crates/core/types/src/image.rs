@@ -176,10 +176,7 @@ pub fn short_name(reference: &str) -> String {
     let name = name.strip_prefix(PREFIX).unwrap_or(name);
     let implied = IMPLIED.iter().find_map(|prefix| name.strip_prefix(prefix));
     let name = implied.unwrap_or(name);
-    match repository(name) == name {
-        true => format!("{name}:latest"),
-        false => name.to_owned(),
-    }
+    if repository(name) == name { format!("{name}:latest") } else { name.to_owned() }
 }
 
 /// Returns the name with [`PREFIX`] prepended. A registry's host becomes part of the path, so it is

@@ -76,9 +76,10 @@ impl Bind {
         let is_name = (1..=INTERFACE_CHARS_MAX).contains(&name.len())
             && name.chars().all(is_plain)
             && name.parse::<IpAddr>().is_err();
-        match is_name {
-            true => Ok(Self::Interface(name.to_owned())),
-            false => Err(format!("{name:?} is not the name of an interface")),
+        if is_name {
+            Ok(Self::Interface(name.to_owned()))
+        } else {
+            Err(format!("{name:?} is not the name of an interface"))
         }
     }
 }
@@ -115,9 +116,10 @@ impl PortScope {
             at => Bind::interface(at)?,
         };
         let constraints: Vec<_> = parts.take(CONSTRAINTS_MAX + 1).map(str::to_owned).collect();
-        match constraints.len() <= CONSTRAINTS_MAX {
-            true => Ok(Self { bind, constraints }),
-            false => Err(format!("a port has at most {CONSTRAINTS_MAX} constraints")),
+        if constraints.len() <= CONSTRAINTS_MAX {
+            Ok(Self { bind, constraints })
+        } else {
+            Err(format!("a port has at most {CONSTRAINTS_MAX} constraints"))
         }
     }
 
@@ -132,9 +134,10 @@ impl PortScope {
             (bind, []) => format!("{PREFIX}{bind}"),
             (bind, all) => format!("{PREFIX}{bind};{}", all.join(";")),
         };
-        match Self::read(&name)? == *self {
-            true => Ok(name),
-            false => Err("the constraint of a port cannot contain a semicolon".to_owned()),
+        if Self::read(&name)? == *self {
+            Ok(name)
+        } else {
+            Err("the constraint of a port cannot contain a semicolon".to_owned())
         }
     }
 }

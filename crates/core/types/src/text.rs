@@ -17,9 +17,10 @@ pub fn escape_log(lines: &str) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(lines.len());
     for c in lines.chars() {
-        match is_raw(c) {
-            true => escaped.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => escaped.push(c),
+        if is_raw(c) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)))
+        } else {
+            escaped.push(c)
         }
     }
     Cow::Owned(escaped)

@@ -120,9 +120,10 @@ fn check_ipam(check: &mut Check, ipam: Option<&IpamOptions>) {
     );
     for (at, config) in ipam.configs.iter().enumerate() {
         let path = format!("ipam.configs[{at}]");
-        match config.is_ipv6() {
-            true => check_ipv6_subnet(check, &path, config),
-            false => check_subnet(check, &path, config),
+        if config.is_ipv6() {
+            check_ipv6_subnet(check, &path, config)
+        } else {
+            check_subnet(check, &path, config)
         }
     }
 }

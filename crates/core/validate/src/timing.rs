@@ -131,9 +131,10 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
     let Some(other) = view.services().by_name(name).next() else {
         return;
     };
-    let (is, instead) = match other.spec.mode.is_job() {
-        true => ("a job", DependencyCondition::Completed),
-        false => ("not a job", DependencyCondition::Healthy),
+    let (is, instead) = if other.spec.mode.is_job() {
+        ("a job", DependencyCondition::Completed)
+    } else {
+        ("not a job", DependencyCondition::Healthy)
     };
     check.require(
         [instead, DependencyCondition::Started].contains(&dependency.condition),

@@ -183,10 +183,7 @@ fn newer_copy<'a>(view: &'a State, claim: &Claim) -> Option<NewerCopy<'a>> {
     let key = (claim.volume.clone(), claim.slot);
     let reported = view.inventories().iter().filter_map(|inventory| {
         let record = inventory.generations.records.get(&key)?;
-        let node = match record.is_current {
-            true => inventory.id,
-            false => record.holder,
-        };
+        let node = if record.is_current { inventory.id } else { record.holder };
         (record.generation > claim.generation.number).then_some(NewerCopy { node, record })
     });
     reported.max_by_key(|newer| (newer.record.generation, newer.record.is_current))

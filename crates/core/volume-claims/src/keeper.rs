@@ -111,11 +111,12 @@ impl ClaimKeeper {
     /// Marks the tasks of the marked services.
     fn expand(&mut self, view: &State) {
         let services = std::mem::take(&mut self.services);
-        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> =
-            match std::mem::take(&mut self.is_all_stale) {
-                true => Box::new(view.tasks().iter()),
-                false => Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id))),
-            };
+        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = if std::mem::take(&mut self.is_all_stale)
+        {
+            Box::new(view.tasks().iter())
+        } else {
+            Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id)))
+        };
         let tasks = tasks.filter(|task| is_of_interest(task));
         self.tasks.extend(tasks.map(|task| task.id));
         for node in std::mem::take(&mut self.reporters) {

@@ -110,10 +110,7 @@ pub(crate) fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool
 }
 
 fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
-    let life = match operation.work.replaces_data() {
-        true => RESTORE_RECORD_TTL,
-        false => RECORD_TTL,
-    };
+    let life = if operation.work.replaces_data() { RESTORE_RECORD_TTL } else { RECORD_TTL };
     if has_passed(operation.meta.updated_at.plus(life), now, plan) {
         remove(operation, plan);
     }

@@ -22,8 +22,9 @@ pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
 pub(crate) fn after_restore(view: &State, claim: &Claim, outcome: &OperationOutcome) -> Generation {
     // A node that runs 0.3.0 reports no origin.
     let mut origins = outcome.snapshots.iter().map(|snapshot| &snapshot.origin);
-    match origins.all(|origin| origin.is_empty() || *origin == claim.origin()) {
-        true => next_generation(view, claim, Data::Same),
-        false => next_generation(view, claim, Data::Restored),
+    if origins.all(|origin| origin.is_empty() || *origin == claim.origin()) {
+        next_generation(view, claim, Data::Same)
+    } else {
+        next_generation(view, claim, Data::Restored)
     }
 }

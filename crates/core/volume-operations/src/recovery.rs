@@ -215,9 +215,6 @@ impl Recovery {
         let empty = volumes.iter().filter(|(_, from)| *from == Source::Empty);
         let empty = empty.filter(|(copy, _)| !copy.is_in_memory);
         let empty: Vec<_> = empty.map(|(copy, _)| copy.volume.clone()).collect();
-        match empty.is_empty() || self.allow_empty {
-            true => Ok(()),
-            false => Err(Obstacle::NoBackup(empty)),
-        }
+        if empty.is_empty() || self.allow_empty { Ok(()) } else { Err(Obstacle::NoBackup(empty)) }
     }
 }

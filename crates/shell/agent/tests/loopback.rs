@@ -393,9 +393,10 @@ impl Flaky {
         &'a self,
         answer: BoxFuture<'a, Result<T, ExecError>>,
     ) -> BoxFuture<'a, Result<T, ExecError>> {
-        match self.is_down.load(std::sync::atomic::Ordering::SeqCst) {
-            true => Box::pin(async { Err(ExecError::retry("the engine is away")) }),
-            false => answer,
+        if self.is_down.load(std::sync::atomic::Ordering::SeqCst) {
+            Box::pin(async { Err(ExecError::retry("the engine is away")) })
+        } else {
+            answer
         }
     }
 }

@@ -68,10 +68,8 @@ async fn rotate(
         load(successor)?;
     }
     // The new spec may omit the external CA of the outgoing root.
-    let cluster = match authorities(config, &old.root_ca.ca_cert).is_empty() {
-        true => old,
-        false => signing.cluster,
-    };
+    let cluster =
+        if authorities(config, &old.root_ca.ca_cert).is_empty() { old } else { signing.cluster };
     let cross_signed = Signing { cluster, ..signing }.cross_sign(successor).await?;
     Ok(begin(&old.root_ca, certificate, key, &cross_signed))
 }

@@ -145,16 +145,14 @@ fn measure(
 async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
     let large_bytes = large_bytes(peer).await?;
     let vxlan_bytes = Family::of(peer).vxlan_bytes();
-    let (target, overhead) = match is_tunneled {
-        true => ((inner_address(peer), PORT).into(), HEADER_BYTES + vxlan_bytes),
+    let (target, overhead) = if is_tunneled {
+        ((inner_address(peer), PORT).into(), HEADER_BYTES + vxlan_bytes)
+    } else {
         // Add the extra size of an IPv6 header, which equals the difference in VXLAN overhead.
-        false => ((peer, port).into(), HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes()),
+        ((peer, port).into(), HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes())
     };
     let work = move || measure(peer, (target, is_tunneled), large_bytes, overhead);
-    match is_tunneled {
-        true => namespace_of(VNI).within(work).await,
-        false => on_own_thread(work).await,
-    }
+    if is_tunneled { namespace_of(VNI).within(work).await } else { on_own_thread(work).await }
 }
 
 /// Whether a datagram comes back as "port unreachable".

@@ -62,10 +62,7 @@ impl Family {
 
     /// The family of a VXLAN device, given what `ip -d link show` prints of it.
     pub(crate) fn of_vxlan(shown: &str) -> Self {
-        match shown.split_whitespace().any(|word| word == IPV6_MARKER) {
-            true => Self::V6,
-            false => Self::V4,
-        }
+        if shown.split_whitespace().any(|word| word == IPV6_MARKER) { Self::V6 } else { Self::V4 }
     }
 }
 

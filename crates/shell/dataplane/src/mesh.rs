@@ -82,9 +82,10 @@ impl<'a> DesiredMesh<'a> {
         let subnets = ipam.flat_map(|ipam| &ipam.configs);
         let underlay = attached.underlay(&mesh.network);
         // Peers may have smaller links, so the tunnels do not use jumbo frames inside WireGuard.
-        let link_mtu = match underlay.is_encrypted() {
-            true => Some(link_mtu.map_or(ETHERNET, |mtu| mtu.min(ETHERNET))),
-            false => link_mtu,
+        let link_mtu = if underlay.is_encrypted() {
+            Some(link_mtu.map_or(ETHERNET, |mtu| mtu.min(ETHERNET)))
+        } else {
+            link_mtu
         };
         Some(Self {
             node: attached.node,
@@ -300,10 +301,7 @@ fn remove_ipv6() -> Result<(), CommandError> {
     let table = ["delete", "table", "ip6", "swarmd_mesh"];
     let were_open = Tool::Nft.run(&table).is_ok();
     ipv6::remove();
-    match were_open {
-        true => forget_flows(&PortTargets::none(Family::V6)),
-        false => Ok(()),
-    }
+    if were_open { forget_flows(&PortTargets::none(Family::V6)) } else { Ok(()) }
 }
 
 /// Deletes a container's closed connections from conntrack before the engine does.
@@ -357,9 +355,10 @@ impl Device {
             address,
             vni: desired.mesh.network.vni().unwrap_or_default(),
             // The kernel removes IPv6 from a device with a smaller MTU.
-            mtu: match desired.has_ipv6() {
-                true => desired.path_mtu.max(dual_stack::MTU_MIN),
-                false => desired.path_mtu,
+            mtu: if desired.has_ipv6() {
+                desired.path_mtu.max(dual_stack::MTU_MIN)
+            } else {
+                desired.path_mtu
             },
             is_encrypted: desired.underlay.is_encrypted(),
             port: desired.mesh.vxlan_port,
@@ -398,10 +397,8 @@ impl Device {
     async fn create(self) -> Result<(), CommandError> {
         let _not_there = on_own_thread(|| Tool::Ip.run(&["link", "del", TUNNEL])).await;
         let Self { address, vni, mtu, port, is_encrypted, family } = self;
-        let place = match is_encrypted {
-            true => format!("netns {} ", std::process::id()),
-            false => String::new(),
-        };
+        let place =
+            if is_encrypted { format!("netns {} ", std::process::id()) } else { String::new() };
         let vxlan = format!(
             "link add {TUNNEL} {place}address {} mtu {mtu} \
              type vxlan id {vni} dstport {port} nolearning proxy{}\n",
@@ -518,9 +515,10 @@ fn disable_localnet() -> Result<(), CommandError> {
 
 /// Sets `route_localnet` on a device, if it exists.
 fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
-    match Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
-        true => set_sysctl(&format!("ipv4/conf/{device}/route_localnet"), value),
-        false => Ok(()),
+    if Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
+        set_sysctl(&format!("ipv4/conf/{device}/route_localnet"), value)
+    } else {
+        Ok(())
     }
 }
 

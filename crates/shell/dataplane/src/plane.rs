@@ -289,9 +289,10 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     wireguard::remove_all().await;
     uplink::remove().await;
     mesh.and(ports)?;
-    match is_clean {
-        true => Ok(()),
-        false => Err(std::io::Error::other("containers are still attached").into()),
+    if is_clean {
+        Ok(())
+    } else {
+        Err(std::io::Error::other("containers are still attached").into())
     }
 }
 

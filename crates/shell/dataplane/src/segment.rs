@@ -99,9 +99,10 @@ fn encrypted_device_of(vni: u32) -> String {
 /// Creates a VXLAN device from the namespace in which its socket must live.
 pub(crate) async fn add_vxlan(script: String, is_encrypted: bool) -> Result<(), CommandError> {
     let add = move || Tool::Ip.script(&script);
-    match is_encrypted {
-        true => ensure_wireguard_namespace().await?.within(add).await,
-        false => on_own_thread(add).await,
+    if is_encrypted {
+        ensure_wireguard_namespace().await?.within(add).await
+    } else {
+        on_own_thread(add).await
     }
 }
 
@@ -179,9 +180,10 @@ impl Segment {
     async fn connect(&mut self, to: &Directory, underlay: &Underlay) -> Result<(), CommandError> {
         let (is_encrypted, family) = (underlay.is_encrypted(), family_of(underlay));
         let (vni, mtu, port) = (self.vni, to.network.mtu(), to.vxlan_port);
-        let (device, other) = match is_encrypted {
-            true => (encrypted_device_of(vni), device_of(vni)),
-            false => (device_of(vni), encrypted_device_of(vni)),
+        let (device, other) = if is_encrypted {
+            (encrypted_device_of(vni), device_of(vni))
+        } else {
+            (device_of(vni), encrypted_device_of(vni))
         };
         (self.device, self.forwarding) = (device.clone(), None);
         let wanted = device.clone();
@@ -193,9 +195,10 @@ impl Segment {
             let Ok(shown) = Tool::Ip.run(&["-d", "link", "show", "dev", &wanted]) else {
                 return Ok(false);
             };
-            match Family::of_vxlan(&shown) == family {
-                true => Ok(true),
-                false => Tool::Ip.run(&["link", "del", &wanted]).map(|_| false),
+            if Family::of_vxlan(&shown) == family {
+                Ok(true)
+            } else {
+                Tool::Ip.run(&["link", "del", &wanted]).map(|_| false)
             }
         };
         if !self.namespace.within(clear).await? {
@@ -507,9 +510,10 @@ pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
         let Some(vni) = vni.filter(|vni| !vnis.contains(vni)) else {
             continue;
         };
-        match namespace.is_in_use().await {
-            true => is_clean = false,
-            false => namespace.remove(device_of(vni)).await,
+        if namespace.is_in_use().await {
+            is_clean = false;
+        } else {
+            namespace.remove(device_of(vni)).await
         }
     }
     is_clean

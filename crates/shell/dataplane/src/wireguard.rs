@@ -244,9 +244,10 @@ async fn probe_peers(
             _ => (BTreeMap::new(), 0),
         };
         let due = prober.due(&peers.keys().map(|address| (*address, true)).collect());
-        let probed = match due.is_empty() {
-            true => Vec::new(),
-            false => probe::probe(&wireguard_namespace(), due).await.unwrap_or_default(),
+        let probed = if due.is_empty() {
+            Vec::new()
+        } else {
+            probe::probe(&wireguard_namespace(), due).await.unwrap_or_default()
         };
         for (address, has_answered) in probed {
             prober.note(address, has_answered);

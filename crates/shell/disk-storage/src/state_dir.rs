@@ -409,10 +409,7 @@ fn write_version(root: &Path, format: u32) -> Result<(), StateDirError> {
 
 /// Raises the directory's format version, so that older releases refuse to open it.
 pub fn raise_format(root: &Path, format: u32) -> Result<(), StateDirError> {
-    match check_version(root)? < format {
-        true => write_version(root, format),
-        false => Ok(()),
-    }
+    if check_version(root)? < format { write_version(root, format) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -26,9 +26,6 @@ impl InterruptedExecs {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let why = "the connection to the command's node broke: its output was cut off, and it may \
                    still run";
-        match all.iter().any(|cut| cut == id) {
-            true => Err(ApiError::unavailable(why)),
-            false => Ok(()),
-        }
+        if all.iter().any(|cut| cut == id) { Err(ApiError::unavailable(why)) } else { Ok(()) }
     }
 }

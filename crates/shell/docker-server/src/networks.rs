@@ -197,12 +197,10 @@ async fn reject_duplicate_name(cx: &Context, name: &str) -> Result<()> {
             found.ok().flatten().as_ref().is_some_and(is_named)
         }
     };
-    match is_taken {
-        true => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            format!("network with name {name} already exists"),
-        )),
-        false => Ok(()),
+    if is_taken {
+        Err(ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists")))
+    } else {
+        Ok(())
     }
 }
 

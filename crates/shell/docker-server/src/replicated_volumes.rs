@@ -18,10 +18,7 @@ use crate::context::Context;
 /// Fails if a request that goes to the local engine could delete a copy on this node.
 pub(crate) async fn reject(cx: &Context, request: &mut Request) -> Result<()> {
     // Without a version in the path, the engine applies its own, which may be older than ours.
-    let version = match cx.version_prefix.is_empty() {
-        true => Version::MIN,
-        false => cx.version,
-    };
+    let version = if cx.version_prefix.is_empty() { Version::MIN } else { cx.version };
     let deletion = Deletion::of(request.method(), request.uri().path(), version, &cx.query);
     let Some((deletion, engine)) = deletion.zip(cx.engine()) else {
         return Ok(());

@@ -100,9 +100,10 @@ async fn serve(
     let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
     let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await??;
     let served = async {
-        match stream.get_ref().1.alpn_protocol() == Some(ALPN_GRPC) {
-            true => Box::pin(grpc(&manager, stream, addr, permit)).await,
-            false => Box::pin(engine_api(&port, &manager, stream, addr, permit)).await,
+        if stream.get_ref().1.alpn_protocol() == Some(ALPN_GRPC) {
+            Box::pin(grpc(&manager, stream, addr, permit)).await
+        } else {
+            Box::pin(engine_api(&port, &manager, stream, addr, permit)).await
         }
     };
     tokio::select! {

@@ -148,12 +148,13 @@ fn make_synchronous(path: &Path) -> Result<()> {
         ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::SYNC)?;
         std::io::Result::Ok(ioctl_getflags(&file)?.contains(IFlags::SYNC))
     };
-    match change().cannot("set the synchronous attribute of", path)? {
-        true => Ok(()),
-        false => Err(format!(
+    if change().cannot("set the synchronous attribute of", path)? {
+        Ok(())
+    } else {
+        Err(format!(
             "{} does not keep the synchronous attribute\nhint: keep the copies on ext4 or XFS",
             path.display()
-        )),
+        ))
     }
 }
 

@@ -114,12 +114,13 @@ pub(crate) async fn check_module(programs: &Programs) -> Result<()> {
 }
 
 fn check_version(version: &str) -> Result<()> {
-    match version.starts_with("8.4.") {
-        true => Ok(()),
-        false => Err(format!(
+    if version.starts_with("8.4.") {
+        Ok(())
+    } else {
+        Err(format!(
             "the drbd module has version {version:?}, and only 8.4 is supported\nhint: remove \
              drbd-dkms or kmod-drbd, to use the kernel's own module"
-        )),
+        ))
     }
 }
 
@@ -155,9 +156,10 @@ impl Drbd {
 
     /// Returns `None` if the device does not exist, or is somebody else's.
     pub(crate) fn status(&self) -> Result<Option<Status>> {
-        match handlers::is_registered(&self.dirs, self.minor())? {
-            true => self.any_status(),
-            false => Ok(None),
+        if handlers::is_registered(&self.dirs, self.minor())? {
+            self.any_status()
+        } else {
+            Ok(None)
         }
     }
 

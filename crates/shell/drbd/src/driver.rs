@@ -220,10 +220,7 @@ impl Driver {
 /// Keeps the reported free space until the measured one differs enough from it.
 fn settle(reported: u64, measured: u64) -> u64 {
     let tolerance = (reported / 10).max(FREE_BYTES_CHANGE_MIN);
-    match reported > 0 && reported.abs_diff(measured) <= tolerance {
-        true => reported,
-        false => measured,
-    }
+    if reported > 0 && reported.abs_diff(measured) <= tolerance { reported } else { measured }
 }
 
 #[cfg(test)]

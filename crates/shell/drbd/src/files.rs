@@ -83,8 +83,5 @@ pub(crate) fn exchange(one: &Path, other: &Path) -> Result<()> {
     use rustix::fs::{CWD, RenameFlags, renameat_with};
     renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).cannot("replace", other)?;
     sync_parent(other)?;
-    match one.parent() == other.parent() {
-        true => Ok(()),
-        false => sync_parent(one),
-    }
+    if one.parent() == other.parent() { Ok(()) } else { sync_parent(one) }
 }

@@ -146,10 +146,7 @@ impl Follower {
         }
         let result = self.begin_term(&order.spec).await;
         let is_stored = result.is_ok();
-        let result = match is_stored && grants_resync {
-            true => self.host.permit_resync(),
-            false => result,
-        };
+        let result = if is_stored && grants_resync { self.host.permit_resync() } else { result };
         match result {
             Ok(()) => self.admission.rest(),
             Err(_) => (self.admission).record(order.spec.term, result, RETRY_DELAY_MAX),
@@ -254,9 +251,10 @@ impl Follower {
     fn next_control(&self, order: &Order, facts: &Facts, seen: &Observed) -> Option<Control> {
         // A node that has missed some terms may still be waiting for a former peer.
         let has_link = seen.device.is_some_and(|d| d.link != LinkState::StandAlone);
-        match has_link && facts.peer != order.spec.peer_of(self.node) {
-            true => Some(Control::Disconnect),
-            false => lifecycle::control(order, self.node, seen),
+        if has_link && facts.peer != order.spec.peer_of(self.node) {
+            Some(Control::Disconnect)
+        } else {
+            lifecycle::control(order, self.node, seen)
         }
     }
 

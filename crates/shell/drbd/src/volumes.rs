@@ -130,9 +130,10 @@ fn set_link(link: &Path, target: &Path) -> Result<()> {
 }
 
 fn remove_link(link: &Path) -> Result<()> {
-    match files::exists(link)? {
-        true => files::remove(link).and_then(|()| files::sync_parent(link)),
-        false => Ok(()),
+    if files::exists(link)? {
+        files::remove(link).and_then(|()| files::sync_parent(link))
+    } else {
+        Ok(())
     }
 }
 
@@ -190,10 +191,8 @@ impl MirrorVolumes<'_> {
         })
         .await?;
         self.require_unwritten(name).await?;
-        let spare = match files::is_empty(&data)? {
-            true => None,
-            false => Some(self.empty_spare(name).await?),
-        };
+        let spare =
+            if files::is_empty(&data)? { None } else { Some(self.empty_spare(name).await?) };
         blocking(move || close(&data, spare.as_deref())).await
     }
 

@@ -46,9 +46,10 @@ async fn path(
     };
     let found = engine.docker().inspect_exec(exec).await;
     let found = found.map_err(|e| engine.operation_error("cannot find the command", &e))?;
-    match found.container_id == Some(container) {
-        true => Ok(operation.clone()),
-        false => Err(ExecError::rejected("the command is another container's")),
+    if found.container_id == Some(container) {
+        Ok(operation.clone())
+    } else {
+        Err(ExecError::rejected("the command is another container's"))
     }
 }
 

@@ -179,9 +179,8 @@ impl Images {
         spec: &ContainerSpec,
     ) -> Result<(), ExecError> {
         let pulled = self.pull_once(engine, spec, PullPolicy::Missing).await;
-        pulled.map_err(|error| match error.is_temporary() {
-            true => error,
-            false => not_here(&spec.image, &error.to_string()),
+        pulled.map_err(|error| {
+            if error.is_temporary() { error } else { not_here(&spec.image, &error.to_string()) }
         })
     }
 
@@ -328,9 +327,10 @@ fn stalled(image: &str) -> ExecError {
 
 /// The engine reports the status of a registry only as text.
 fn refused(image: &str, why: String) -> ExecError {
-    match REGISTRY_BUSY.iter().any(|words| why.contains(words)) {
-        true => ExecError::retry(format!("cannot pull image {image:?}; retrying: {why}")),
-        false => ExecError::rejected(why),
+    if REGISTRY_BUSY.iter().any(|words| why.contains(words)) {
+        ExecError::retry(format!("cannot pull image {image:?}; retrying: {why}"))
+    } else {
+        ExecError::rejected(why)
     }
 }
 
@@ -377,10 +377,8 @@ async fn resolve(
     let digest = found.descriptor.digest;
     let digest = digest.ok_or_else(|| ExecError::rejected("the registry names no digest"))?;
     let (name, tag) = split_reference(image);
-    let image = match image.contains('@') {
-        true => image.to_owned(),
-        false => format!("{name}:{tag}@{digest}"),
-    };
+    let image =
+        if image.contains('@') { image.to_owned() } else { format!("{name}:{tag}@{digest}") };
     Ok(Some(ResolvedImage {
         image,
         platforms: found.platforms.into_iter().filter_map(platform).collect(),

@@ -196,16 +196,18 @@ impl Executor for DockerExecutor {
     }
 
     fn prepare<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<(), ExecError>> {
-        match run.task.is_standalone() {
-            true => Box::pin(std::future::ready(Ok(()))),
-            false => Box::pin(self.lifecycle.prepare(run)),
+        if run.task.is_standalone() {
+            Box::pin(std::future::ready(Ok(())))
+        } else {
+            Box::pin(self.lifecycle.prepare(run))
         }
     }
 
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
-        match run.task.is_standalone() {
-            true => Box::pin(standalone::wait_until_created(&self.engine, run.id())),
-            false => Box::pin(self.lifecycle.start(run)),
+        if run.task.is_standalone() {
+            Box::pin(standalone::wait_until_created(&self.engine, run.id()))
+        } else {
+            Box::pin(self.lifecycle.start(run))
         }
     }
 

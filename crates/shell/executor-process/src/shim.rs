@@ -93,10 +93,7 @@ fn run(task: &TaskDir) -> io::Result<()> {
     let code = wait_for(pid)?;
     sweep(pid);
     child.pumps.join();
-    let code = match failure.is_empty() {
-        true => code,
-        false => NOT_RUN_CODE,
-    };
+    let code = if failure.is_empty() { code } else { NOT_RUN_CODE };
     let record = ExitRecord { code, detail: failure, at_ns: clock::now().0, pid: pid.as_raw() };
     if !record.detail.is_empty() {
         // The agent has received the reason, so do not wait for disk space.

@@ -237,9 +237,10 @@ fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<Strin
     };
     if name.contains('/') {
         let path = Path::new(dir).join(name);
-        return match is_program(&path) {
-            true => Ok(path.display().to_string()),
-            false => Err(missing("no such program")),
+        return if is_program(&path) {
+            Ok(path.display().to_string())
+        } else {
+            Err(missing("no such program"))
         };
     }
     let path = env.iter().find(|(key, _)| key == "PATH").map_or("", |(_, value)| value);

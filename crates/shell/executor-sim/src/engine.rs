@@ -354,10 +354,7 @@ impl SimEngine {
                         return;
                     }
                 }
-                next = match command.takes_input {
-                    true => link.input.recv().await,
-                    false => None,
-                };
+                next = if command.takes_input { link.input.recv().await } else { None };
             }
             let _receiver_dropped = link.output.send(Ok(CommandOutput::Exit(code))).await;
         });

@@ -48,11 +48,12 @@ pub fn check_container_request<'a>(
         _ => (&CONTAINER_OPERATIONS[..], None, operation),
     };
     let has = |(of, words): &(&str, &str)| *of == method && words.split(' ').any(|w| w == word);
-    match table.iter().any(has) {
-        true => Ok(id),
-        false => Err(ExecError::Rejected(format!(
+    if table.iter().any(has) {
+        Ok(id)
+    } else {
+        Err(ExecError::Rejected(format!(
             "{method} /{operation} is not offered for containers of other nodes"
-        ))),
+        )))
     }
 }
 

@@ -184,9 +184,10 @@ impl Account {
 /// Tells the CA that the pending challenges are ready. HTTP-01 needs no preparation, because a
 /// proxy computes the response to any token from the account's thumbprint.
 async fn answer_challenges(order: &mut instant_acme::Order, uses_dns: bool) -> Result<(), Error> {
-    let (kind, name) = match uses_dns {
-        true => (ChallengeType::Dns01, "DNS-01"),
-        false => (ChallengeType::Http01, "HTTP-01"),
+    let (kind, name) = if uses_dns {
+        (ChallengeType::Dns01, "DNS-01")
+    } else {
+        (ChallengeType::Http01, "HTTP-01")
     };
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

@@ -36,9 +36,10 @@ async fn visit_all(
             report.outcomes.push((intent, outcome));
         }
     }
-    let listing = match pass.audits.len() > SINGLE_READS_MAX {
-        true => client.list().await.or_else(|e| failed(e).map(|_| None))?,
-        false => None,
+    let listing = if pass.audits.len() > SINGLE_READS_MAX {
+        client.list().await.or_else(|e| failed(e).map(|_| None))?
+    } else {
+        None
     };
     let unused = NameRecords::default();
     for intent in pass.audits {
@@ -63,10 +64,7 @@ async fn visit_all(
 
 /// Keeps the failure of one name from ending the pass.
 fn failed(error: Error) -> Result<Outcome> {
-    match error.concerns_one_name {
-        true => Ok(Outcome::Failed(error.message)),
-        false => Err(error),
-    }
+    if error.concerns_one_name { Ok(Outcome::Failed(error.message)) } else { Err(error) }
 }
 
 async fn visit(client: &Client, intent: &Intent) -> Result<Outcome> {

@@ -12,9 +12,10 @@ pub(crate) struct AccessLog(Mutex<(String, u64)>);
 impl AccessLog {
     pub(crate) fn push(&self, line: &str) {
         let (text, dropped) = &mut *lock(&self.0);
-        match text.len() + line.len() < LOG_BYTES_MAX {
-            true => text.extend([line, "\n"]),
-            false => *dropped += 1,
+        if text.len() + line.len() < LOG_BYTES_MAX {
+            text.extend([line, "\n"])
+        } else {
+            *dropped += 1;
         }
     }
 

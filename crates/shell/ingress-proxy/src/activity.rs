@@ -133,9 +133,10 @@ impl ActiveRequest {
             return;
         }
         let mut times = lock(&self.activity.0);
-        match is_offered {
-            true => (times.offered, times.sent_at) = (times.offered + 1, Instant::now()),
-            false => times.offered -= 1,
+        if is_offered {
+            (times.offered, times.sent_at) = (times.offered + 1, Instant::now())
+        } else {
+            times.offered -= 1;
         }
     }
 }

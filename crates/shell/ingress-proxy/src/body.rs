@@ -111,10 +111,7 @@ impl BodyLimit {
     fn count(&self, frame: &Frame<Bytes>) -> io::Result<()> {
         let bytes = frame.data_ref().map_or(0, Bytes::len);
         self.seen.fetch_add(bytes as u64, Ordering::Relaxed);
-        match self.is_exceeded() {
-            true => Err(io::ErrorKind::FileTooLarge.into()),
-            false => Ok(()),
-        }
+        if self.is_exceeded() { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) }
     }
 }
 

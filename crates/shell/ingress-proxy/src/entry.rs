@@ -181,12 +181,11 @@ async fn pass(
         None => {
             let limit = passage.body_limit.map(BodyLimit::new);
             let response = deliver(proxy, view, services, (arrival, limit.clone()), record).await;
-            match limit.is_some_and(|limit| limit.is_exceeded()) {
-                true => {
-                    record.cause = None;
-                    middleware::too_large()
-                }
-                false => response,
+            if limit.is_some_and(|limit| limit.is_exceeded()) {
+                record.cause = None;
+                middleware::too_large()
+            } else {
+                response
             }
         }
     };

@@ -129,10 +129,11 @@ pub(crate) async fn forward(
     }
     let passed = &services[0].0;
     while let Some(view) = proxy.view() {
-        let services = match passed.options.middlewares.is_empty() {
-            true => exchange.visitor.lookup(&view, &exchange.head).ok(),
+        let services = if passed.options.middlewares.is_empty() {
+            exchange.visitor.lookup(&view, &exchange.head).ok()
+        } else {
             // Middleware may have changed what the request was matched by.
-            false => same_routes(&view, passed),
+            same_routes(&view, passed)
         };
         let Some(services) = services else { break };
         let now = &services[0].0.options;

@@ -19,10 +19,8 @@ pub(crate) async fn serve(
 ) -> Response<Body> {
     // A node may have been removed since it connected.
     let is_allowed = proxy.view().is_some_and(|view| view.is_entry(caller));
-    let served = match is_allowed {
-        true => deliver(proxy, request).await,
-        false => Err(Cause::NodeUnreachable),
-    };
+    let served =
+        if is_allowed { deliver(proxy, request).await } else { Err(Cause::NodeUnreachable) };
     served.unwrap_or_else(|cause| {
         let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
         let word = match cause.failure() {

@@ -17,10 +17,7 @@ pub(crate) fn public_https_port(entry: &Entry, has_tls: bool, head: &Parts) -> u
     let host = head.headers.get(HOST);
     let host = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let names_port = host.is_some_and(|host| host.port().is_some());
-    match names_port || (!has_tls && entry.http_port == 80) {
-        true => entry.https_port,
-        false => 443,
-    }
+    if names_port || (!has_tls && entry.http_port == 80) { entry.https_port } else { 443 }
 }
 
 pub(crate) fn to_https(host: &str, port: u16, target: &str) -> Response<Body> {

@@ -82,9 +82,12 @@ pub(crate) fn relay(
     *response.version_mut() = Version::HTTP_11;
     let Some(protocols) = protocols else {
         let may_end = !matches!(end, StreamEnd::Never) && is_event_stream(response.headers());
-        return Ok(response.map(|incoming| match may_end {
-            true => body::with_guard(EventStream::new(incoming, end), guard),
-            false => body::with_guard(incoming, guard),
+        return Ok(response.map(|incoming| {
+            if may_end {
+                body::with_guard(EventStream::new(incoming, end), guard)
+            } else {
+                body::with_guard(incoming, guard)
+            }
         }));
     };
     let (caller, protocols) = caller.zip(protocols).ok_or(Cause::UnexpectedUpgrade)?;

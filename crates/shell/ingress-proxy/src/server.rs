@@ -147,9 +147,10 @@ async fn connection(
         io.write_all(&[1]).await?;
         io.flush().await?;
     }
-    match is_h2 {
-        true => Box::pin(serve_http2(io, handler)).await,
-        false => Box::pin(serve_http1(io, handler)).await,
+    if is_h2 {
+        Box::pin(serve_http2(io, handler)).await
+    } else {
+        Box::pin(serve_http1(io, handler)).await
     }
     Ok(())
 }
@@ -246,11 +247,14 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
                 headers::set(response.headers_mut(), "connection", "close");
             }
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
-            Ok(response.map(|body| match is_shared {
-                // A connection between proxies is not monitored for stalled responses, because the
-                // entry proxy monitors the client.
-                true => body::with_guard(body, busy),
-                false => Body::new(body::MonitoredBody { body, busy }),
+            Ok(response.map(|body| {
+                if is_shared {
+                    // A connection between proxies is not monitored for stalled responses, because the
+                    // entry proxy monitors the client.
+                    body::with_guard(body, busy)
+                } else {
+                    Body::new(body::MonitoredBody { body, busy })
+                }
             }))
         })
     }

@@ -267,9 +267,10 @@ struct PoolBuilder<'a> {
 impl PoolBuilder<'_> {
     fn endpoints(&mut self, backends: &[Backend], default: Upstream) -> Vec<Endpoint> {
         let endpoints = backends.iter().filter_map(|backend| {
-            let link = match backend.node == self.node {
-                true => None,
-                false => Some(self.links.get(&backend.node)?.clone()),
+            let link = if backend.node == self.node {
+                None
+            } else {
+                Some(self.links.get(&backend.node)?.clone())
             };
             let (task, upstream) = (backend.task.clone(), backend.upstream.unwrap_or(default));
             let known = self.old.and_then(|old| old.loads.get(&task)).cloned();

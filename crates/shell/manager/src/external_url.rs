@@ -128,9 +128,10 @@ impl Url {
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))
             .body(json.into())?;
-        let client = match self.is_tls {
-            true => Client::https(https_client::system_roots(), None)?,
-            false => Client::plaintext(),
+        let client = if self.is_tls {
+            Client::https(https_client::system_roots(), None)?
+        } else {
+            Client::plaintext()
         };
         client.send(&self.authority, request).await
     }

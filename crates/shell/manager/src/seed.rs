@@ -98,9 +98,10 @@ pub(crate) fn cluster(seed: &Seed) -> Cluster {
         default_address_pool: seed.address_pool.clone(),
         subnet_size: seed.subnet_size.into(),
         vxlan_udp_port: seed.data_path_port.into(),
-        traffic_encryption: match seed.encrypts_traffic {
-            true => types::data_path::TrafficEncryption::On,
-            false => types::data_path::TrafficEncryption::Off,
+        traffic_encryption: if seed.encrypts_traffic {
+            types::data_path::TrafficEncryption::On
+        } else {
+            types::data_path::TrafficEncryption::Off
         },
         ..Cluster::new(seed.cluster_id, spec)
     };

@@ -77,10 +77,7 @@ mod tests {
         let mut membership = Membership::default();
         let member = Member { raft_id: id, node_id: "n".into(), addr: "m:1".into() };
         membership.members.insert(id, member);
-        let seats = match voter {
-            true => &mut membership.voters,
-            false => &mut membership.learners,
-        };
+        let seats = if voter { &mut membership.voters } else { &mut membership.learners };
         seats.insert(id);
         Arc::new(Status {
             id,

@@ -122,9 +122,10 @@ fn outcome(name: &str, output: io::Result<Output>) -> Result<String> {
     }
     let errors = String::from_utf8_lossy(&output.stderr);
     let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
-    Err(match errors.is_empty() {
-        true => format!("{name} failed with {}", output.status),
-        false => format!("{name} failed: {errors:.STDERR_CHARS_MAX$}"),
+    Err(if errors.is_empty() {
+        format!("{name} failed with {}", output.status)
+    } else {
+        format!("{name} failed: {errors:.STDERR_CHARS_MAX$}")
     })
 }
 

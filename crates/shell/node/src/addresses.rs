@@ -140,9 +140,10 @@ impl Addresses {
 /// IPv6.
 fn listen_addr_for(listen: SocketAddr, own: &str) -> SocketAddr {
     let is_v6 = own.parse().is_ok_and(|own: SocketAddr| own.is_ipv6());
-    match listen.ip().is_unspecified() && is_v6 {
-        true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port())),
-        false => listen,
+    if listen.ip().is_unspecified() && is_v6 {
+        SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port()))
+    } else {
+        listen
     }
 }
 
@@ -167,9 +168,10 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
     }
     let ip = addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
     if let Ok(numeric) = ip.or_else(|_| addr.parse::<SocketAddr>()) {
-        return match numeric.ip().is_unspecified() {
-            true => Err(bad("others cannot reach an unspecified address; give the machine's own")),
-            false => Ok(numeric.to_string()),
+        return if numeric.ip().is_unspecified() {
+            Err(bad("others cannot reach an unspecified address; give the machine's own"))
+        } else {
+            Ok(numeric.to_string())
         };
     }
     match addr.rsplit_once(':') {

@@ -67,9 +67,12 @@ impl Discovery {
                 Err(error) => error.is_other_root(),
                 Ok(_) => false,
             };
-            other_root.send_modify(|noted| match is_other_root {
-                true => *noted = Some(addr.clone()),
-                false => drop(noted.take_if(|noted| *noted == addr)),
+            other_root.send_modify(|noted| {
+                if is_other_root {
+                    *noted = Some(addr.clone());
+                } else {
+                    drop(noted.take_if(|noted| *noted == addr))
+                }
             });
             match answer {
                 Err(DialError::OtherNode { found, .. }) => Some((found.to_string(), addr)),

@@ -202,10 +202,8 @@ async fn send_heartbeat(
     client: &mut DispatcherClient<tonic::transport::Channel>,
     shared: &Shared,
 ) -> bool {
-    let marker = match shared.has_given_up.load(Ordering::Relaxed) {
-        true => ABSENCE_OVER,
-        false => ABSENCE_TASKS_RUN,
-    };
+    let marker =
+        if shared.has_given_up.load(Ordering::Relaxed) { ABSENCE_OVER } else { ABSENCE_TASKS_RUN };
     let has_successor = shared.has_successor.load(Ordering::Relaxed);
     let session_id = marker.to_owned();
     let answer = timeout(CALL_TIMEOUT, client.heartbeat(HeartbeatRequest { session_id })).await;

@@ -20,10 +20,7 @@ fn has_other_root(addr: &str) -> String {
 /// Explains why a manager has no leader. `other_root` is a peer that has a different root CA.
 pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
     let why = other_root.map(has_other_root).unwrap_or_else(|| {
-        let locked = match is_locking {
-            true => ", and the others may be locked",
-            false => "",
-        };
+        let locked = if is_locking { ", and the others may be locked" } else { "" };
         format!("a majority of the managers must run and reach each other{locked}; {MOVED_HINT}")
     });
     format!("no leader is known: {why}")

@@ -424,9 +424,10 @@ impl Supervisor {
     }
 
     async fn try_renew(&self) -> Result<(), NodeError> {
-        let node = match self.has_invalid_certificate() {
-            true => Box::pin(self.replace_invalid_certificate()).await?,
-            false => self.next_certificate().await?,
+        let node = if self.has_invalid_certificate() {
+            Box::pin(self.replace_invalid_certificate()).await?
+        } else {
+            self.next_certificate().await?
         };
         if node.identity.role == NodeRole::Worker {
             files::remove_retired_logs(&self.dir)?;

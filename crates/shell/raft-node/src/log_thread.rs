@@ -97,10 +97,7 @@ impl LogThread {
     /// closes.
     async fn wait(&mut self) -> Option<LogTask> {
         loop {
-            let poll = match self.gauge.is_full() {
-                true => FULL_POLL,
-                false => IDLE_POLL,
-            };
+            let poll = if self.gauge.is_full() { FULL_POLL } else { IDLE_POLL };
             match tokio::time::timeout(poll, self.tasks.recv()).await {
                 Ok(task) => return task,
                 Err(_) => self.check_free_space(),

@@ -62,9 +62,10 @@ const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `r
     state directories, and `swarmd run --manager ADDR` with a manager of the other";
 
 fn leadership_hint(leads: bool) -> &'static str {
-    match leads {
-        true => "; it gives leadership away as soon as a majority of other managers can write",
-        false => "",
+    if leads {
+        "; it gives leadership away as soon as a majority of other managers can write"
+    } else {
+        ""
     }
 }
 

@@ -17,8 +17,5 @@ pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
 
 /// Runs work that reads up to `rows` rows, through [`blocking`] if that may take long.
 pub fn blocking_if_large<R>(rows: usize, work: impl FnOnce() -> R) -> R {
-    match rows > ROWS_MAX {
-        true => blocking(work),
-        false => work(),
-    }
+    if rows > ROWS_MAX { blocking(work) } else { work() }
 }

@@ -96,10 +96,7 @@ fn member(status: &Status, id: RaftId, of: &consensus::Member) -> Option<Member>
         leader: leads,
         voter: status.membership.voters.contains(&id),
         reachable,
-        match_index: match own {
-            true => status.last,
-            false => progress.map_or(0, |p| p.matched),
-        },
+        match_index: if own { status.last } else { progress.map_or(0, |p| p.matched) },
     })
 }
 

@@ -207,9 +207,10 @@ impl Forwarder {
             _ => &self.calls,
         };
         let mut deadline = Instant::now() + Duration::from_millis(LEADER_WAIT_MS);
-        let mut outgoing = match forwarded_call.repeatable {
-            true => ReplayBody::keep(forwarded_call.request).await?,
-            false => ReplayBody::Once(forwarded_call.request),
+        let mut outgoing = if forwarded_call.repeatable {
+            ReplayBody::keep(forwarded_call.request).await?
+        } else {
+            ReplayBody::Once(forwarded_call.request)
         };
         loop {
             let destination = self.destination(lane, leader.clone(), deadline);
@@ -317,10 +318,7 @@ async fn attempt(
 ) -> Attempt {
     let mut interrupt: Interrupt = Box::pin(deposed(leader.clone(), to.clone()));
     let moved = async {
-        match repeatable {
-            true => leader_changed(leader, to).await,
-            false => std::future::pending().await,
-        }
+        if repeatable { leader_changed(leader, to).await } else { std::future::pending().await }
     };
     let answer = tokio::select! {
         biased;

@@ -67,9 +67,12 @@ mod tests {
     /// Downloads a snapshot of 1,000 bytes that takes `written` on a disk with 100 free.
     async fn download(written: i64, ends_by_itself: bool) -> io::Result<()> {
         let (free, stop) = (Cell::new(100), CancellationToken::new());
-        let room = |bytes: u64| match i64::try_from(bytes).unwrap() <= free.get() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!("{bytes} needed"))),
+        let room = |bytes: u64| {
+            if i64::try_from(bytes).unwrap() <= free.get() {
+                Ok(())
+            } else {
+                Err(io::Error::other(format!("{bytes} needed")))
+            }
         };
         let work = async {
             free.set(free.get() - written);

@@ -127,9 +127,10 @@ impl<'a> HostPaths<'a> {
     pub(crate) async fn check_restore(self, volume: &str) -> Result<()> {
         let Some(path) = self.path(volume).await? else {
             let is_unknown = self.volumes.storage(volume).await?.is_none();
-            return match is_unknown && is_derived_name(volume) {
-                true => Err(undeclared(volume)),
-                false => Ok(()),
+            return if is_unknown && is_derived_name(volume) {
+                Err(undeclared(volume))
+            } else {
+                Ok(())
             };
         };
         let overlaps = |other: &PathBuf| other.starts_with(&path) || path.starts_with(other);

@@ -174,9 +174,10 @@ async fn confirm(volumes: LocalVolumes<'_>, part: &Part, copy: io::Result<()>) -
         }
         copied => copied.cannot("copy the volume")?,
     }
-    match writers(volumes, &part.volume).await?.is_empty() {
-        true => Ok(()),
-        false => Err("a container started during the snapshot\nhint: try again".to_owned()),
+    if writers(volumes, &part.volume).await?.is_empty() {
+        Ok(())
+    } else {
+        Err("a container started during the snapshot\nhint: try again".to_owned())
     }
 }
 

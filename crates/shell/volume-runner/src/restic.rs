@@ -366,16 +366,18 @@ fn check_version(output: &str) -> Result<()> {
 /// Checks that a target's shared directory is mounted on this node. Otherwise backups would be
 /// written to the local disk, and lost together with the node.
 fn check_directory(location: &Path, is_check: bool) -> Result<()> {
-    let (needed, fault) = match is_check {
-        true => (location.to_owned(), "does not exist"),
-        false => (location.join(CLUSTER_REPOSITORY), "is not the target's directory"),
+    let (needed, fault) = if is_check {
+        (location.to_owned(), "does not exist")
+    } else {
+        (location.join(CLUSTER_REPOSITORY), "is not the target's directory")
     };
-    match location.is_absolute() && !needed.is_dir() {
-        true => Err(format!(
+    if location.is_absolute() && !needed.is_dir() {
+        Err(format!(
             "{} {fault} on this node\nhint: mount the same shared directory there on every node",
             location.display()
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

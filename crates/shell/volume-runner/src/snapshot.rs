@@ -240,9 +240,10 @@ impl Copier {
             let text = format!("directories are nested more than {DEPTH_MAX} levels deep");
             return Err(io::Error::other(text));
         }
-        match self.deadline.is_some_and(|at| Instant::now() >= at) {
-            true => Err(ErrorKind::TimedOut.into()),
-            false => Ok(()),
+        if self.deadline.is_some_and(|at| Instant::now() >= at) {
+            Err(ErrorKind::TimedOut.into())
+        } else {
+            Ok(())
         }
     }
 

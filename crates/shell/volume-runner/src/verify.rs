@@ -107,9 +107,10 @@ fn check_content(data: &Path, is_cluster_state: bool) -> std::result::Result<(),
         return Err("was not taken by swarmd");
     }
     let is_whole = |bytes: Vec<u8>| wire::state_backup::verify_checksum(&bytes).is_some();
-    match !is_cluster_state || std::fs::read(data.join(CLUSTER_FILE)).is_ok_and(is_whole) {
-        true => Ok(()),
-        false => Err("holds no complete cluster state"),
+    if !is_cluster_state || std::fs::read(data.join(CLUSTER_FILE)).is_ok_and(is_whole) {
+        Ok(())
+    } else {
+        Err("holds no complete cluster state")
     }
 }
 

@@ -36,10 +36,7 @@ pub(crate) fn mount(word: &str) -> Mount {
             (key, value) => _ = options.labels.insert(format!("swarm.volume.{key}"), value.into()),
         }
     }
-    match name.starts_with('/') {
-        true => of_host_path(mount),
-        false => mount,
-    }
+    if name.starts_with('/') { of_host_path(mount) } else { mount }
 }
 
 fn of_host_path(mut mount: Mount) -> Mount {

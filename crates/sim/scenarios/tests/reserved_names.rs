@@ -137,9 +137,10 @@ fn every_setting_can_have_been_stored_before_its_level() {
             "{} needs `Level::IgnoredBelow`; see \"A new reserved name\" in design/checklists.md",
             row.key
         );
-        let key = match row.key.ends_with(['.', ':']) {
-            true => format!("{}privileged", row.key),
-            false => row.key.to_owned(),
+        let key = if row.key.ends_with(['.', ':']) {
+            format!("{}privileged", row.key)
+        } else {
+            row.key.to_owned()
         };
         // A valid value of the other rows counts as a setting. Only a target's name is always one.
         let values = ["any words", "true", "1"];

@@ -380,10 +380,7 @@ impl World {
     /// healed cluster misses no heartbeats.
     fn agent_delay(&mut self) -> u64 {
         let delay = self.rng.between(50, self.params.agent_delay_max);
-        match self.rng.chance(50) && !self.healed {
-            true => delay * 10,
-            false => delay,
-        }
+        if self.rng.chance(50) && !self.healed { delay * 10 } else { delay }
     }
 
     /// Whether a message is delivered. As with TCP, losing one breaks the connection.

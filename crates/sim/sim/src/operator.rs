@@ -229,10 +229,7 @@ impl World {
         if !back {
             self.revert_later(step);
         }
-        let to = match back {
-            true => Availability::Active,
-            false => Availability::Drain,
-        };
+        let to = if back { Availability::Active } else { Availability::Drain };
         for node in self.head(at).nodes().iter() {
             self.edit_node(at, node, |spec| spec.availability = to);
         }

@@ -136,9 +136,10 @@ fn copy(spec: MirrorSpec, node: NodeId, now: &Conditions) -> CopyReport {
         Some(_) => LinkState::Resyncing,
         None => LinkState::Connected,
     };
-    let (disk, peer_disk) = match is_primary {
-        true => (DiskState::UpToDate, standby_disk),
-        false => (standby_disk, DiskState::UpToDate),
+    let (disk, peer_disk) = if is_primary {
+        (DiskState::UpToDate, standby_disk)
+    } else {
+        (standby_disk, DiskState::UpToDate)
     };
     let is_serving = is_primary && spec.phase != MirrorPhase::Switching;
     CopyReport {

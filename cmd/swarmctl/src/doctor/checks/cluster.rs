@@ -48,9 +48,10 @@ fn site_address(evidence: &Evidence, report: &mut DoctorReport) {
     };
     for risk in address::risks(ingress) {
         let mut found = report.check(Check::Network, "");
-        match risk.is_outage {
-            true => found.fail(risk.problem, &risk.hint),
-            false => found.warn(risk.problem, &risk.hint),
+        if risk.is_outage {
+            found.fail(risk.problem, &risk.hint)
+        } else {
+            found.warn(risk.problem, &risk.hint)
         }
     }
     report.notes.extend(address::summaries(ingress));

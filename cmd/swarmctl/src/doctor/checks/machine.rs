@@ -70,10 +70,7 @@ fn clock(name: &str, node: &Examination, report: &mut DoctorReport) {
         SKEW_WARNING_MS..SKEW_ERROR_MS => Severity::Warning,
         _ => Severity::Error,
     };
-    let side = match median.clock_ahead_ms > 0 {
-        true => "ahead of",
-        false => "behind",
-    };
+    let side = if median.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
     let skew = human::go_duration(Duration::from_secs((skew + 500) / 1_000));
     let problem = format!("the clock is {skew} {side} the manager at {}", median.addr);
     let fix = "synchronize both clocks, for example with `timedatectl set-ntp true`";
@@ -113,10 +110,7 @@ fn disks(node: &Examination, is_manager: bool, found: &mut Recorder<'_>) {
         let problem = format!("cannot write to the state directory: {}", node.sync_error);
         found.fail(problem, "free space there, or check the disk (`dmesg`)");
     } else if is_manager && sync >= SYNC_WARNING {
-        let severity = match sync >= SYNC_ERROR {
-            true => Severity::Error,
-            false => Severity::Warning,
-        };
+        let severity = if sync >= SYNC_ERROR { Severity::Error } else { Severity::Warning };
         let millis = sync.as_millis();
         let problem = format!("a synchronous write to the state directory takes {millis} ms");
         let fix = "move the state directory to an SSD, or move tasks that write much to workers";
@@ -135,10 +129,8 @@ fn space(disk: &FileSystemFacts, fix: &str, found: &mut Recorder<'_>) {
     let is_low = |free: u64, total: u64| free < total / 100 * FREE_PERCENT_MIN;
     let path = &disk.path;
     if is_low(disk.free_bytes, disk.total_bytes) && disk.free_bytes < FREE_WARNING_BYTES {
-        let severity = match disk.free_bytes < FREE_ERROR_BYTES {
-            true => Severity::Error,
-            false => Severity::Warning,
-        };
+        let severity =
+            if disk.free_bytes < FREE_ERROR_BYTES { Severity::Error } else { Severity::Warning };
         let [free, total] = [disk.free_bytes, disk.total_bytes].map(human::bytes);
         found.add(severity, format!("{path} has {free} of {total} free"), fix);
     }

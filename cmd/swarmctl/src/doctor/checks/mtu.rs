@@ -75,15 +75,16 @@ fn networks(
         listed(&names)
     );
     let mut found = report.check(Check::Mtu, name);
-    match node.version.starts_with("0.3.") {
-        true => found.fail(
+    if node.version.starts_with("0.3.") {
+        found.fail(
             format!("{problem}; large requests to a service on another node hang"),
             "upgrade swarmd on the node",
-        ),
-        false => found.warn(
+        )
+    } else {
+        found.warn(
             format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
             "if your services send such datagrams, create the networks again; by default they \
              get an MTU that fits",
-        ),
+        )
     }
 }

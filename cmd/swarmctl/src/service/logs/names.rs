@@ -57,14 +57,12 @@ impl Names {
             let node = self.node(&context.node_id).await;
             // If the service is unknown, assume that slot 0 means a global service.
             let by_node = service.as_ref().map_or(slot == 0, |s| s.by_node);
-            let place = match by_node {
-                true => id(&context.node_id),
-                false => slot.to_string(),
-            };
+            let place = if by_node { id(&context.node_id) } else { slot.to_string() };
             let service = service.map_or_else(|| short(&context.service_id), |s| s.name);
-            let task = match how.task_ids {
-                true => format!("{service}.{place}.{}", id(&context.task_id)),
-                false => format!("{service}.{place}"),
+            let task = if how.task_ids {
+                format!("{service}.{place}.{}", id(&context.task_id))
+            } else {
+                format!("{service}.{place}")
             };
             (task, node)
         };

@@ -61,12 +61,13 @@ pub(crate) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     let mut errors = Vec::new();
     for status in all {
         let attempt = format!("back up volume {}", status.volume);
-        match args.detach {
-            true => out::print(&status.id)?,
-            false => match follow(client, &attempt, status).await {
+        if args.detach {
+            out::print(&status.id)?
+        } else {
+            match follow(client, &attempt, status).await {
                 Ok(done) => print_snapshot(done)?,
                 Err(error) => errors.push(error),
-            },
+            }
         }
     }
     combine_errors(errors)

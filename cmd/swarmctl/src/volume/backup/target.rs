@@ -156,10 +156,7 @@ fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
         let value = value.to_owned().into();
         all.push(TargetCredential { name, value });
     }
-    match all.is_empty() {
-        true => Err("it sets no variable".to_owned()),
-        false => Ok(all),
-    }
+    if all.is_empty() { Err("it sets no variable".to_owned()) } else { Ok(all) }
 }
 
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {

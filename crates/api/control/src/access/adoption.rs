@@ -125,16 +125,16 @@ pub(super) fn obstacles(state: &State, name: &str) -> Vec<String> {
     let all = services_of(state, stack).chain(unowned.iter().copied());
     let (hosts, ports) = ungranted(stack, all);
     let mut flags = String::from(if unowned.is_empty() { "" } else { " --adopt" });
-    flags.extend(hosts.iter().map(|host| match host.starts_with('*') {
-        true => format!(" --host '{host}'"),
-        false => format!(" --host {host}"),
+    flags.extend(hosts.iter().map(|host| {
+        if host.starts_with('*') { format!(" --host '{host}'") } else { format!(" --host {host}") }
     }));
     flags.extend(ports.iter().map(|port| format!(" --port {port}")));
     let mut found = Vec::new();
     if let Some(flags) = flags.strip_prefix(' ') {
-        let what = match unowned.is_empty() {
-            true => "may not use all hosts and ports of its services",
-            false => "does not own all of its services",
+        let what = if unowned.is_empty() {
+            "may not use all hosts and ports of its services"
+        } else {
+            "does not own all of its services"
         };
         found.push(format!(
             "stack {name} {what}, so deployers cannot update them\n\

@@ -67,9 +67,10 @@ impl<F> Replay<F> {
         let visible = masked(&self.before, &self.principal);
         let mut draft = Draft::new(&visible, self.before.time());
         let answer = run_authorized(&mut draft, &visible, &self.principal, self.edit)?;
-        match self.was_refused || !draft.changes().is_empty() {
-            true => forbid("the change is refused for a cause that only an admin may see".into()),
-            false => Ok(answer),
+        if self.was_refused || !draft.changes().is_empty() {
+            forbid("the change is refused for a cause that only an admin may see".into())
+        } else {
+            Ok(answer)
         }
     }
 }

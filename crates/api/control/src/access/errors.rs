@@ -70,9 +70,10 @@ pub(super) fn message(text: &str, mut is_own: bool, owns: impl Fn(&str) -> bool)
 
 /// Masks the error of a task.
 pub(super) fn of_task(task: &Task, is_own: bool, owns: impl Fn(&str) -> bool) -> String {
-    match is_own || task.status.state <= TaskState::Pending {
-        true => message(&task.status.err, is_own, owns),
-        false => summary(&task.status.err).to_owned(),
+    if is_own || task.status.state <= TaskState::Pending {
+        message(&task.status.err, is_own, owns)
+    } else {
+        summary(&task.status.err).to_owned()
     }
 }
 

@@ -151,10 +151,7 @@ fn check_kept_image(state: &State, old: &Service, new: &ServiceSpec) -> Result<(
 }
 
 fn resolves_to(declared: &str, pinned: &str) -> bool {
-    let normalize = match image::is_stored(pinned) {
-        true => image::qualified,
-        false => image::short_name,
-    };
+    let normalize = if image::is_stored(pinned) { image::qualified } else { image::short_name };
     match declared.split_once('@') {
         Some((_, digest)) => pinned.split_once('@').is_some_and(|(_, own)| own == digest),
         None => normalize(declared) == normalize(pinned),

@@ -50,9 +50,10 @@ impl Masked {
         mask.earlier_specs = Some(&self.specs);
         let image = mask.image_without_tasks(state);
         let empty = TaskTable::default();
-        let earlier = match mask.own_services == self.own_services {
-            true => (&self.source, self.state.tasks()),
-            false => (&empty, &empty),
+        let earlier = if mask.own_services == self.own_services {
+            (&self.source, self.state.tasks())
+        } else {
+            (&empty, &empty)
         };
         let tasks = state.tasks().map(earlier, |task| mask.task(task));
         Self {
@@ -153,9 +154,12 @@ impl<'a> Mask<'a> {
         let key = (Arc::as_ptr(spec).addr(), is_own);
         let (_, masked) = self.specs.entry(key).or_insert_with(|| {
             let known = self.earlier_specs.and_then(|specs| specs.get(&key));
-            let fresh = || match is_own {
-                true => (spec.clone(), registry_login::hidden(spec)),
-                false => (spec.clone(), Arc::new(without_values(spec))),
+            let fresh = || {
+                if is_own {
+                    (spec.clone(), registry_login::hidden(spec))
+                } else {
+                    (spec.clone(), Arc::new(without_values(spec)))
+                }
             };
             known.cloned().unwrap_or_else(fresh)
         });

@@ -268,9 +268,10 @@ impl Authorizer<'_> {
             let (old, image) = (diff.old.as_deref(), image_of(&new.spec));
             spec::cpu_weight(old.map(|old| &*old.spec), &new.spec)?;
             endpoints::check_deployer(before, stack, (old, &new.spec))?;
-            match old.is_some_and(|old| image_of(&old.spec) == image) {
-                true => Ok(()),
-                false => spec::local_tag(before, stack, image),
+            if old.is_some_and(|old| image_of(&old.spec) == image) {
+                Ok(())
+            } else {
+                spec::local_tag(before, stack, image)
             }
         })
     }

@@ -64,9 +64,10 @@ pub(super) fn require_writable<'a>(
 /// Returns the stack that may take a repository that has no owner: a new one, or a shared one.
 fn claimant<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
     let mut stored = state.stored_images().iter();
-    let stack = match stored.any(|image| repository_of(&image.manifest) == repository) {
-        true => images::stack_of(state, repository),
-        false => images::named_after(state, repository),
+    let stack = if stored.any(|image| repository_of(&image.manifest) == repository) {
+        images::stack_of(state, repository)
+    } else {
+        images::named_after(state, repository)
     };
     stack.filter(|stack| !images::is_used_outside(state, stack, repository))
 }

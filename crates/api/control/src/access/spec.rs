@@ -58,10 +58,7 @@ const TMPFS_OPTIONS: [&str; 10] =
     ["exec", "noexec", "nosuid", "nodev", "rw", "ro", "uid", "gid", "size", "mode"];
 
 pub(super) fn admin_only(is_used: bool, what: &str) -> Verdict {
-    match is_used {
-        true => Err(format!("only an admin may use {what}")),
-        false => Ok(()),
-    }
+    if is_used { Err(format!("only an admin may use {what}")) } else { Ok(()) }
 }
 
 fn owned(is_owned: bool, kind: &str, name: &str, stack: &Stack) -> Verdict {
@@ -169,9 +166,10 @@ fn not_granted(stack: &Stack, what: &str, value: &dyn std::fmt::Display) -> Verd
 fn port(stack: &Stack, port: &PortConfig) -> Verdict {
     let PortConfig { published_port, name: _, protocol: _, target_port: _, publish_mode: _ } = port;
     admin_only(*published_port == 0, "a published port that the cluster chooses")?;
-    match stack.ports.contains(published_port) {
-        true => Ok(()),
-        false => not_granted(stack, "port", published_port),
+    if stack.ports.contains(published_port) {
+        Ok(())
+    } else {
+        not_granted(stack, "port", published_port)
     }
 }
 

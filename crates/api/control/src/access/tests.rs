@@ -137,10 +137,7 @@ impl World {
         name: &str,
         edit: impl FnOnce(&mut ServiceSpec),
     ) -> Result<Arc<Service>> {
-        let visible = match who.is_confined() {
-            true => masked(&self.state, who),
-            false => self.state.clone(),
-        };
+        let visible = if who.is_confined() { masked(&self.state, who) } else { self.state.clone() };
         let old = visible.services().by_name(name).next().unwrap();
         let mut update = service::ServiceUpdate::to(old, ServiceSpec::clone(&old.spec));
         edit(&mut update.spec);
@@ -153,9 +150,12 @@ impl World {
     }
 
     fn send(&mut self, who: &Principal, update: service::ServiceUpdate) -> Result<Arc<Service>> {
-        self.edit(who, |d, _| match who.is_confined() {
-            true => service::update_as_deployer(d, update, Timestamp::ZERO),
-            false => service::update(d, update, Timestamp::ZERO),
+        self.edit(who, |d, _| {
+            if who.is_confined() {
+                service::update_as_deployer(d, update, Timestamp::ZERO)
+            } else {
+                service::update(d, update, Timestamp::ZERO)
+            }
         })
     }
 

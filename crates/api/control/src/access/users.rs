@@ -38,11 +38,12 @@ fn invalid<T>(text: String) -> Result<T> {
 pub(crate) fn check_name(kind: Kind, name: &str) -> Result<()> {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.@".contains(&b);
     let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    match begins_well && name.len() <= NAME_BYTES_MAX && name.bytes().all(is_allowed) {
-        true => Ok(()),
-        false => invalid(format!(
+    if begins_well && name.len() <= NAME_BYTES_MAX && name.bytes().all(is_allowed) {
+        Ok(())
+    } else {
+        invalid(format!(
             "invalid {kind} name {name:?}: use up to {NAME_BYTES_MAX} letters, digits and -_.@"
-        )),
+        ))
     }
 }
 
@@ -199,9 +200,10 @@ pub fn issue(
         return invalid(format!("a user can have {CREDENTIALS_MAX} credentials; revoke one first"));
     }
     let mut answer = pb::IssuedCredential::default();
-    let credential = match request.link {
-        true => logins::link(state, &mut answer.link, entropy)?,
-        false => issue_api_credential(state, (user.name(), request), &mut answer, entropy)?,
+    let credential = if request.link {
+        logins::link(state, &mut answer.link, entropy)?
+    } else {
+        issue_api_credential(state, (user.name(), request), &mut answer, entropy)?
     };
     answer.summary = Some(credential_summary(&credential));
     user.credentials.push(credential);

@@ -102,9 +102,10 @@ fn with_known_root(
     is_external: bool,
 ) -> Option<RootCa> {
     let goes_back = !is_same(given, Signer::of(roots).certificate);
-    let mut next = match goes_back {
-        true => is_same(given, &roots.ca_cert).then(|| rotation::revert(roots))?,
-        false => roots.clone(),
+    let mut next = if goes_back {
+        is_same(given, &roots.ca_cert).then(|| rotation::revert(roots))?
+    } else {
+        roots.clone()
     };
     if !key.is_empty() || (is_external && !goes_back) {
         if rotation::phase(&next) != Some(Phase::Reissue) {

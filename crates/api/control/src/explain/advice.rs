@@ -86,9 +86,10 @@ fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     }
     let node = meant.into_iter().max_by_key(|node| is_ready(node))?;
     let host = node_argument(node.hostname(), node.id);
-    Some(match is_ready(node) {
-        true => activate(&host),
-        false => format!("{host} meets its constraints and is down: start swarmd there"),
+    Some(if is_ready(node) {
+        activate(&host)
+    } else {
+        format!("{host} meets its constraints and is down: start swarmd there")
     })
 }
 

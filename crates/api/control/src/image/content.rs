@@ -18,12 +18,13 @@ use crate::error::ControlError;
 /// Refuses an archive before it is sent.
 pub fn check(state: &State, blob: Blob) -> Result<()> {
     crud::require_level(state, STORED_CONTENT, "storing a large directory")?;
-    match blob.size_bytes <= STORED_BYTES_MAX {
-        true => Ok(()),
-        false => Err(ControlError::Argument(format!(
+    if blob.size_bytes <= STORED_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(ControlError::Argument(format!(
             "an archive can have at most {} GiB",
             STORED_BYTES_MAX >> 30
-        ))),
+        )))
     }
 }
 

@@ -152,9 +152,10 @@ pub fn add(draft: &mut Draft, new: NewAddress, now: Timestamp) -> Result<()> {
 }
 
 fn store(draft: &mut Draft, ingress: Ingress) -> Result<()> {
-    match draft.state().ingress().is_some_and(|old| **old == ingress) {
-        true => Ok(()),
-        false => crud::run(draft, Action::Update(ingress.into())),
+    if draft.state().ingress().is_some_and(|old| **old == ingress) {
+        Ok(())
+    } else {
+        crud::run(draft, Action::Update(ingress.into()))
     }
 }
 

@@ -90,12 +90,10 @@ fn validate_console(state: &State, mut console: Console) -> Result<Console> {
 
 /// Refuses a route of a service for the host of the console.
 pub(super) fn check_route(state: &State, route: &Route) -> Result<()> {
-    match published(state).is_some_and(|console| console.host == route.host) {
-        true => Err(ControlError::Precondition(format!(
-            "host {} belongs to the web console",
-            route.host
-        ))),
-        false => Ok(()),
+    if published(state).is_some_and(|console| console.host == route.host) {
+        Err(ControlError::Precondition(format!("host {} belongs to the web console", route.host)))
+    } else {
+        Ok(())
     }
 }
 

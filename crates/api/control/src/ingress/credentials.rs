@@ -70,9 +70,10 @@ pub fn token(content: &[u8]) -> std::result::Result<String, String> {
     let text = std::str::from_utf8(content).unwrap_or_default();
     let token = text.trim_start_matches('\u{feff}').trim();
     let is_word = token.bytes().all(|byte| byte.is_ascii_graphic());
-    match is_word && (1..=TOKEN_BYTES_MAX).contains(&token.len()) {
-        true => Ok(token.to_owned()),
-        false => Err("must hold only the token, on one line".to_owned()),
+    if is_word && (1..=TOKEN_BYTES_MAX).contains(&token.len()) {
+        Ok(token.to_owned())
+    } else {
+        Err("must hold only the token, on one line".to_owned())
     }
 }
 

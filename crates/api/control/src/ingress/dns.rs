@@ -43,9 +43,10 @@ fn host(text: &str) -> Result<String> {
 
 fn zone_name(text: &str) -> Result<String> {
     let name = host(text)?;
-    match name.starts_with('*') || name.parse::<IpAddr>().is_ok() {
-        true => invalid(format!("{name:?} is not a zone such as example.com")),
-        false => Ok(name),
+    if name.starts_with('*') || name.parse::<IpAddr>().is_ok() {
+        invalid(format!("{name:?} is not a zone such as example.com"))
+    } else {
+        Ok(name)
     }
 }
 
@@ -65,11 +66,10 @@ fn server(provider: Provider, text: &str) -> Result<String> {
     });
     let is_url = text.bytes().all(|byte| byte.is_ascii_graphic())
         && (text.starts_with("https://") || local == Some(true));
-    match text.is_empty() || is_url {
-        true => Ok(text.to_owned()),
-        false => {
-            invalid(format!("server {text:?} is not an https:// URL; {provider} needs no --server"))
-        }
+    if text.is_empty() || is_url {
+        Ok(text.to_owned())
+    } else {
+        invalid(format!("server {text:?} is not an https:// URL; {provider} needs no --server"))
     }
 }
 

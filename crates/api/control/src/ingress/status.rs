@@ -193,9 +193,10 @@ pub fn routes(
         None => automatic_certificate(state, host, wish(host), now),
     };
     let of_host = |host: &str| {
-        let mut certificate = match host == ANY_HOST || plain.contains(host) {
-            true => CertificateStatus::default(),
-            false => served(host),
+        let mut certificate = if host == ANY_HOST || plain.contains(host) {
+            CertificateStatus::default()
+        } else {
+            served(host)
         };
         // A host without a certificate of its own is served with that of a wildcard.
         let wildcard = ingress_routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());

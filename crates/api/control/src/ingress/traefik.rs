@@ -37,10 +37,7 @@ fn settings(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Settings> {
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports = ports.map(|one| Published {
         target: one.target_port as u16,
-        port: match one.is_scoped() || one.is_on_localhost() {
-            true => 0,
-            false => one.published_port as u16,
-        },
+        port: if one.is_scoped() || one.is_on_localhost() { 0 } else { one.published_port as u16 },
     });
     let mut settings = Settings::new(&arguments, &container.env, &[], &ports.collect::<Vec<_>>());
     let mounts = container.mounts.iter().map(|mount| mount.target.as_str());
@@ -286,9 +283,10 @@ fn update(draft: &mut Draft, catalog: &Catalog, ids: Vec<ServiceId>) -> Result<(
 }
 
 fn translation(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Translation {
-    match is_involved(state, spec) {
-        true => Catalog::of(state).translate(state, id, spec),
-        false => Translation::default(),
+    if is_involved(state, spec) {
+        Catalog::of(state).translate(state, id, spec)
+    } else {
+        Translation::default()
     }
 }
 

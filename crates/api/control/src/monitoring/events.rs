@@ -65,9 +65,10 @@ impl EventLog {
             if let Some((end, _)) = event.message.char_indices().nth(MESSAGE_CHARS_MAX) {
                 event.message = format!("{}…", &event.message[..end]);
             }
-            let (kept, limit) = match event.kind == "task" {
-                true => (&mut self.tasks, TASK_EVENTS_MAX),
-                false => (&mut self.others, OTHER_EVENTS_MAX),
+            let (kept, limit) = if event.kind == "task" {
+                (&mut self.tasks, TASK_EVENTS_MAX)
+            } else {
+                (&mut self.others, OTHER_EVENTS_MAX)
             };
             kept.push_back(event);
             if kept.len() > limit {

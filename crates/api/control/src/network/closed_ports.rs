@@ -35,10 +35,7 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
     if floats || can_bind(first, &scope.bind) || nodes.any(|node| can_bind(node, &scope.bind)) {
         return None;
     }
-    let which = match scope.constraints.is_empty() {
-        true => "no node",
-        false => "no matching node",
-    };
+    let which = if scope.constraints.is_empty() { "no node" } else { "no matching node" };
     Some(format!("{which} has {}; correct it, or the port opens when a node gets it", scope.bind))
 }
 

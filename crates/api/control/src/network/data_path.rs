@@ -196,9 +196,10 @@ fn published_key(
             && participants(state).all(|node| node.status.state == NodeState::Ready)
             && !tunnels(state).any(|other| is_recent(other.key_since))
     };
-    match stored.key == next || (stored.key == report.key && is_its_turn()) {
-        true => next,
-        false => report.key,
+    if stored.key == next || (stored.key == report.key && is_its_turn()) {
+        next
+    } else {
+        report.key
     }
 }
 
@@ -244,9 +245,10 @@ fn check_nodes(state: &State, is_forced: bool) -> Result<()> {
     let Some(node) = unable.find(|node| !is_forced || is_used(node)) else {
         return Ok(());
     };
-    let otherwise = match is_forced {
-        true => "drain the node",
-        false => "use --encrypt-traffic=force to exclude it from networks and the routing mesh",
+    let otherwise = if is_forced {
+        "drain the node"
+    } else {
+        "use --encrypt-traffic=force to exclude it from networks and the routing mesh"
     };
     Err(ControlError::Precondition(format!(
         "node {} cannot encrypt traffic\nhint: it needs {REQUIREMENTS}; or {otherwise}",

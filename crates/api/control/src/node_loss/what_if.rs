@@ -53,10 +53,7 @@ pub fn predict(
     request: &pb::WhatIfRequest,
     now: Timestamp,
 ) -> Result<pb::WhatIfResponse, ControlError> {
-    let work = match request.worst_only {
-        true => WORST_CASE_WORK_MAX,
-        false => WORK_MAX,
-    };
+    let work = if request.worst_only { WORST_CASE_WORK_MAX } else { WORK_MAX };
     predict_within(state, managers, request, now, work)
 }
 
@@ -100,13 +97,14 @@ pub(super) fn predict_within(
 fn candidates<'a>(state: &'a State, id: &str) -> Result<Vec<&'a Node>, ControlError> {
     if !id.is_empty() {
         let node = crud::find(state.nodes(), id)?;
-        return match state.is_node_lost(node.id) {
-            false => Ok(vec![node]),
-            true => Err(ControlError::Precondition(format!(
+        return if state.is_node_lost(node.id) {
+            Err(ControlError::Precondition(format!(
                 "node {} is already down\nhint: {} shows what can be restored",
                 state.node_name(node.id),
                 crate::hint::recover(state, node.id)
-            ))),
+            )))
+        } else {
+            Ok(vec![node])
         };
     }
     let claims = state.claims().iter().filter(|claim| claim.pinned);
@@ -139,10 +137,7 @@ impl Forecast<'_> {
         let down = dry_run::with_node_down(before, node.id, self.now, budget)?;
         let effects = replication::effects(before, node.id, has_leader);
         let down = replication::fail_over(down, &effects, self.now);
-        let after = match has_leader {
-            true => dry_run::settle(down, self.now, budget)?,
-            false => down,
-        };
+        let after = if has_leader { dry_run::settle(down, self.now, budget)? } else { down };
         let comparison = Comparison { before, after: &after, lost: node.id, has_leader };
         let entries = entry_nodes(before);
         let mut services = comparison.impacts();

@@ -41,9 +41,10 @@ pub(super) struct Editor<'a> {
 
 impl<'a> Editor<'a> {
     pub(super) fn new(draft: Draft, release: &Release, entropy: &'a mut dyn Entropy) -> Self {
-        let principal = match release.is_confined {
-            true => Principal::Confined([release.stack().to_owned()].into()),
-            false => Principal::Unrestricted,
+        let principal = if release.is_confined {
+            Principal::Confined([release.stack().to_owned()].into())
+        } else {
+            Principal::Unrestricted
         };
         Self { draft, principal, entropy }
     }
@@ -126,9 +127,10 @@ fn run(
         }
         (Edit::Deploy(spec), Some(old)) => {
             let update = ServiceUpdate::to(&old, ServiceSpec::clone(spec));
-            match release.is_confined {
-                true => service::update_as_deployer(draft, update, now).map(drop),
-                false => service::update(draft, update, now).map(drop),
+            if release.is_confined {
+                service::update_as_deployer(draft, update, now).map(drop)
+            } else {
+                service::update(draft, update, now).map(drop)
             }
         }
         (Edit::Restore(spec, origin), Some(old)) => {

@@ -220,9 +220,10 @@ fn restore_point(
         (None, Some(previous)) if is_unproven => Some(previous.clone()),
         (None, _) => return Some(service.spec.clone()),
     };
-    match data::may_have_upgraded(state, service, earlier.as_deref()) {
-        true => Some(service.spec.clone()),
-        false => earlier,
+    if data::may_have_upgraded(state, service, earlier.as_deref()) {
+        Some(service.spec.clone())
+    } else {
+        earlier
     }
 }
 
@@ -257,12 +258,13 @@ fn record_baseline(draft: &mut Draft, first: &Release, entropy: &mut dyn Entropy
 }
 
 fn check_size(bytes: usize) -> Result<()> {
-    match bytes <= RELEASE_BYTES_MAX {
-        true => Ok(()),
-        false => Err(ControlError::TooLarge(format!(
+    if bytes <= RELEASE_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(ControlError::TooLarge(format!(
             "the old and new specs of a release can have at most {} KiB together",
             RELEASE_BYTES_MAX >> 10
-        ))),
+        )))
     }
 }
 

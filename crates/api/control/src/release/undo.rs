@@ -32,10 +32,7 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
             Decision::Undo(edit) => {
                 let is_removal = matches!(edit, Edit::Remove);
                 edits.push((at, edit));
-                match is_removal {
-                    true => MemberState::RolledBack,
-                    false => MemberState::RollingBack,
-                }
+                if is_removal { MemberState::RolledBack } else { MemberState::RollingBack }
             }
         };
         release.members[at].state = next;
@@ -51,9 +48,10 @@ pub(super) fn advance(editor: &mut Editor<'_>, release: &mut Release, verdicts: 
     }
     let has = |state| release.members.iter().any(|member| member.state == state);
     if !has(MemberState::Deploying) && !has(MemberState::RollingBack) {
-        let end = match has(MemberState::RollbackFailed) {
-            true => ReleaseState::Failed,
-            false => ReleaseState::RolledBack,
+        let end = if has(MemberState::RollbackFailed) {
+            ReleaseState::Failed
+        } else {
+            ReleaseState::RolledBack
         };
         close(release, end, now);
     }

@@ -113,9 +113,10 @@ fn draft<'a>(
         // The ID is discarded with the draft.
         None => service::create(&mut draft, spec.clone(), now, &mut SeededEntropy::new(now.0)),
         Some(old) => {
-            let update = match rollback {
-                true => service::ServiceUpdate::roll_back(old),
-                false => service::ServiceUpdate::to(old, spec.clone()),
+            let update = if rollback {
+                service::ServiceUpdate::roll_back(old)
+            } else {
+                service::ServiceUpdate::to(old, spec.clone())
             };
             service::update(&mut draft, update, now)
         }

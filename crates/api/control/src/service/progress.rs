@@ -211,9 +211,10 @@ impl<'a> Summary<'a> {
             }
         };
         let (live, is_global) = (tally.live.len() as u64, service.spec.mode.is_global());
-        let (finished, given_up) = match is_global || live < desired {
-            true => (tally.finished, tally.given_up.len() as u64),
-            false => (0, 0),
+        let (finished, given_up) = if is_global || live < desired {
+            (tally.finished, tally.given_up.len() as u64)
+        } else {
+            (0, 0)
         };
         let mut summary = Self { state, service, tally, live, desired, finished, given_up };
         if is_global {

@@ -112,11 +112,12 @@ fn check_group(state: &State, request: &OperationRequest) -> Result<()> {
         "volume {volume:?} must be on the same node as volume {:?}, which is on node {host}",
         other.volume
     );
-    match state.claims_of(volume).any(|own| own.node == other.node) {
-        true => Err(ControlError::SplitsGroup(format!(
+    if state.claims_of(volume).any(|own| own.node == other.node) {
+        Err(ControlError::SplitsGroup(format!(
             "{cause}\nhint: move the volumes to the new node first, and then restore"
-        ))),
-        false => refuse(cause, &format!("restore it with --node {host}")),
+        )))
+    } else {
+        refuse(cause, &format!("restore it with --node {host}"))
     }
 }
 

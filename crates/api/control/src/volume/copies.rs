@@ -85,9 +85,10 @@ fn choose_hint(volume: &str) -> String {
 
 /// How to end a warning about a volume whose replicas have copies of their own.
 pub(super) fn confirmation(state: &State) -> &'static str {
-    match state.feature_level() >= SINGLE_COPIES {
-        true => "set x-copies to one or per-node",
-        false => "set x-pin to true or false to confirm this",
+    if state.feature_level() >= SINGLE_COPIES {
+        "set x-copies to one or per-node"
+    } else {
+        "set x-pin to true or false to confirm this"
     }
 }
 

@@ -205,10 +205,7 @@ pub(super) fn status(state: &State, volume: &str, node: NodeId) -> Option<Status
         record.is_current && all.all(|other| other.generation <= record.generation)
     });
     let is_current = of_claims.chain(of_records).max()?;
-    Some(match is_current {
-        true => Status::Current,
-        false => Status::Superseded,
-    })
+    Some(if is_current { Status::Current } else { Status::Superseded })
 }
 
 /// Returns a warning if an operator pins a claim to a superseded copy, or an empty text.

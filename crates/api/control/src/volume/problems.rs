@@ -78,9 +78,10 @@ fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -
         return lost.map_or(elsewhere, |lost| on_lost(state, volume, *lost));
     };
     let host = host(state, node.id);
-    let elsewhere = match state.inventories().contains(node.id) {
-        true => format!("move the data with swarmctl volume move {volume} NODE"),
-        false => elsewhere,
+    let elsewhere = if state.inventories().contains(node.id) {
+        format!("move the data with swarmctl volume move {volume} NODE")
+    } else {
+        elsewhere
     };
     match node.spec.availability {
         Availability::Active => format!("make node {host} fit the task, or {elsewhere}"),
@@ -172,14 +173,13 @@ fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     // The removal of a node does not show that the operator knows of this loss, so the warning
     // stays. There is no copy left to choose, though.
     let has_choice = claim.left_on.iter().any(|id| state.nodes().contains(*id));
-    let hint = match has_choice {
-        true => format!(
-            "run `swarmctl volume pin {volume} NODE` with the node whose data you want to keep"
-        ),
-        false => format!(
+    let hint = if has_choice {
+        format!("run `swarmctl volume pin {volume} NODE` with the node whose data you want to keep")
+    } else {
+        format!(
             "node {earlier} was removed; to continue without its data and end this warning, run {}",
             generations::pin(state, claim, claim.node)
-        ),
+        )
     };
     Some(problem("left-behind", message, hint))
 }

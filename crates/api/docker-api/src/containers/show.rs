@@ -40,9 +40,10 @@ pub(crate) fn image(task: &Task) -> &str {
 
 /// Returns the container's labels, plus one with the name of its node.
 pub(crate) fn labels(state: &State, task: &Task) -> Labels {
-    let mut labels = match task.is_standalone() {
-        true => task.labels().cloned().unwrap_or_default(),
-        false => container_labels(task, task.node_id),
+    let mut labels = if task.is_standalone() {
+        task.labels().cloned().unwrap_or_default()
+    } else {
+        container_labels(task, task.node_id)
     };
     labels.extend(node(state, task).map(|n| (LABEL_NODE_NAME.into(), n.name().into())));
     labels
@@ -111,9 +112,8 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
 pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
     let spec = task.spec().container().cloned().unwrap_or_default();
     let word = container_state(state, task);
-    let at = |holds: bool| match holds {
-        true => task.status.timestamp.to_string(),
-        false => "0001-01-01T00:00:00Z".to_owned(),
+    let at = |holds: bool| {
+        if holds { task.status.timestamp.to_string() } else { "0001-01-01T00:00:00Z".to_owned() }
     };
     let mut shown = json!({
         "Id": id(task),

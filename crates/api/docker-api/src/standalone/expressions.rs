@@ -93,9 +93,10 @@ fn parse<T>(
 fn add_constraint(placement: &mut PlacementRequest, state: &State, text: &str) -> Result<()> {
     let (key, ..) = split(text);
     let mut nodes = state.nodes().iter();
-    let labels = match nodes.any(|node| node.spec.annotations.labels.contains_key(key)) {
-        true => "node.labels.",
-        false => "engine.labels.",
+    let labels = if nodes.any(|node| node.spec.annotations.labels.contains_key(key)) {
+        "node.labels."
+    } else {
+        "engine.labels."
     };
     let constraint = parse(text, (&["node.", "engine."], labels), constraint::parse)?;
     if !constraint.is_soft() {

@@ -80,10 +80,7 @@ fn each(list: &Field<'_>, item: impl FnMut(&Field<'_>) -> Result<Value>) -> Resu
 
 /// Expands a scalar to a mapping with the single key `key`.
 fn long(field: &Field<'_>, key: &str) -> Value {
-    match field.value.is_object() {
-        true => field.value.clone(),
-        false => json!({key: field.value}),
-    }
+    if field.value.is_object() { field.value.clone() } else { json!({key: field.value}) }
 }
 
 /// Converts a mapping or a `KEY=VALUE` list to a mapping of strings. A bare key gets `absent`.
@@ -114,10 +111,8 @@ fn deploy(field: &Field<'_>) -> Result<Value> {
 }
 
 fn volume(field: &Field<'_>, warnings: &mut Vec<String>) -> Result<Value> {
-    let mut long = match field.value.is_object() {
-        true => field.value.clone(),
-        false => short::volume(field, warnings)?,
-    };
+    let mut long =
+        if field.value.is_object() { field.value.clone() } else { short::volume(field, warnings)? };
     if let Some(Value::String(target)) = long.get_mut("target") {
         *target = clean(Path::new(target)).display().to_string();
     }

@@ -49,10 +49,7 @@ impl Project {
             let more = keys.len().saturating_sub(KEYS_MAX);
             keys.truncate(KEYS_MAX);
             keys.extend((more > 0).then(|| format!("and {more} more")));
-            let cause = match self.has_env_file() {
-                true => ".env is not read, and values",
-                false => "values",
-            };
+            let cause = if self.has_env_file() { ".env is not read, and values" } else { "values" };
             warnings.push(format!(
                 "{cause} are taken as docker stack takes them; `compose up` would give these keys \
                  other values: {}",
@@ -100,8 +97,9 @@ fn compare(path: &str, ours: &Value, theirs: &Value, keys: &mut Vec<String>) {
 
 fn text(value: &Value) -> String {
     let field = Field::at("", value);
-    match field.is_empty() {
-        true => String::new(),
-        false => field.text().unwrap_or_else(|_| value.to_string()),
+    if field.is_empty() {
+        String::new()
+    } else {
+        field.text().unwrap_or_else(|_| value.to_string())
     }
 }

@@ -56,9 +56,12 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered>
     }
     let is_disabled = variables.get("COMPOSE_DISABLE_ENV_FILE");
     let is_disabled = is_disabled.is_some_and(|v| matches!(&*v.to_lowercase(), "1" | "t" | "true"));
-    let default_in = |dir: &Path| match env_files.is_empty() && !is_disabled {
-        true => Vec::from_iter(first_in(dir, &[".env"])),
-        false => Vec::new(),
+    let default_in = |dir: &Path| {
+        if env_files.is_empty() && !is_disabled {
+            Vec::from_iter(first_in(dir, &[".env"]))
+        } else {
+            Vec::new()
+        }
     };
     reader.add_variables(&[&env_files[..], &default_in(&start)].concat(), &mut variables)?;
     if files.is_empty() {
@@ -92,9 +95,12 @@ fn first_in(dir: &Path, names: &[&str]) -> Option<PathBuf> {
 }
 
 fn absolute(host: &Host, paths: &[PathBuf]) -> Vec<PathBuf> {
-    let whole = |path: &PathBuf| match path == Path::new(STDIN) {
-        true => path.clone(),
-        false => host.dir.join(path).components().collect(),
+    let whole = |path: &PathBuf| {
+        if path == Path::new(STDIN) {
+            path.clone()
+        } else {
+            host.dir.join(path).components().collect()
+        }
     };
     paths.iter().map(whole).collect()
 }
@@ -112,9 +118,10 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
         return Ok(name.clone());
     }
     if let Some(name) = found.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
-        return match normalized(name) == *name {
-            true => Ok(name.clone()),
-            false => Err(invalid_name_error(name)),
+        return if normalized(name) == *name {
+            Ok(name.clone())
+        } else {
+            Err(invalid_name_error(name))
         };
     }
     let mut written = String::new();

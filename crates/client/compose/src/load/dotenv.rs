@@ -16,9 +16,10 @@ pub(super) fn parse(
     while !rest.is_empty() {
         let read = text.len() - rest.len();
         let location = |_: &str| format!("{file}:{}", text[..read].matches('\n').count() + 1);
-        let after = match rest.starts_with('#') {
-            true => Ok(split_line(rest).1),
-            false => assignment(rest, interpolator, outer, into),
+        let after = if rest.starts_with('#') {
+            Ok(split_line(rest).1)
+        } else {
+            assignment(rest, interpolator, outer, into)
         };
         rest = after.map_err(|e| e.located(location))?.trim_start();
     }

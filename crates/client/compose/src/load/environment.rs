@@ -22,13 +22,14 @@ impl<'a> EnvFile<'a> {
     pub(crate) fn list(project: &Project, items: Vec<Field<'a>>) -> Result<Vec<Self>> {
         let mut files = Vec::new();
         for field in items {
-            let (path, is_required, format) = match field.value.is_object() {
-                true => (
+            let (path, is_required, format) = if field.value.is_object() {
+                (
                     field.text_of("path")?,
                     field.boolean_of("required", true)?,
                     field.text_of("format")?,
-                ),
-                false => (field.text()?, true, String::new()),
+                )
+            } else {
+                (field.text()?, true, String::new())
             };
             if path.is_empty() {
                 return field.fail("a path is required");

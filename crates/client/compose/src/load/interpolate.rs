@@ -128,9 +128,10 @@ impl Interpolator {
 
 /// The variable name that a text begins with, if any, and the rest.
 fn split_name(text: &str) -> (&str, &str) {
-    let end = match text.starts_with(|c: char| c.is_ascii_digit()) {
-        true => Some(0),
-        false => text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_'),
+    let end = if text.starts_with(|c: char| c.is_ascii_digit()) {
+        Some(0)
+    } else {
+        text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
     };
     text.split_at(end.unwrap_or(text.len()))
 }

@@ -31,9 +31,10 @@ fn integer(text: &str) -> Option<Value> {
     };
     let value = u64::from_str_radix(digits, radix).ok();
     let value = value.filter(|_| !digits.starts_with('+'))?;
-    match text.starts_with('-') {
-        true => 0_i64.checked_sub_unsigned(value).map(Value::from),
-        false => Some(value.into()),
+    if text.starts_with('-') {
+        0_i64.checked_sub_unsigned(value).map(Value::from)
+    } else {
+        Some(value.into())
     }
 }
 

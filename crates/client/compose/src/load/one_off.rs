@@ -106,9 +106,10 @@ impl Project {
                 ));
             }
             // A relative path begins at the working directory, and not at the project's.
-            mounts.push(match text.starts_with('.') {
-                true => format!("{}/{text}", host.dir.display()),
-                false => text.clone(),
+            mounts.push(if text.starts_with('.') {
+                format!("{}/{text}", host.dir.display())
+            } else {
+                text.clone()
             });
         }
         Ok(mounts)

@@ -45,10 +45,7 @@ pub(super) fn name_build_contexts(model: &mut Value) {
 pub(super) fn map_service(service: &mut Value, change: &dyn Fn(&str) -> String) {
     for (key, long) in [("env_file", "path"), ("label_file", ""), ("build", "context")] {
         for item in items(service.get_mut(key)) {
-            match item.is_object() {
-                true => map(item.get_mut(long), change),
-                false => map(Some(item), change),
-            }
+            if item.is_object() { map(item.get_mut(long), change) } else { map(Some(item), change) }
         }
     }
     for volume in items(service.get_mut("volumes")) {

@@ -175,10 +175,8 @@ impl<'a> Reader<'a> {
     /// Loads one `include` entry, and rebases its relative paths to the directory of `scope`.
     fn include(&mut self, from: &Path, entry: &Field<'_>, scope: &Scope<'_>) -> Result<Value> {
         let (mut files, mut env_files, mut dir) = (Vec::new(), Vec::new(), None);
-        let fields = match entry.value.is_object() {
-            true => entry.map()?,
-            false => vec![("path", entry.clone())],
-        };
+        let fields =
+            if entry.value.is_object() { entry.map()? } else { vec![("path", entry.clone())] };
         for (key, value) in fields {
             let texts = value.texts()?.into_iter();
             let mut paths = texts.map(|text| clean(&scope.dir.join(text)));
@@ -273,10 +271,8 @@ impl<'a> Reader<'a> {
             false => (field.text()?, String::new()),
         };
         let path = clean(&source.dir.join(&other));
-        let document = match other.is_empty() {
-            true => None,
-            false => Some(self.base_file(&path, variables, bases)?),
-        };
+        let document =
+            if other.is_empty() { None } else { Some(self.base_file(&path, variables, bases)?) };
         let from = document.as_deref().map_or(source, |document| Source {
             path: &path,
             dir: path.parent().unwrap_or(&path),

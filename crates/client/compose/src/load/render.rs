@@ -110,8 +110,5 @@ fn scalar(text: &str) -> String {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:=@".contains(c))
         && !text.ends_with(':')
         && !KEYWORDS.contains(&text.to_lowercase().as_str());
-    match is_plain {
-        true => text.to_owned(),
-        false => Value::from(text).to_string(),
-    }
+    if is_plain { text.to_owned() } else { Value::from(text).to_string() }
 }

@@ -36,9 +36,10 @@ pub(super) fn select(
             enabled.insert(name.to_owned());
         }
     }
-    let mut open = match options.services.is_empty() {
-        true => enabled.iter().cloned().collect(),
-        false => options.services.clone(),
+    let mut open = if options.services.is_empty() {
+        enabled.iter().cloned().collect()
+    } else {
+        options.services.clone()
     };
     let mut selected = BTreeSet::new();
     while let Some(name) = open.pop() {

@@ -95,9 +95,10 @@ pub(super) fn ports(field: &Field<'_>) -> Result<Vec<Value>> {
         }
         long["target"] = target.into();
         if let Some((text, sources)) = published.zip(sources.as_ref()) {
-            long["published"] = match is_range {
-                true => (usize::from(*sources.start()) + at).to_string().into(),
-                false => text.into(),
+            long["published"] = if is_range {
+                (usize::from(*sources.start()) + at).to_string().into()
+            } else {
+                text.into()
             };
         }
         long["protocol"] = protocol.to_lowercase().into();

@@ -88,9 +88,8 @@ fn invisible_cause(text: &str) -> String {
 /// Returns the text with one line indented further.
 fn with_indented(text: &str, line: usize) -> String {
     let lines = text.split_inclusive('\n').zip(1..);
-    let indented = |(text, number)| match number == line {
-        true => format!("{:64}{text}", ""),
-        false => String::from(text),
+    let indented = |(text, number)| {
+        if number == line { format!("{:64}{text}", "") } else { String::from(text) }
     };
     lines.map(indented).collect()
 }
@@ -178,9 +177,10 @@ impl<'a> Reader<'a> {
             Event::Alias(anchor) => return self.repeat(anchor, mark, depth),
             Event::Scalar(text, style, anchor, tag) => {
                 let is_text = tag.as_ref().is_some_and(|tag| tag.suffix == "str");
-                let value = match style == TScalarStyle::Plain && !is_text {
-                    true => scalar(text, self.dialect),
-                    false => self.restore_tabs(text).into(),
+                let value = if style == TScalarStyle::Plain && !is_text {
+                    scalar(text, self.dialect)
+                } else {
+                    self.restore_tabs(text).into()
                 };
                 (value, anchor, tag)
             }
@@ -196,10 +196,7 @@ impl<'a> Reader<'a> {
     }
 
     fn restore_tabs(&self, text: String) -> String {
-        match self.has_tabs {
-            true => text.replace(COLON_TAB, ":\t"),
-            false => text,
-        }
+        if self.has_tabs { text.replace(COLON_TAB, ":\t") } else { text }
     }
 
     fn sequence(&mut self, depth: usize) -> Parsed<Value> {

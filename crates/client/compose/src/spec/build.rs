@@ -59,9 +59,10 @@ fn is_remote(text: &str) -> bool {
 }
 
 fn location(context: &Context<'_>, field: &Field<'_>, text: &str) -> Result<String> {
-    Ok(match is_remote(text) {
-        true => text.to_owned(),
-        false => crate::host::clean(&context.project.path(field, text)?).display().to_string(),
+    Ok(if is_remote(text) {
+        text.to_owned()
+    } else {
+        crate::host::clean(&context.project.path(field, text)?).display().to_string()
     })
 }
 
@@ -77,9 +78,10 @@ impl Build {
             "context" | "platforms" => {}
             "dockerfile" => {
                 let file = value.text()?;
-                match is_remote(&self.context) || file.starts_with('/') {
-                    true => self.add("file", [file]),
-                    false => self.add("file", [format!("{}/{file}", self.context)]),
+                if is_remote(&self.context) || file.starts_with('/') {
+                    self.add("file", [file])
+                } else {
+                    self.add("file", [format!("{}/{file}", self.context)])
                 }
             }
             "dockerfile_inline" => {
@@ -88,9 +90,12 @@ impl Build {
             }
             "args" => {
                 let variables = context.project.variables_at(&value.path);
-                let valued = |pair: String| match pair.contains('=') {
-                    true => Some(pair),
-                    false => Some(format!("{pair}={}", variables.get(&pair)?)),
+                let valued = |pair: String| {
+                    if pair.contains('=') {
+                        Some(pair)
+                    } else {
+                        Some(format!("{pair}={}", variables.get(&pair)?))
+                    }
                 };
                 self.add("build-arg", value.pairs()?.into_iter().filter_map(valued));
             }
@@ -118,9 +123,10 @@ impl Build {
 
     fn ulimits(&mut self, value: &Field<'_>) -> Result<()> {
         for (name, limit) in value.map()? {
-            let limit = match limit.value.is_object() {
-                true => format!("{}:{}", limit.text_of("soft")?, limit.text_of("hard")?),
-                false => limit.text()?,
+            let limit = if limit.value.is_object() {
+                format!("{}:{}", limit.text_of("soft")?, limit.text_of("hard")?)
+            } else {
+                limit.text()?
             };
             self.add("ulimit", [format!("{name}={limit}")]);
         }
@@ -143,9 +149,10 @@ impl Build {
 
     fn secrets(&mut self, context: &Context<'_>, value: &Field<'_>) -> Result<()> {
         for item in value.items() {
-            let (name, target) = match item.value.is_object() {
-                true => (item.text_of("source")?, item.text_of("target")?),
-                false => (item.text()?, String::new()),
+            let (name, target) = if item.value.is_object() {
+                (item.text_of("source")?, item.text_of("target")?)
+            } else {
+                (item.text()?, String::new())
             };
             let Some(secret) = context.declared("secrets", &name)? else {
                 return item.fail(format!("secret {name} is not declared"));

@@ -41,8 +41,9 @@ fn command(verb: &str, words: &[String]) -> String {
 /// Quotes a word for the shell if necessary.
 fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => quoted(&[text.to_owned()]),
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        quoted(&[text.to_owned()])
     }
 }

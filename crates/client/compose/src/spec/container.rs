@@ -107,9 +107,10 @@ pub(super) fn hosts(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 pub(super) fn ulimits(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     for (name, limit) in value.map()? {
         let part = |key| limit.get(key)?.map_or(Ok("-1".to_owned()), |part| part.text());
-        let text = match limit.value.is_object() {
-            true => format!("{name}={}:{}", part("soft")?, part("hard")?),
-            false => format!("{name}={}", limit.text()?),
+        let text = if limit.value.is_object() {
+            format!("{name}={}:{}", part("soft")?, part("hard")?)
+        } else {
+            format!("{name}={}", limit.text()?)
         };
         resource::ulimit(&text).or_else(|why| limit.fail(why))?;
         b.add(List::Ulimit, [text]);

@@ -104,18 +104,12 @@ impl<'a> Context<'a> {
     /// Handles an unsupported key. The stack dialect ignores it, as `docker stack` does, and the
     /// Compose dialect rejects it.
     pub(super) fn leave_out(&self, field: &Field<'_>, hint: &'static str) {
-        match self.is_compose() {
-            true => self.refuse(field, hint),
-            false => self.ignore(field.path.clone()),
-        }
+        if self.is_compose() { self.refuse(field, hint) } else { self.ignore(field.path.clone()) }
     }
 
     /// Escapes `{{` in a field that nodes expand, because the Compose dialect has no templates.
     pub(super) fn literal(&self, text: &str) -> String {
-        match self.is_compose() {
-            true => text.replace("{{", r#"{{"{{"}}"#),
-            false => text.to_owned(),
-        }
+        if self.is_compose() { text.replace("{{", r#"{{"{{"}}"#) } else { text.to_owned() }
     }
 }
 

@@ -145,10 +145,7 @@ pub(super) fn references(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         _ => FileKind::Config,
     };
     for item in value.items() {
-        let source = match item.value.is_object() {
-            true => item.text_of("source")?,
-            false => item.text()?,
-        };
+        let source = if item.value.is_object() { item.text_of("source")? } else { item.text()? };
         let mut pairs = vec![("source", name_in_cluster(b.context, kind, &source, &item)?)];
         // The default target uses the name in the compose file, without the project's prefix.
         let mut target = match kind {

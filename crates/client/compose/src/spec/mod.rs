@@ -160,9 +160,10 @@ impl Stack {
         }
         if services.is_empty() {
             let error = ComposeError::invalid("services", "at least one is needed");
-            return Err(match declared.is_empty() {
-                true => error,
-                false => error.with_hint("enable a profile with --profile"),
+            return Err(if declared.is_empty() {
+                error
+            } else {
+                error.with_hint("enable a profile with --profile")
             });
         }
         let networks = networks::declared(&context, &services)?;

@@ -26,17 +26,19 @@ impl Project {
 /// Returns a valid name for a service or network. A valid name is returned unchanged.
 pub(super) fn valid_name(name: &str) -> String {
     let slug = name.replace('.', "-");
-    match slug.len() <= NAME_BYTES_MAX && slug.ends_with(|c: char| c.is_ascii_alphanumeric()) {
-        true => slug,
-        false => hashed(name, NAME_BYTES_MAX),
+    if slug.len() <= NAME_BYTES_MAX && slug.ends_with(|c: char| c.is_ascii_alphanumeric()) {
+        slug
+    } else {
+        hashed(name, NAME_BYTES_MAX)
     }
 }
 
 /// Returns a valid name for a secret or config.
 pub(super) fn valid_file_name(name: &str) -> String {
-    match name.len() <= FILE_NAME_BYTES_MAX && name.ends_with(|c: char| c.is_ascii_alphanumeric()) {
-        true => name.to_owned(),
-        false => derived(name),
+    if name.len() <= FILE_NAME_BYTES_MAX && name.ends_with(|c: char| c.is_ascii_alphanumeric()) {
+        name.to_owned()
+    } else {
+        derived(name)
     }
 }
 

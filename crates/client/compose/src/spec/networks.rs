@@ -41,9 +41,10 @@ pub(super) fn attach_all(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 /// Attaches the service to the project's default network if it has no other network, and joins no
 /// other service's.
 pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
-    match b.networks.is_empty() && b.args.run.network_mode.is_none() {
-        true => attach(b, "default", &Field::at(&b.field.path, &Value::Null)),
-        false => Ok(()),
+    if b.networks.is_empty() && b.args.run.network_mode.is_none() {
+        attach(b, "default", &Field::at(&b.field.path, &Value::Null))
+    } else {
+        Ok(())
     }
 }
 

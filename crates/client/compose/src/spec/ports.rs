@@ -18,10 +18,7 @@ pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     }
     let mut known = HashSet::new();
     for item in value.items() {
-        let text = match item.value.is_object() {
-            true => long(b, &item)?,
-            false => short(b, &item)?,
-        };
+        let text = if item.value.is_object() { long(b, &item)? } else { short(b, &item)? };
         port::publish(&text).or_else(|why| item.fail(why))?;
         // Skip duplicates, which arise when a file publishes a port on both 0.0.0.0 and [::].
         if known.insert(text.clone()) || !b.context.is_compose() {

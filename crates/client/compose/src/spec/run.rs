@@ -46,10 +46,7 @@ pub(super) fn privileged(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 
 pub(super) fn devices(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     for item in value.items().iter().filter(|item| !item.is_empty()) {
-        let text = match item.value.is_object() {
-            true => short_device(item)?,
-            false => item.text()?,
-        };
+        let text = if item.value.is_object() { short_device(item)? } else { item.text()? };
         add_device(b, item, text)?;
     }
     Ok(())

@@ -121,9 +121,12 @@ impl Builder<'_> {
         field: &Field<'_>,
         words: &[&str],
     ) -> Result<Option<String>> {
-        self.parsed(flag, field, |text| match words.contains(&text) {
-            true => Ok(text.to_owned()),
-            false => Err(format!("expected one of {}", words.join(", "))),
+        self.parsed(flag, field, |text| {
+            if words.contains(&text) {
+                Ok(text.to_owned())
+            } else {
+                Err(format!("expected one of {}", words.join(", ")))
+            }
         })
     }
 

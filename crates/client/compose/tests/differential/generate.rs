@@ -211,9 +211,10 @@ impl Generator {
     }
 
     pub(crate) fn compose_yaml(&mut self) -> Case {
-        let text = self.yaml(|g| match g.one_in(2) {
-            true => g.scalar(),
-            false => {
+        let text = self.yaml(|g| {
+            if g.one_in(2) {
+                g.scalar()
+            } else {
                 g.pick(&["0", "1", "7", "-1", "+2", ".5"]).to_owned()
                     + &g.of(3, &["0", "1", "8", ".", "_", "x", "e3", "000"])
             }

@@ -33,9 +33,10 @@ fn run(program: &str, args: &[&str], dir: &Path) -> Result<String, String> {
         .env("DOCKER_CONFIG", dir)
         .env("DOCKER_HOST", format!("unix://{}/none.sock", dir.display()));
     let output = command.output().unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

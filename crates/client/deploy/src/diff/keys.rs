@@ -251,9 +251,10 @@ impl Reader {
                 let (source, target) = (self.short(&take("Source")), text(&take("Target")));
                 let kind = text(&take("Type"));
                 let mode = if take("ReadOnly") == true { ":ro" } else { "" };
-                match source.is_empty() {
-                    true => ("volumes", target.clone(), format!("{target}{mode} ({kind})")),
-                    false => ("volumes", source.clone(), format!("{source}:{target}{mode}")),
+                if source.is_empty() {
+                    ("volumes", target.clone(), format!("{target}{mode} ({kind})"))
+                } else {
+                    ("volumes", source.clone(), format!("{source}:{target}{mode}"))
                 }
             }
             "Networks" => {

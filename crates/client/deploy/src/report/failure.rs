@@ -99,9 +99,10 @@ pub(super) async fn find(
     let nodes = nodes.unwrap_or_default();
     let node = nodes.iter().find(|node| node.id == task.node_id);
     let place = node.map_or(String::new(), |node| format!(" on {}", node.name()));
-    let name = match target.global || target.job {
-        true => target.name.clone(),
-        false => format!("{}.{}", target.name, task.slot),
+    let name = if target.global || target.job {
+        target.name.clone()
+    } else {
+        format!("{}.{}", target.name, task.slot)
     };
     let why = cause(task.status.as_ref().map_or("", |status| &status.err));
     let what = match state(task) {

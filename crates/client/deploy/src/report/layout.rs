@@ -35,9 +35,10 @@ fn heads(all: &[Status], width: usize, time: Option<Duration>) -> Vec<String> {
             Mark::Failed => ("✘", style().red()),
         };
         let name = escape::line(&status.short);
-        let name = match name.len() > name_width {
-            true => truncate_str(&name, name_width, "…").into_owned(),
-            false => name,
+        let name = if name.len() > name_width {
+            truncate_str(&name, name_width, "…").into_owned()
+        } else {
+            name
         };
         let verb = format!("{:verb_width$}", status.verb);
         let (symbol, verb) = (color.apply_to(symbol), color.apply_to(verb));
@@ -48,9 +49,10 @@ fn heads(all: &[Status], width: usize, time: Option<Duration>) -> Vec<String> {
 
 /// Cuts a line that is wider than `width`.
 fn fit(line: &str, width: usize) -> String {
-    match measure_text_width(line) > width {
-        true => truncate_str(line, width, "…").into_owned(),
-        false => line.to_owned(),
+    if measure_text_width(line) > width {
+        truncate_str(line, width, "…").into_owned()
+    } else {
+        line.to_owned()
     }
 }
 

@@ -184,9 +184,10 @@ impl<'a> Observer<'a> {
     pub(super) fn conclusion(&self, release: Option<u64>) -> String {
         let (stack, all) = (&self.stack, self.final_statuses(true));
         let took = human::go_duration(Duration::from_secs(self.began.elapsed().as_secs().max(1)));
-        let outcome = match all.iter().any(|status| status.verb == "canary") {
-            true => "waits for the promotion of its canary",
-            false => "is running",
+        let outcome = if all.iter().any(|status| status.verb == "canary") {
+            "waits for the promotion of its canary"
+        } else {
+            "is running"
         };
         match release {
             Some(number) => format!("Release {number} of {stack} {outcome} ({took})."),
@@ -212,9 +213,10 @@ impl<'a> Observer<'a> {
         }
         let mut found = std::mem::take(&mut self.failures);
         let is_named = |at: &usize| words.contains(statuses[*at].name.as_str());
-        match found.keys().any(is_named) {
-            true => found.retain(|at, _| is_named(at)),
-            false => found.retain(|at, _| is_suspect(at)),
+        if found.keys().any(is_named) {
+            found.retain(|at, _| is_named(at))
+        } else {
+            found.retain(|at, _| is_suspect(at))
         }
         found.into_values().take(FAILURES_MAX).collect()
     }

@@ -208,9 +208,10 @@ impl Row {
             _ => {
                 let is_open = |row: &&Self| self.awaits.contains(&row.name) && row.is_open(now);
                 let open: Vec<_> = all.iter().filter(is_open).map(|r| &r.short[..]).collect();
-                let detail = match open.is_empty() {
-                    true => String::new(),
-                    false => format!("for {}", open.join(", ")),
+                let detail = if open.is_empty() {
+                    String::new()
+                } else {
+                    format!("for {}", open.join(", "))
                 };
                 self.status_of(Mark::Waiting, "waiting", detail)
             }
@@ -253,10 +254,13 @@ impl Row {
             Phase::Updating if progress.canary_held => {
                 self.status_of(Mark::Done, "canary", wait::canary(&self.name, progress))
             }
-            Phase::Converged if is_going_back => match self.has_failed {
-                true => self.status_of(Mark::Failed, "rolled back", counts),
-                false => self.status_of(Mark::Undone, "rolled back", counts),
-            },
+            Phase::Converged if is_going_back => {
+                if self.has_failed {
+                    self.status_of(Mark::Failed, "rolled back", counts)
+                } else {
+                    self.status_of(Mark::Undone, "rolled back", counts)
+                }
+            }
             // Only a job with a schedule converges before it has run.
             Phase::Converged
                 if self.is_job() && progress.tasks_completed < progress.tasks_desired =>

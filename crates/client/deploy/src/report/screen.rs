@@ -99,10 +99,7 @@ impl Screen {
     /// Returns the height and the width. Lines for a log are never wrapped.
     fn size(&self) -> (usize, usize) {
         let (height, width) = Term::stderr().size();
-        match self.is_live {
-            true => (height.into(), width.into()),
-            false => (usize::MAX, usize::MAX),
-        }
+        if self.is_live { (height.into(), width.into()) } else { (usize::MAX, usize::MAX) }
     }
 
     /// Prints the warnings that are held back, and later ones at once.
@@ -242,10 +239,7 @@ impl Overlay for Screen {
             && text.split_once(" service ").is_some_and(|(verb, name)| {
                 matches!(verb, "created" | "updated" | "unchanged") && is_in_view(name)
             });
-        match repeats_view {
-            true => Ok(()),
-            false => state.above(|| write_out(text)),
-        }
+        if repeats_view { Ok(()) } else { state.above(|| write_out(text)) }
     }
 
     fn shows_progress(&self) -> bool {

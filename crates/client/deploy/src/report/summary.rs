@@ -29,9 +29,10 @@ pub(super) async fn addresses(client: &Client, rows: &[Row]) -> Vec<Address> {
         ports.extend(published.map(|one| (port::shown(one), row.short.clone())));
     }
     routes.retain(|(route, _)| route.host != ANY_HOST);
-    let (settings, statuses) = match routes.is_empty() {
-        true => <_>::default(),
-        false => Box::pin(ingress(client)).await.unwrap_or_default(),
+    let (settings, statuses) = if routes.is_empty() {
+        <_>::default()
+    } else {
+        Box::pin(ingress(client)).await.unwrap_or_default()
     };
     routes.sort_by_key(|(route, _)| (route.redirect.is_some(), route.address()));
     let urls = routes.into_iter().map(|(route, row)| {
@@ -59,9 +60,10 @@ fn url(route: &Route, settings: &IngressSettings) -> String {
         Scheme::Http => ("http", settings.http_port, 80),
         Scheme::Https | Scheme::Both => ("https", settings.https_port, 443),
     };
-    match port == usual || port == 0 {
-        true => format!("{scheme}://{}{}", route.host, route.path),
-        false => format!("{scheme}://{}:{port}{}", route.host, route.path),
+    if port == usual || port == 0 {
+        format!("{scheme}://{}{}", route.host, route.path)
+    } else {
+        format!("{scheme}://{}:{port}{}", route.host, route.path)
     }
 }
 

@@ -125,10 +125,7 @@ pub(super) fn adoptions(
 
 impl OldMount {
     fn place(&self) -> &str {
-        match self.volume.is_empty() {
-            true => &self.source,
-            false => &self.volume,
-        }
+        if self.volume.is_empty() { &self.source } else { &self.volume }
     }
 }
 

@@ -12,9 +12,10 @@ pub fn line(text: &str) -> String {
 
 /// Appends text, escaped as by [`line()`].
 pub(super) fn push_line(to: &mut String, text: &str) {
-    match text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-        true => to.push_str(text),
-        false => to.push_str(&line(text)),
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        to.push_str(text)
+    } else {
+        to.push_str(&line(text))
     }
 }
 
@@ -31,17 +32,13 @@ pub fn coloured(text: &str) -> String {
         sequence.is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
     };
     let shown = escaped(text, |rest| rest.starts_with('\t') || is_colour(rest));
-    match shown.contains('\x1b') {
-        true => shown + "\x1b[0m",
-        false => shown,
-    }
+    if shown.contains('\x1b') { shown + "\x1b[0m" } else { shown }
 }
 
 /// Escapes all strings and keys in a JSON value.
 pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
-    let key = |key: String| match key.starts_with(&super::object::unprinted("")) {
-        true => key,
-        false => escape(&key),
+    let key = |key: String| {
+        if key.starts_with(&super::object::unprinted("")) { key } else { escape(&key) }
     };
     match given {
         Value::String(text) => escape(&text).into(),

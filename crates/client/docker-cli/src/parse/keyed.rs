@@ -43,10 +43,7 @@ fn csv(text: &str) -> Result<Vec<String>> {
             other => append(&mut fields, other),
         }
     }
-    match quoted {
-        true => Err("a quote is not closed".into()),
-        false => Ok(fields),
-    }
+    if quoted { Err("a quote is not closed".into()) } else { Ok(fields) }
 }
 
 fn append(fields: &mut [String], c: char) {

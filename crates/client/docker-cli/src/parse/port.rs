@@ -100,10 +100,7 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
 fn range(text: &str) -> Result<RangeInclusive<u32>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
-    match first <= last {
-        true => Ok(first..=last),
-        false => Err(format!("the range {text} runs backwards")),
-    }
+    if first <= last { Ok(first..=last) } else { Err(format!("the range {text} runs backwards")) }
 }
 
 /// A port number.
@@ -152,9 +149,10 @@ pub fn shown(port: &PortConfig) -> String {
         chosen => chosen.to_string(),
     };
     let PortScope { bind, constraints } = PortScope::read(&port.name).unwrap_or_default();
-    let nodes = match constraints.is_empty() {
-        true => String::new(),
-        false => format!(" on {}", constraints.join(" and ")),
+    let nodes = if constraints.is_empty() {
+        String::new()
+    } else {
+        format!(" on {}", constraints.join(" and "))
     };
     format!("{bind}:{published}->{}/{protocol}{nodes}", port.target_port)
 }

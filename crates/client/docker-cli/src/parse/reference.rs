@@ -75,9 +75,10 @@ pub fn network(text: &str) -> Result<NetworkAttachmentConfig> {
             }
         }
     }
-    match config.target.is_empty() {
-        true => Err("the name of a network is required".into()),
-        false => Ok(config),
+    if config.target.is_empty() {
+        Err("the name of a network is required".into())
+    } else {
+        Ok(config)
     }
 }
 

@@ -217,10 +217,7 @@ impl TaskFormatter {
     }
 
     fn id<'a>(&self, task: &'a ListedTask) -> &'a str {
-        match self.no_trunc {
-            true => &task.id,
-            false => id_prefix(&task.id),
-        }
+        if self.no_trunc { &task.id } else { id_prefix(&task.id) }
     }
 
     /// Returns one cell for each of the [`COLUMNS`].

@@ -159,9 +159,10 @@ fn edit_lines(
     // Rewrite the label only if its lines changed. Another client may have formatted it
     // differently, and reformatting it would change the spec and restart the tasks.
     if after != before {
-        match after.is_empty() {
-            true => labels.remove(&key),
-            false => labels.insert(key, after.join("\n")),
+        if after.is_empty() {
+            labels.remove(&key)
+        } else {
+            labels.insert(key, after.join("\n"))
         };
     }
     Ok(())

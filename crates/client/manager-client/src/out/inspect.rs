@@ -47,9 +47,10 @@ pub fn combine_errors(mut errors: Vec<CliError>) -> Result<()> {
             let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
             let text = texts.join("; ");
             let late = |error: &CliError| matches!(error, CliError::NotConverged(_));
-            Err(match errors.iter().all(late) {
-                true => CliError::NotConverged(text),
-                false => CliError::Failed(text),
+            Err(if errors.iter().all(late) {
+                CliError::NotConverged(text)
+            } else {
+                CliError::Failed(text)
             })
         }
     }

@@ -81,10 +81,7 @@ impl Remaining {
     fn report(self, show: impl Fn(String)) -> bool {
         let is_over = self.waits.is_none();
         let texts: Vec<_> = [self.waits, self.unknown].into_iter().flatten().collect();
-        show(match texts.is_empty() {
-            true => STOPPED.to_owned(),
-            false => texts.join("; "),
-        });
+        show(if texts.is_empty() { STOPPED.to_owned() } else { texts.join("; ") });
         is_over
     }
 }

@@ -113,17 +113,18 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
     let verb = format!("volume restore --snapshot {:.8}", word(id, "ID"));
     let mut form = repository_form(&verb, &list.volume, list.slot, &list.target)?;
     form.hidden.push(("snapshot", id.to_owned()));
-    let (text, label) = match chosen.dump {
-        true => (
+    let (text, label) = if chosen.dump {
+        (
             "This snapshot is the output of a backup command, and cannot replace the volume's \
              files. Restore it into a new volume, and load it from there.",
             "Name of the new volume",
-        ),
-        false => (
+        )
+    } else {
+        (
             "The snapshot is downloaded first. The volume's tasks then stop, and start again on \
              the restored data. The present data is kept in another volume.",
             "Or restore into a new volume of this name, and leave this one as it is",
-        ),
+        )
     };
     if origin(chosen, &list.origin) == "other" {
         let text = "This snapshot was taken of another volume that had the same name.";

@@ -113,10 +113,7 @@ pub(super) fn map(snapshot: &Snapshot) -> Part {
 }
 
 fn role<'a>(snapshot: &Snapshot, node: &'a pb::NodeSummary) -> &'a str {
-    match snapshot.status.leader_node_id == node.id {
-        true => "leader",
-        false => &node.role,
-    }
+    if snapshot.status.leader_node_id == node.id { "leader" } else { &node.role }
 }
 
 fn node_state(node: &pb::NodeSummary) -> (&'static str, &str) {

@@ -66,10 +66,7 @@ fn zone_rows(snapshot: &Snapshot, zone: &pb::DnsZone) -> Vec<Vec<Cell>> {
         _ => None,
     };
     if zone.names.is_empty() {
-        let idle = match zone.manages_records {
-            true => "no routed host",
-            false => "certificates only",
-        };
+        let idle = if zone.manages_records { "no routed host" } else { "certificates only" };
         let state = of_all.unwrap_or_else(|| Cell::badge(tone::IDLE, idle));
         let none = || Cell::text("");
         let name = Cell::styled("strong", &zone.name);

@@ -44,9 +44,10 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
     let outcome = operation.outcome.clone().unwrap_or_default();
     let (is_list, phase) = (operation.kind == "list", operation.phase());
     let of = subject(&operation.volume, operation.slot);
-    let title = match is_list {
-        true => format!("Snapshots of {}", of.text),
-        false => format!("The {} of {}", operation.kind, of.text),
+    let title = if is_list {
+        format!("Snapshots of {}", of.text)
+    } else {
+        format!("The {} of {}", operation.kind, of.text)
     };
     let mut parts = Vec::new();
     if !outcome.message.is_empty() {
@@ -75,10 +76,7 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
 const SNAPSHOT_COLUMNS: [&str; 6] = ["Snapshot", "Time", "Size", "Content", "Taken", "Node"];
 
 fn snapshot_cells(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> [Cell; 6] {
-    let taken = match one.scheduled {
-        true => "on schedule",
-        false => "on demand",
-    };
+    let taken = if one.scheduled { "on schedule" } else { "on demand" };
     [
         Cell::styled("mono strong", format!("{:.8}", one.id)),
         snapshot.moment(one.time_ns),

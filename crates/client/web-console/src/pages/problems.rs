@@ -61,10 +61,7 @@ fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {
         let page = task.map_or(href.clone(), |task| path("task", &task.id));
         buttons.push(Cell::styled("button", "See why").to(page));
     }
-    let tone = match problem.critical {
-        true => tone::BAD,
-        false => tone::WARN,
-    };
+    let tone = if problem.critical { tone::BAD } else { tone::WARN };
     Problem {
         tone,
         subject: Cell::styled("strong", &problem.message).to(href),

@@ -21,9 +21,10 @@ fn tone_of(release: &pb::Release) -> &'static str {
 }
 
 fn badge(release: &pb::Release) -> Cell {
-    match release.is_current {
-        true => Cell::badge(tone_of(release), "current"),
-        false => Cell::badge(tone_of(release), &release.outcome),
+    if release.is_current {
+        Cell::badge(tone_of(release), "current")
+    } else {
+        Cell::badge(tone_of(release), &release.outcome)
     }
 }
 

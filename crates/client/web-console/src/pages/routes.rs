@@ -124,9 +124,10 @@ pub(super) fn of_services(
 }
 
 pub(crate) fn list(snapshot: &Snapshot, ingress: &Ingress) -> Page {
-    let empty = match ingress.status.enabled {
-        true => ("No service has a route yet.", ""),
-        false => ("The HTTPS ingress is off.", "swarmctl ingress enable"),
+    let empty = if ingress.status.enabled {
+        ("No service has a route yet.", "")
+    } else {
+        ("The HTTPS ingress is off.", "swarmctl ingress enable")
     };
     let rows = ingress.routes.iter().map(|r| ingress.row(snapshot, r));
     let mut parts = vec![Part::Table(Table::new(("", COLUMNS), rows, empty))];

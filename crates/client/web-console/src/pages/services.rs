@@ -126,9 +126,10 @@ fn buttons(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Vec<Cell> {
 
 fn progress_part(progress: pb::ServiceProgress, canary_waits: bool) -> Part {
     let (done, all) = (progress.tasks_up_to_date, progress.tasks_desired);
-    let phase = match canary_waits {
-        true => "awaiting promotion".to_owned(),
-        false => progress.phase().as_str_name().to_lowercase(),
+    let phase = if canary_waits {
+        "awaiting promotion".to_owned()
+    } else {
+        progress.phase().as_str_name().to_lowercase()
     };
     let done = Cell::meter(format!("{done} of {all} tasks"), done, all);
     let mut facts = vec![("Phase", Cell::text(phase.replace('_', " "))), ("Up to date", done)];

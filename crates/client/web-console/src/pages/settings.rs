@@ -42,9 +42,12 @@ fn text(text: &str) -> Lines {
 
 /// Joins the words of a command, and quotes those that would otherwise not read as one.
 fn command(words: &[String]) -> Lines {
-    let word = |word: &String| match word.is_empty() || word.contains(char::is_whitespace) {
-        true => format!("'{word}'"),
-        false => word.clone(),
+    let word = |word: &String| {
+        if word.is_empty() || word.contains(char::is_whitespace) {
+            format!("'{word}'")
+        } else {
+            word.clone()
+        }
     };
     text(&words.iter().map(word).collect::<Lines>().join(" "))
 }

@@ -17,9 +17,10 @@ pub(crate) fn user(user: &User) -> v1::UserRecord {
     let credential = |credential: &Credential| v1::CredentialRecord {
         digest: Bytes::copy_from_slice(&credential.login.0.0),
         certificate: credential.kind == CredentialKind::Certificate,
-        console: match credential.kind.is_for_console() {
-            true => credential.kind.name().to_owned(),
-            false => String::new(),
+        console: if credential.kind.is_for_console() {
+            credential.kind.name().to_owned()
+        } else {
+            String::new()
         },
         expires_at: credential.expires_at.0,
     };

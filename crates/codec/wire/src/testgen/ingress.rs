@@ -51,9 +51,12 @@ impl Gen {
     fn dns_zone(&mut self) -> Zone {
         let providers = [Provider::Rfc2136, Provider::Cloudflare, Provider::Hetzner];
         let name = |g: &mut Self| {
-            let addresses = g.list(|g| match g.flip() {
-                true => g.number_u32().to_be_bytes().into(),
-                false => u128::from(g.number_u32()).to_be_bytes().into(),
+            let addresses = g.list(|g| {
+                if g.flip() {
+                    g.number_u32().to_be_bytes().into()
+                } else {
+                    u128::from(g.number_u32()).to_be_bytes().into()
+                }
             });
             let name = ManagedName {
                 addresses: addresses.into_iter().collect(),

@@ -174,9 +174,10 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
         TaskReason::Finished => reported.stated_reason != Some(reason),
         _ => reason.state() == TaskState::Failed,
     };
-    Some(match is_doubtful && task.desired_state >= TaskState::Shutdown {
-        true => TaskReason::Ordered,
-        false => reason,
+    Some(if is_doubtful && task.desired_state >= TaskState::Shutdown {
+        TaskReason::Ordered
+    } else {
+        reason
     })
 }
 

@@ -181,10 +181,8 @@ impl Dispatcher {
         let described = session.description.as_deref();
         let is_own = described.is_some_and(NodeDescription::runs_swarmd);
         let period = jittered(heartbeat_period(cx.view), entropy);
-        let awaited = match is_own {
-            true => grace(period),
-            false => grace(period).max(period + STOCK_AGENT_RECONNECT),
-        };
+        let awaited =
+            if is_own { grace(period) } else { grace(period).max(period + STOCK_AGENT_RECONNECT) };
         self.heartbeats.set(node, cx.now.plus(awaited));
         Ok(Answer::Heartbeat { period })
     }
@@ -281,10 +279,8 @@ impl Dispatcher {
     /// Returns the deadline by which a node must register with a new leader.
     pub(super) fn registration_deadline(&self, node: NodeId, view: &State) -> Timestamp {
         let grace = grace(heartbeat_period(view));
-        let wait = match self.silent.contains(&node) {
-            true => grace,
-            false => grace.max(limits::NEW_LEADER_GRACE),
-        };
+        let wait =
+            if self.silent.contains(&node) { grace } else { grace.max(limits::NEW_LEADER_GRACE) };
         let until = self.began_at.plus(wait);
         match view.nodes().get(node).map(|node| node.role) {
             Some(NodeRole::Worker) => until.max(self.recovery_deadline),

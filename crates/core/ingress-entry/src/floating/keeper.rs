@@ -153,9 +153,8 @@ impl Keeper {
         self.failure.take_if(|(_, until)| *until <= now);
         self.duty_age = now.saturating_sub(*self.duty_since.get_or_insert(now));
         let is_taken = claims.iter().any(|claim| claim.is_announcement);
-        let remove_if = |is_due: bool| match is_due && seen.placement.is_some() {
-            true => vec![Effect::Remove],
-            false => Vec::new(),
+        let remove_if = |is_due: bool| {
+            if is_due && seen.placement.is_some() { vec![Effect::Remove] } else { Vec::new() }
         };
         match self.duty() {
             Duty::Keep => remove_if(is_taken),
@@ -204,9 +203,10 @@ impl Keeper {
             return Vec::new();
         }
         self.sent = self.sent.saturating_add(1);
-        let (period, effects) = match self.sent < BURST {
-            true => (BURST_PERIOD, vec![Effect::Announce]),
-            false => (ANNOUNCE_PERIOD, vec![Effect::Probe, Effect::Announce]),
+        let (period, effects) = if self.sent < BURST {
+            (BURST_PERIOD, vec![Effect::Announce])
+        } else {
+            (ANNOUNCE_PERIOD, vec![Effect::Probe, Effect::Announce])
         };
         self.next_send = now + period;
         effects

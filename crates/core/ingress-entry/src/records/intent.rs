@@ -157,9 +157,10 @@ impl Intent {
 
     fn conflict(&self, at_host: &NameRecords, marks: &[&String]) -> Option<String> {
         if let Some(other) = marks.iter().find(|text| self.mark.yields_to(text)) {
-            let owner = match other.contains(&self.mark.cluster) {
-                true => "a restored copy of this cluster",
-                false => "another cluster",
+            let owner = if other.contains(&self.mark.cluster) {
+                "a restored copy of this cluster"
+            } else {
+                "another cluster"
             };
             return Some(format!("{owner} manages the name"));
         }

@@ -214,10 +214,7 @@ impl Round<'_> {
                 && self.has_passed(name.changed_at, WRITE_PAUSE)
                 && self.has_passed(attempted_at, WRITE_PAUSE)
             {
-                match is_change {
-                    true => changes.push(intent),
-                    false => audits.push(intent),
-                }
+                if is_change { changes.push(intent) } else { audits.push(intent) }
             }
         }
         // Names that visitors already use come first.
@@ -247,20 +244,19 @@ impl Round<'_> {
         let was_ours = !name.addresses.is_empty();
         let is_unused = name.unrouted_at.is_set()
             && (!was_ours || self.has_passed(name.unrouted_at, UNROUTED_GRACE));
-        let (goal, reason) = match is_unused {
-            true => (Goal::Delete, String::new()),
-            false => {
-                // A new name starts with what the other names of its zone have.
-                let mut sets = zone.names.values().map(|other| &other.addresses);
-                let model = (!was_ours).then(|| sets.find(|set| !set.is_empty()));
-                let published = model.flatten().unwrap_or(&name.addresses);
-                let wanted = self.pool.wanted(published, self.now);
-                if wanted.is_empty() {
-                    return None;
-                }
-                let reason = self.reason(name, &wanted);
-                (Goal::Publish(wanted), reason)
+        let (goal, reason) = if is_unused {
+            (Goal::Delete, String::new())
+        } else {
+            // A new name starts with what the other names of its zone have.
+            let mut sets = zone.names.values().map(|other| &other.addresses);
+            let model = (!was_ours).then(|| sets.find(|set| !set.is_empty()));
+            let published = model.flatten().unwrap_or(&name.addresses);
+            let wanted = self.pool.wanted(published, self.now);
+            if wanted.is_empty() {
+                return None;
             }
+            let reason = self.reason(name, &wanted);
+            (Goal::Publish(wanted), reason)
         };
         Some(Intent {
             host: host.to_owned(),

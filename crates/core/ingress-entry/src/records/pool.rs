@@ -86,10 +86,8 @@ impl Pool {
             let is_telling =
                 others.any(|(a, is_open)| *is_open && a.is_ipv4() == address.is_ipv4());
             if let Some(member) = self.members.get_mut(address).filter(|_| is_telling) {
-                member.probe_failures = match is_open {
-                    true => 0,
-                    false => member.probe_failures.saturating_add(1),
-                };
+                member.probe_failures =
+                    if is_open { 0 } else { member.probe_failures.saturating_add(1) };
             }
         }
     }

@@ -24,9 +24,10 @@ pub(super) fn name(text: &str) -> Result<String> {
     if name.is_empty() || !name.bytes().all(is_token) {
         return Err(format!("{:?} is not a header name", format!("{text:.40}")));
     }
-    match RESERVED.contains(&name.as_str()) || name.starts_with("swarm-hop-") {
-        true => Err(format!("the proxy sets the header {name} itself")),
-        false => Ok(name),
+    if RESERVED.contains(&name.as_str()) || name.starts_with("swarm-hop-") {
+        Err(format!("the proxy sets the header {name} itself"))
+    } else {
+        Ok(name)
     }
 }
 

@@ -26,10 +26,7 @@ impl FromStr for Rule {
         }
         let mut parser = Parser { rest, patterns: 0 };
         let node = parser.any(0)?;
-        match parser.rest.trim().is_empty() {
-            true => Ok(Self(node)),
-            false => parser.expected("&& or ||"),
-        }
+        if parser.rest.trim().is_empty() { Ok(Self(node)) } else { parser.expected("&& or ||") }
     }
 }
 
@@ -66,14 +63,8 @@ impl Parser<'_> {
         if self.eat("!") {
             return Ok(Node::Not(Box::new(self.operand(depth + 1)?)));
         }
-        let node = match self.eat("(") {
-            true => self.any(depth + 1)?,
-            false => self.call()?,
-        };
-        match self.eat(")") {
-            true => Ok(node),
-            false => self.expected("a closing parenthesis"),
-        }
+        let node = if self.eat("(") { self.any(depth + 1)? } else { self.call()? };
+        if self.eat(")") { Ok(node) } else { self.expected("a closing parenthesis") }
     }
 
     /// Reads a matcher up to its closing parenthesis.

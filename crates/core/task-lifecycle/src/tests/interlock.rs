@@ -78,9 +78,10 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
     ] {
         for is_removed in [false, true] {
             let mut rig = running(old.clone());
-            match is_removed {
-                true => rig.remove(task_id(OLD)),
-                false => rig.desire(task_id(OLD), Shutdown),
+            if is_removed {
+                rig.remove(task_id(OLD))
+            } else {
+                rig.desire(task_id(OLD), Shutdown)
             }
             rig.assign(new.clone());
             assert_eq!(try_new(&mut rig), expected);

@@ -16,9 +16,10 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
     let text = text.trim();
     let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
     let Ok(address) = bare.unwrap_or(text).parse::<IpAddr>() else {
-        return Err(match text.contains('/') {
-            true => format!("{text:?} is not one IP address; omit the prefix length"),
-            false => format!("{text:?} is not an IP address"),
+        return Err(if text.contains('/') {
+            format!("{text:?} is not one IP address; omit the prefix length")
+        } else {
+            format!("{text:?} is not an IP address")
         });
     };
     let address = address.to_canonical();
@@ -26,9 +27,10 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
         IpAddr::V4(v4) => v4.is_link_local() || matches!(v4.octets()[0], 0 | 240..),
         IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_unspecified(),
     };
-    match is_special || address.is_loopback() || address.is_multicast() {
-        true => Err(format!("{address} is a loopback, link-local, multicast or reserved address")),
-        false => Ok(address),
+    if is_special || address.is_loopback() || address.is_multicast() {
+        Err(format!("{address} is a loopback, link-local, multicast or reserved address"))
+    } else {
+        Ok(address)
     }
 }
 

@@ -407,10 +407,7 @@ impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (key, value)) in self.fields().iter().enumerate() {
             f.write_str(if at == 0 { "" } else { "," })?;
-            match value.is_empty() {
-                true => f.write_str(key)?,
-                false => write!(f, "{key}={}", quote(value))?,
-            }
+            if value.is_empty() { f.write_str(key)? } else { write!(f, "{key}={}", quote(value))? }
         }
         Ok(())
     }

@@ -22,9 +22,10 @@ pub struct Setting {
 impl Setting {
     /// Returns whether a label key or port name belongs to this setting.
     pub fn matches(&self, key: &str) -> bool {
-        match self.key.ends_with(['.', ':', '/']) {
-            true => key.starts_with(self.key),
-            false => key == self.key,
+        if self.key.ends_with(['.', ':', '/']) {
+            key.starts_with(self.key)
+        } else {
+            key == self.key
         }
     }
 }

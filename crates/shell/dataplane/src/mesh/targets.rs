@@ -76,20 +76,20 @@ impl PortTargets {
         for (task, backend) in mesh.backends.iter().filter(has_family) {
             let here = local.get(task).filter(|_| backend.node == node);
             for port in backend.ports() {
-                let target = match backend.node == node {
-                    true => here.map(|(at, _)| (*at, port.target_port)),
-                    false => {
-                        address_for(mesh, node, backend.node).map(|at| (at, port.published_port))
-                    }
+                let target = if backend.node == node {
+                    here.map(|(at, _)| (*at, port.target_port))
+                } else {
+                    address_for(mesh, node, backend.node).map(|at| (at, port.published_port))
                 };
                 let Some(target) = target else { continue };
                 if backend.serves {
                     table.clients.entry(key(port)).or_default().push(target);
                 }
                 if let Some((_, stage)) = here {
-                    let targets = match backend.serves {
-                        true => table.peers.entry(key(port)).or_default(),
-                        false => fallback.entry((rank(*stage), key(port))).or_insert_with(Vec::new),
+                    let targets = if backend.serves {
+                        table.peers.entry(key(port)).or_default()
+                    } else {
+                        fallback.entry((rank(*stage), key(port))).or_insert_with(Vec::new)
                     };
                     targets.push(target);
                 }

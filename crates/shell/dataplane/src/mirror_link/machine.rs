@@ -73,9 +73,10 @@ impl Machine {
 
     pub(super) fn try_sh(&self, script: &str) -> Result<String, String> {
         let output = self.command("sh").args(["-ec", script]).output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     }
 

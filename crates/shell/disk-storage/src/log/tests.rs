@@ -217,9 +217,10 @@ fn drops_a_torn_batch_that_begins_at_the_end_of_a_sector() {
                 }
             }
             let states = &log.states;
-            let expected = match bytes == log.bytes {
-                true => &states[states.len() - 1].1,
-                false => &states[states.len() - 2].1,
+            let expected = if bytes == log.bytes {
+                &states[states.len() - 1].1
+            } else {
+                &states[states.len() - 2].1
             };
             let loaded = load_changed(&log, &bytes).unwrap();
             assert_eq!(&loaded, expected, "batch at {start}, arrived {arrived:b}");

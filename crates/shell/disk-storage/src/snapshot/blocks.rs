@@ -64,10 +64,7 @@ fn context(key: &Key, number: u64) -> Vec<u8> {
 
 /// Where a block begins in its file.
 fn position(is_sealed: bool, number: u64) -> u64 {
-    match is_sealed {
-        true => HEADER_BYTES as u64 + number * SEALED_BLOCK_BYTES,
-        false => number * BLOCK_BYTES,
-    }
+    if is_sealed { HEADER_BYTES as u64 + number * SEALED_BLOCK_BYTES } else { number * BLOCK_BYTES }
 }
 
 // === impl Source ===

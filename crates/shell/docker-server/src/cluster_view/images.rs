@@ -61,10 +61,7 @@ pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result
             removed.push(line.clone());
         }
     }
-    match responses.found.is_empty() {
-        true => Err(missing(name)),
-        false => Ok(body::ok(&removed.into())),
-    }
+    if responses.found.is_empty() { Err(missing(name)) } else { Ok(body::ok(&removed.into())) }
 }
 
 fn failure(engines: &Engines, responses: &Responses) -> Option<ApiError> {

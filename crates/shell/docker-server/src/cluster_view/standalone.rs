@@ -178,9 +178,10 @@ async fn constrain_by_images(engines: &Engines, placement: &mut PlacementRequest
     for affinity in placement.image_affinities.clone() {
         let fitting = lists.iter().filter(|(_, list)| images::satisfy(list, &affinity));
         let nodes = fitting.map(|(node, _)| *node).collect();
-        match affinity.is_soft() {
-            true => placement.prefer(&engines.state, &nodes),
-            false => placement.restrict_to(&engines.state, &nodes, &format!("affinity:{affinity}")),
+        if affinity.is_soft() {
+            placement.prefer(&engines.state, &nodes)
+        } else {
+            placement.restrict_to(&engines.state, &nodes, &format!("affinity:{affinity}"))
         }
     }
 }

@@ -34,10 +34,7 @@ impl<S: Debug + PartialEq> Lane<S> {
 
     pub(super) fn record(&mut self, step: S, result: Result<()>, delay_max: Duration) {
         let is_repeated = self.last.as_ref().is_some_and(|(last, _)| *last == step);
-        self.repetitions = match is_repeated {
-            true => self.repetitions.saturating_add(1),
-            false => 0,
-        };
+        self.repetitions = if is_repeated { self.repetitions.saturating_add(1) } else { 0 };
         let (mirror, error) = (self.mirror, result.err().unwrap_or_default());
         match error.is_empty() {
             _ if is_repeated && error == self.error => {}

@@ -22,9 +22,10 @@ pub(super) fn export_dir(volume: &MirrorVolume) -> PathBuf {
 impl MirrorVolumes<'_> {
     /// Returns the directory of a volume in the mirror, and never one below an empty mount point.
     fn mirror_home(&self, name: &str) -> Result<PathBuf> {
-        match self.file_system.is_mounted() {
-            true => Ok(self.dirs.mirror_home(name)),
-            false => Err("the mirror is not mounted".to_owned()),
+        if self.file_system.is_mounted() {
+            Ok(self.dirs.mirror_home(name))
+        } else {
+            Err("the mirror is not mounted".to_owned())
         }
     }
 

@@ -73,9 +73,10 @@ impl HostsFiles {
             let mut reader = File::open(&path)?.take(FILE_BYTES_MAX);
             reader.read_to_string(&mut file)?;
             let changed = change(&file);
-            match reader.limit() > 0 && changed != file {
-                true => std::fs::write(&path, changed),
-                false => Ok(()),
+            if reader.limit() > 0 && changed != file {
+                std::fs::write(&path, changed)
+            } else {
+                Ok(())
             }
         };
         if let Err(error) = edit()

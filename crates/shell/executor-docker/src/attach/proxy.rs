@@ -53,10 +53,8 @@ fn invalid(why: impl Display) -> ProxyError {
 }
 
 fn not_attached(name: &str, error: &ExecError) -> ProxyError {
-    let status = match error.is_temporary() {
-        true => StatusCode::SERVICE_UNAVAILABLE,
-        false => StatusCode::FORBIDDEN,
-    };
+    let status =
+        if error.is_temporary() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::FORBIDDEN };
     ProxyError::Refused(status, format!("Could not attach to network {name}: {error}"))
 }
 
@@ -248,9 +246,10 @@ impl Proxy {
         ours: &[(Network, Value)],
     ) -> Result<Response, ProxyError> {
         // In the cluster view, the client may have negotiated its API version with a newer engine.
-        let later = match self.engine.api() < API_SEVERAL_ENDPOINTS {
-            true => rewrite::keep_one_endpoint(&mut body),
-            false => Vec::new(),
+        let later = if self.engine.api() < API_SEVERAL_ENDPOINTS {
+            rewrite::keep_one_endpoint(&mut body)
+        } else {
+            Vec::new()
         };
         for (network, _) in ours {
             self.ensure_created(network).await?;
@@ -367,9 +366,10 @@ impl Proxy {
         let mut bytes = body.collect().await?.to_bytes();
         let has_tasks = TaskNetworks::may_apply(&bytes);
         if head.status.is_success() && (has_tasks || rewrite::may_differ(&bytes)) {
-            let of_tasks = match has_tasks {
-                true => self.task_networks().await.unwrap_or_default(),
-                false => TaskNetworks::default(),
+            let of_tasks = if has_tasks {
+                self.task_networks().await.unwrap_or_default()
+            } else {
+                TaskNetworks::default()
             };
             let show = |container: &mut Value| {
                 rewrite::restore_client_view(container);

@@ -91,9 +91,10 @@ impl Images {
         image: &str,
         login: &PullOptions,
     ) -> Result<Option<ResolvedImage>, ExecError> {
-        let own = match login.registry_auth.is_empty() {
-            true => self.own_login(image).await.ok().flatten(),
-            false => None,
+        let own = if login.registry_auth.is_empty() {
+            self.own_login(image).await.ok().flatten()
+        } else {
+            None
         };
         resolve(engine, image, own.as_ref().unwrap_or(login)).await
     }

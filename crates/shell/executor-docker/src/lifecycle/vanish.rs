@@ -54,10 +54,7 @@ impl Lifecycle {
                     ..Exit::default()
                 };
             }
-            let pause = match is_in_doubt {
-                true => POLL_INTERVAL,
-                false => RECHECK_INTERVAL,
-            };
+            let pause = if is_in_doubt { POLL_INTERVAL } else { RECHECK_INTERVAL };
             wait_for_change(&mut changes, pause).await;
         }
     }

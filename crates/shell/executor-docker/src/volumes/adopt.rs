@@ -78,11 +78,10 @@ async fn directory(engine: &Engine, name: &str) -> Result<PathBuf, ExecError> {
     }
     let found = engine.docker().inspect_volume(name).await;
     let found = found.map_err(|e| engine.operation_error("cannot inspect the volume", &e))?;
-    match engine.address.is_local() && found.driver == LOCAL_DRIVER && found.options.is_empty() {
-        true => Ok(found.mountpoint.into()),
-        false => {
-            Err(ExecError::rejected(format!("volume {name:?} is not a directory on this machine")))
-        }
+    if engine.address.is_local() && found.driver == LOCAL_DRIVER && found.options.is_empty() {
+        Ok(found.mountpoint.into())
+    } else {
+        Err(ExecError::rejected(format!("volume {name:?} is not a directory on this machine")))
     }
 }
 

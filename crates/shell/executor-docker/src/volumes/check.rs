@@ -70,12 +70,13 @@ fn differing_keys<'a>(declared: &'a Labels, found: &'a HashMap<String, String>) 
 }
 
 fn missing(name: &str, volume: &VolumeOptions) -> ExecError {
-    let hint = match has(volume, EXTERNAL_LABEL) {
-        true => "it is external, so create it on this node".to_owned(),
-        false => format!(
+    let hint = if has(volume, EXTERNAL_LABEL) {
+        "it is external, so create it on this node".to_owned()
+    } else {
+        format!(
             "restore its data into a volume of that name on this node, or run \
              swarmctl volume rm {name} to start with an empty volume"
-        ),
+        )
     };
     ExecError::retry(format!("volume {name:?} does not exist on this node; hint: {hint}"))
 }

@@ -81,9 +81,10 @@ fn link(data: &Path, task: TaskId) -> io::Result<PathBuf> {
     // This does not follow a symbolic link, and no container can change what it has linked.
     fs::hard_link(data.join(FILE), &new)?;
     let link = data.with_file_name(LINK);
-    let renamed = match fs::symlink_metadata(&new)?.is_file() {
-        true => fs::rename(&new, &link),
-        false => Err(io::Error::other("it is not a regular file")),
+    let renamed = if fs::symlink_metadata(&new)?.is_file() {
+        fs::rename(&new, &link)
+    } else {
+        Err(io::Error::other("it is not a regular file"))
     };
     // A rename onto another link of the same file leaves both.
     let _already_renamed = fs::remove_file(&new);

@@ -79,10 +79,7 @@ fn prepare_path(mount: &Mount, path: &Path, home: &Path, owner: IdOffset) -> Res
     let shown = path.display();
     let unusable = |why: io::Error| {
         let text = format!("cannot use host path {shown}: {why}");
-        match mount.must_exist() {
-            true => ExecError::retry(text),
-            false => ExecError::rejected(text),
-        }
+        if mount.must_exist() { ExecError::retry(text) } else { ExecError::rejected(text) }
     };
     let lost = |what: &str| {
         ExecError::retry(format!(

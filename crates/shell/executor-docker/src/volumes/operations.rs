@@ -171,10 +171,7 @@ impl Volumes for Engine {
                 return Ok(());
             };
             // The call also fails for a container that is not paused.
-            match is_paused(self, container).await? {
-                true => Err(error),
-                false => Ok(()),
-            }
+            if is_paused(self, container).await? { Err(error) } else { Ok(()) }
         })
     }
 }
@@ -232,10 +229,7 @@ pub(crate) async fn with_timeout<T>(
     let result = result.unwrap_or_else(|_| Err(ExecError::retry("it does not answer")));
     result.map_err(|error| {
         let message = format!("cannot use the Docker Engine: {error}");
-        match error.is_temporary() {
-            true => ExecError::Retry(message),
-            false => ExecError::Rejected(message),
-        }
+        if error.is_temporary() { ExecError::Retry(message) } else { ExecError::Rejected(message) }
     })
 }
 

@@ -170,12 +170,13 @@ async fn require_seeded(engine: &Engine, mount: &Mount) -> Result<(), ExecError>
     };
     let local = directory(engine, &volume, PARTS_LABEL);
     let local = local.filter(|_| gate::mirrored(engine, &volume).is_none());
-    match local.is_some_and(unpack::is_unfinished) {
-        true => Err(ExecError::retry(format!(
+    if local.is_some_and(unpack::is_unfinished) {
+        Err(ExecError::retry(format!(
             "volume {name:?} has not received its initial content; hint: remove the volume, and \
              deploy the project again"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

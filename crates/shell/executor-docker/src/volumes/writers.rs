@@ -158,11 +158,12 @@ impl Starter<'_> {
         let other = others.into_iter().find(blocks)?;
         let name = other.names.iter().flatten().next();
         let name = name.map_or("", |name| name.trim_start_matches('/'));
-        let hint = match self.is_predecessor(other) {
-            true => "deploy with swarmctl compose up --take-over, or run docker compose stop on \
+        let hint = if self.is_predecessor(other) {
+            "deploy with swarmctl compose up --take-over, or run docker compose stop on \
                      this node"
-                .to_owned(),
-            false => format!("run docker stop {name} on this node"),
+                .to_owned()
+        } else {
+            format!("run docker stop {name} on this node")
         };
         Some(format!(
             "waiting for container {name}, which is not a task and writes to volume {:?}; hint: \

@@ -152,10 +152,7 @@ impl ForwardAuth {
     }
 
     async fn ask_server(&self, question: Parts) -> Option<Response<Bytes>> {
-        let client = match self.settings.is_https {
-            true => HTTPS.clone()?,
-            false => Client::plaintext(),
-        };
+        let client = if self.settings.is_https { HTTPS.clone()? } else { Client::plaintext() };
         let request = Request::from_parts(question, Bytes::new());
         read(client.send(&self.authority, request).await.ok()?).await
     }

@@ -87,9 +87,10 @@ impl Controller for RouteCertificates {
         let is_done = maintain(store, &ingress, obsolete).await;
         let mut pause = RECHECK_PERIOD;
         for (at, host, step) in schedule {
-            match at > now {
-                true => pause = pause.min(at.since(now)),
-                false => self.start_job(store, &ingress, host, step),
+            if at > now {
+                pause = pause.min(at.since(now));
+            } else {
+                self.start_job(store, &ingress, host, step)
             }
         }
         let next = if is_done { Next::after(pause) } else { Next::RETRY };

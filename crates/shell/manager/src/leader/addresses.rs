@@ -27,10 +27,8 @@ fn outdated(
     (own_id, own): (RaftId, &str),
     moved: &Addresses,
 ) -> Vec<Member> {
-    let advertised_addr = |id: &RaftId| match *id == own_id {
-        true => Some(own),
-        false => moved.get(id).map(String::as_str),
-    };
+    let advertised_addr =
+        |id: &RaftId| if *id == own_id { Some(own) } else { moved.get(id).map(String::as_str) };
     let members = members.iter();
     let differs = |(id, member): (&RaftId, &Member)| {
         let addr = advertised_addr(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;

@@ -70,9 +70,10 @@ impl Controller for Autoscaler {
     }
 
     async fn woken(&mut self) {
-        match self.is_idle {
-            true => std::future::pending().await,
-            false => self.scaling.wake_requested().await,
+        if self.is_idle {
+            std::future::pending().await
+        } else {
+            self.scaling.wake_requested().await
         }
     }
 }

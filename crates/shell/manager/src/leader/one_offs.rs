@@ -57,10 +57,7 @@ impl Controller for OneOffs {
             }
         }
         let is_idle = self.leases().is_empty();
-        match is_idle {
-            true => Next::IDLE.or_change(concerns_one_off),
-            false => Next::after(CHECK_PERIOD),
-        }
+        if is_idle { Next::IDLE.or_change(concerns_one_off) } else { Next::after(CHECK_PERIOD) }
     }
 }
 

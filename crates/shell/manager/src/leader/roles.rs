@@ -37,10 +37,11 @@ impl Controller for RoleManager {
                 }
             }
         }
-        match has_progressed {
+        if has_progressed {
             // Another step may be due now, and removing a raft member triggers no node change.
-            true => Next::NOW,
-            false => next.or_change(|change| change.kind() == cluster_state::Kind::Node),
+            Next::NOW
+        } else {
+            next.or_change(|change| change.kind() == cluster_state::Kind::Node)
         }
     }
 }

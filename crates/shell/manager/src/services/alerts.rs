@@ -190,9 +190,10 @@ fn url_of(webhook: &Webhook) -> Result<Url, String> {
 }
 
 async fn send(webhook: &Webhook, report: &Value) -> Result<(), DeliveryError> {
-    let body = match webhook.is_text_only {
-        true => json!({"text": report["text"]}).to_string(),
-        false => report.to_string(),
+    let body = if webhook.is_text_only {
+        json!({"text": report["text"]}).to_string()
+    } else {
+        report.to_string()
     };
     url_of(webhook).map_err(unanswered)?.post(body, None).await
 }

@@ -75,9 +75,10 @@ fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status
 }
 
 fn to_proto(member: &Member) -> api::RaftMember {
-    let reachability = match member.reachable {
-        true => api::raft_member_status::Reachability::Reachable,
-        false => api::raft_member_status::Reachability::Unreachable,
+    let reachability = if member.reachable {
+        api::raft_member_status::Reachability::Reachable
+    } else {
+        api::raft_member_status::Reachability::Unreachable
     };
     api::RaftMember {
         raft_id: member.raft_id,

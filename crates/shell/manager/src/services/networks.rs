@@ -179,9 +179,10 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
-        let sent = match request.get_ref().knows_encryption {
-            true => NodeSubscription::new(node),
-            false => NodeSubscription::of_older_node(node),
+        let sent = if request.get_ref().knows_encryption {
+            NodeSubscription::new(node)
+        } else {
+            NodeSubscription::of_older_node(node)
         };
         let state = self.store.state();
         self.receipts.send_modify(|receipts| receipts.prune(&state));

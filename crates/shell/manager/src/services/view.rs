@@ -67,10 +67,7 @@ fn leader(status: &Status, ready: bool) -> Leader {
         // A leader that has a full disk and no successor rejects writes with the reason, but
         // continues to serve reads.
         let reads = status.disk == Disk::Full && status.ready_term == Some(status.term);
-        return match ready || reads {
-            true => Leader::Here,
-            false => Leader::Unknown,
-        };
+        return if ready || reads { Leader::Here } else { Leader::Unknown };
     }
     let member = status.leader.as_ref();
     let found = member.and_then(|m| Some((m.node_id.parse().ok()?, m.addr.clone())));

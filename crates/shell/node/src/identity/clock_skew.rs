@@ -67,10 +67,7 @@ impl Clocks {
     /// If the clocks are too far apart.
     pub(crate) fn check(self) -> Result<(), ClockSkewError> {
         let who = "the manager";
-        match self.is_ahead() || self.is_behind() {
-            true => Err(self.error(who)),
-            false => Ok(()),
-        }
+        if self.is_ahead() || self.is_behind() { Err(self.error(who)) } else { Ok(()) }
     }
 }
 

@@ -26,9 +26,10 @@ pub(crate) const STAGED_CHAIN_FILE: &str = "swarm-node.crt.next";
 /// # Errors
 /// If it does not exist.
 pub(crate) fn must_exist(state_dir: &Path) -> Result<(), NodeError> {
-    match state_dir.exists() {
-        true => Ok(()),
-        false => Err(NodeError::NotMember { dir: state_dir.display().to_string() }),
+    if state_dir.exists() {
+        Ok(())
+    } else {
+        Err(NodeError::NotMember { dir: state_dir.display().to_string() })
     }
 }
 
@@ -233,11 +234,10 @@ impl StoredFiles {
 /// Returns the error for a certificate that is outside its validity period.
 fn validity_error(claimed: &Identity, now: Timestamp) -> NodeError {
     let format_time = crate::identity::clock_skew::format_time;
-    match now < claimed.not_before {
-        true => {
-            NodeError::NotYetValid { begin: format_time(claimed.not_before), now: format_time(now) }
-        }
-        false => NodeError::Expired { end: format_time(claimed.not_after), now: format_time(now) },
+    if now < claimed.not_before {
+        NodeError::NotYetValid { begin: format_time(claimed.not_before), now: format_time(now) }
+    } else {
+        NodeError::Expired { end: format_time(claimed.not_after), now: format_time(now) }
     }
 }
 

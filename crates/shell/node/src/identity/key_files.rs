@@ -91,10 +91,7 @@ fn convert(key_store: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
             Some(key) => open(&stored, vec![key.clone()]).is_some(),
             None => !is_sealed,
         };
-        let pem = match is_sealed {
-            true => open(&stored, key_store.keys().all()),
-            false => Some(stored),
-        };
+        let pem = if is_sealed { open(&stored, key_store.keys().all()) } else { Some(stored) };
         if let Some(pem) = pem.filter(|_| !is_as_asked) {
             put(&path, &pem, key.clone())?;
         }

@@ -34,10 +34,7 @@ impl Renewal {
     /// Returns the time of the next attempt. `wanted` means that the cluster has requested a
     /// renewal, which caps the backoff.
     pub(crate) fn at(&self, wanted: bool) -> Instant {
-        match wanted {
-            true => self.at.min(self.at_if_wanted),
-            false => self.at,
-        }
+        if wanted { self.at.min(self.at_if_wanted) } else { self.at }
     }
 
     /// Returns whether to renew now. The first attempt of a requested renewal is due at once.

@@ -90,9 +90,10 @@ impl ManagerImageSource {
                 Err(status) => failures.push(format!("{}: {}", peer.addr, status.message())),
             }
         }
-        Err(match failures.is_empty() {
-            true => retry("no manager is known yet"),
-            false => retry(&failures.join("; ")),
+        Err(if failures.is_empty() {
+            retry("no manager is known yet")
+        } else {
+            retry(&failures.join("; "))
         })
     }
 }
@@ -109,9 +110,10 @@ async fn forward(
             return Ok(());
         }
     }
-    match received_bytes == blob.size_bytes {
-        true => Ok(()),
-        false => Err(Status::data_loss("the transfer was cut short")),
+    if received_bytes == blob.size_bytes {
+        Ok(())
+    } else {
+        Err(Status::data_loss("the transfer was cut short"))
     }
 }
 

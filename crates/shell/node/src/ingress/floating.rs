@@ -104,9 +104,10 @@ fn read_if_any() -> Interfaces {
         if_addrs::IfAddr::V6(address) => address.prefixlen == 128 && !address.is_loopback(),
     };
     let all = if_addrs::get_if_addrs().unwrap_or_default();
-    match all.iter().any(is_host_prefix) {
-        true => Interfaces::read().unwrap_or_default(),
-        false => Interfaces::default(),
+    if all.iter().any(is_host_prefix) {
+        Interfaces::read().unwrap_or_default()
+    } else {
+        Interfaces::default()
     }
 }
 

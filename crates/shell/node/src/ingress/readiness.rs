@@ -28,9 +28,10 @@ pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> 
         return Ok(());
     };
     let check = async {
-        match route.tls {
-            true => fetch(ingress_proxy::connect_to_task(stream).await?, route, path).await,
-            false => fetch(stream, route, path).await,
+        if route.tls {
+            fetch(ingress_proxy::connect_to_task(stream).await?, route, path).await
+        } else {
+            fetch(stream, route, path).await
         }
     };
     match timeout(PROBE_TIMEOUT, Box::pin(check)).await {

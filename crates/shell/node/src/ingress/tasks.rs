@@ -57,9 +57,10 @@ impl Tasks {
     }
 
     async fn find(&self, pid: i32) -> Option<IpAddr> {
-        match self.are_containers {
-            true => dataplane::address_of(pid).await.map(IpAddr::from),
-            false => Some(Ipv4Addr::LOCALHOST.into()),
+        if self.are_containers {
+            dataplane::address_of(pid).await.map(IpAddr::from)
+        } else {
+            Some(Ipv4Addr::LOCALHOST.into())
         }
     }
 

@@ -30,9 +30,10 @@ const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Measures the disk that holds images and volumes, or the node's state if it has no engine.
 pub(super) async fn data_disk(config: &NodeConfig) -> Option<pb::DiskUsage> {
-    let disk = match config.executor.engine().is_some() {
-        true => engine::facts(config.executor.as_ref()).await?.disk?,
-        false => machine::file_system(&config.state_dir).await?,
+    let disk = if config.executor.engine().is_some() {
+        engine::facts(config.executor.as_ref()).await?.disk?
+    } else {
+        machine::file_system(&config.state_dir).await?
     };
     Some(pb::DiskUsage {
         node_id: String::new(),

@@ -84,14 +84,16 @@ impl Sampler {
         }
         self.machine = machine;
         let before = std::mem::take(&mut self.tasks);
-        let sessions = match self.are_containers || tasks.is_empty() {
-            true => BTreeMap::new(),
-            false => kernel::sessions(Path::new("/")),
+        let sessions = if self.are_containers || tasks.is_empty() {
+            BTreeMap::new()
+        } else {
+            kernel::sessions(Path::new("/"))
         };
         for (task, pid) in tasks {
-            let counters = match self.are_containers {
-                true => Cgroup::of(Path::new("/"), *pid).and_then(|group| group.read()),
-                false => sessions.get(pid).copied(),
+            let counters = if self.are_containers {
+                Cgroup::of(Path::new("/"), *pid).and_then(|group| group.read())
+            } else {
+                sessions.get(pid).copied()
             };
             self.tasks.extend(counters.map(|new| (task.id, new)));
             if let Some(reading) = rate(before.get(&task.id).copied(), counters, elapsed) {

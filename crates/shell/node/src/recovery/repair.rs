@@ -29,9 +29,10 @@ fn replay(dir: &StateDir) -> Result<Option<ReplayedLog>, manager::StartError> {
 
 /// Rejects a directory with an unfinished restore.
 fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
-    match dir.root().join(MARKER_FILE).exists() {
-        true => Err(NodeError::RestoreInterrupted { dir: dir.root().display().to_string() }),
-        false => Ok(()),
+    if dir.root().join(MARKER_FILE).exists() {
+        Err(NodeError::RestoreInterrupted { dir: dir.root().display().to_string() })
+    } else {
+        Ok(())
     }
 }
 

@@ -142,9 +142,10 @@ impl RaftService {
         call: &Extensions,
     ) -> Result<RaftId, Status> {
         let from = self.check(metadata, call).await?;
-        match self.handle.status_now().membership.removed.contains(&from) {
-            true => Err(metadata::leaving()),
-            false => Ok(from),
+        if self.handle.status_now().membership.removed.contains(&from) {
+            Err(metadata::leaving())
+        } else {
+            Ok(from)
         }
     }
 

@@ -143,12 +143,13 @@ pub(super) fn work_directory(path: &Path, mounts: &MountTable) -> Result<PathBuf
     disk::create_private(&work)?;
     let found = work.symlink_metadata().cannot_at("use", &work)?;
     let is_ours = found.uid() == nix::unistd::geteuid().as_raw();
-    match found.is_dir() && is_ours && found.mode() & 0o077 == 0 {
-        true => Ok(work),
-        false => Err(format!(
+    if found.is_dir() && is_ours && found.mode() & 0o077 == 0 {
+        Ok(work)
+    } else {
+        Err(format!(
             "{} is not a private directory of swarmd\nhint: move it out of the way",
             work.display()
-        )),
+        ))
     }
 }
 

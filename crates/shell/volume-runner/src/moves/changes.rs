@@ -106,9 +106,12 @@ impl Walk<'_> {
         for child in fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd()))? {
             let child = child?;
             let name = name.join(child.file_name());
-            let seen = child.metadata().and_then(|meta| match meta.is_dir() {
-                true => self.directory(&child.path(), &name, is_new, depth + 1),
-                false => self.file(&name, &meta, is_new),
+            let seen = child.metadata().and_then(|meta| {
+                if meta.is_dir() {
+                    self.directory(&child.path(), &name, is_new, depth + 1)
+                } else {
+                    self.file(&name, &meta, is_new)
+                }
             });
             match seen {
                 Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}

@@ -173,10 +173,7 @@ pub(super) fn receiver(work: &Path, volume: &Path) -> Result<(Process, UnixStrea
 pub(super) fn failure(ended: &Output) -> String {
     let errors = String::from_utf8_lossy(&ended.stderr);
     let lines: Vec<_> = errors.lines().take(ERROR_LINES_MAX).collect();
-    match lines.is_empty() {
-        true => format!("rsync ended with {}", ended.status),
-        false => lines.join("; "),
-    }
+    if lines.is_empty() { format!("rsync ended with {}", ended.status) } else { lines.join("; ") }
 }
 
 #[cfg(test)]

@@ -157,9 +157,10 @@ impl Sender<'_> {
     async fn check_unchanged(&self, volume: &Volume) -> Result<()> {
         let now = self.scan(&volume.dir, None).await?;
         self.check(&volume.name).await?;
-        match volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
-            true => Ok(()),
-            false => Err(format!("volume {:?} changed after its tasks had stopped", volume.name)),
+        if volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
+            Ok(())
+        } else {
+            Err(format!("volume {:?} changed after its tasks had stopped", volume.name))
         }
     }
 

@@ -30,10 +30,7 @@ impl Drbd {
         }
         self.kernel.size = store.agreed_size;
         self.kernel.is_crashed_primary = store.was_primary;
-        let peer_disk = match store.is_peer_outdated {
-            true => Disk::Outdated,
-            false => state.peer_disk,
-        };
+        let peer_disk = if store.is_peer_outdated { Disk::Outdated } else { state.peer_disk };
         let disk = match store.last_disk {
             Disk::Consistent | Disk::UpToDate if peer_disk == Disk::Outdated => Disk::UpToDate,
             last => last.clamp(Disk::Inconsistent, Disk::Consistent),

@@ -96,9 +96,10 @@ impl Generations {
             return Relation::Split { is_full: false };
         }
         // The kernel also counts two empty entries as a match.
-        match self.history.iter().any(|id| peer.history.contains(id)) {
-            true => Relation::Split { is_full: true },
-            false => Relation::Unrelated,
+        if self.history.iter().any(|id| peer.history.contains(id)) {
+            Relation::Split { is_full: true }
+        } else {
+            Relation::Unrelated
         }
     }
 

@@ -251,9 +251,10 @@ impl Drbd {
     /// Detaches the disk, as after an I/O error.
     pub(crate) fn detach(&mut self) {
         if self.kernel.state.has_disk() {
-            self.marks.push(match self.kernel.state.is_primary {
-                true => "a primary loses its disk",
-                false => "a standby loses its disk",
+            self.marks.push(if self.kernel.state.is_primary {
+                "a primary loses its disk"
+            } else {
+                "a standby loses its disk"
             });
             self.kernel.has_last_block = false;
             self.change(|state| state.disk = Disk::Diskless);
@@ -270,9 +271,10 @@ impl Drbd {
         self.change(|state| state.link = next);
         let state = self.kernel.state;
         if state.is_primary && state.peer_disk == Disk::Unknown {
-            match state.disk >= Disk::Consistent {
-                true => self.kernel.is_fencing = true,
-                false => self.change(|state| state.awaits_fence = false),
+            if state.disk >= Disk::Consistent {
+                self.kernel.is_fencing = true;
+            } else {
+                self.change(|state| state.awaits_fence = false)
             }
         }
         if !self.kernel.state.is_frozen() {

@@ -191,10 +191,8 @@ impl Drbd {
         let identity = self.kernel.peer_identity.as_mut();
         let identity = identity.ok_or("the peer has sent no identity")?;
         let mut relation = self.store.generations.compare(&mut identity.generations);
-        let towards = |is_source, is_full| match is_source {
-            true => Newer { is_full },
-            false => Older { is_full },
-        };
+        let towards =
+            |is_source, is_full| if is_source { Newer { is_full } } else { Older { is_full } };
         let crashed = (self.kernel.is_crashed_primary, identity.is_crashed_primary);
         let is_new = self.store.generations.current == JUST_CREATED;
         if relation == Same && crashed != (false, false) && !is_new {
@@ -291,9 +289,10 @@ impl Drbd {
         }
         // The target takes the identifier before it calls its handler.
         (self.store.generations.current, self.store.generations.bitmap) = (id, 0);
-        match std::mem::take(&mut self.permits.resync) {
-            true => self.change(|state| state.link = Link::SyncTarget),
-            false => self.refuse("a resync is refused"),
+        if std::mem::take(&mut self.permits.resync) {
+            self.change(|state| state.link = Link::SyncTarget)
+        } else {
+            self.refuse("a resync is refused")
         }
     }
 
@@ -311,9 +310,10 @@ impl Drbd {
         if store.bitmap.is_empty() && !written.is_empty() {
             return self.finish_resync();
         }
-        let count = match self.dice.one_in(RESYNC_ROUNDS) {
-            true => store.bitmap.len(),
-            false => store.bitmap.len().div_ceil(2),
+        let count = if self.dice.one_in(RESYNC_ROUNDS) {
+            store.bitmap.len()
+        } else {
+            store.bitmap.len().div_ceil(2)
         };
         let next = store.bitmap.iter().take(count);
         let changes = next.map(|b| (*b, store.content.contains(b))).collect();

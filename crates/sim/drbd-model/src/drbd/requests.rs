@@ -50,9 +50,10 @@ impl Drbd {
                 self.store.activity.extend(changes.iter().map(|c| c.0));
                 self.write(&changes);
             }
-            match state.replicates() {
-                true => self.send(Message::Data(id, changes)),
-                false => self.complete(id, false),
+            if state.replicates() {
+                self.send(Message::Data(id, changes))
+            } else {
+                self.complete(id, false)
             }
             if is_local && self.is_broken {
                 self.detach();
@@ -66,9 +67,10 @@ impl Drbd {
             return false;
         }
         for (block, is_written) in changes {
-            match is_written {
-                true => self.store.content.insert(*block),
-                false => self.store.content.remove(block),
+            if is_written {
+                self.store.content.insert(*block)
+            } else {
+                self.store.content.remove(block)
             };
         }
         true

@@ -30,9 +30,10 @@ impl Fleet {
 
     /// Drops or passes the packets of DRBD from one node to another.
     pub fn set_cut(&mut self, from: NodeId, to: NodeId, is_cut: bool) {
-        match is_cut {
-            true => self.cuts.insert((from, to)),
-            false => self.cuts.remove(&(from, to)),
+        if is_cut {
+            self.cuts.insert((from, to))
+        } else {
+            self.cuts.remove(&(from, to))
         };
     }
 

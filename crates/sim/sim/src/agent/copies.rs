@@ -156,9 +156,10 @@ impl World {
         if self.leader_of(at).is_none() {
             let uses = volume_claims::uses(&state, task);
             let mut stored = self.copies.disks.get(&node).into_iter().flatten();
-            return match stored.any(|((name, _), _)| uses.iter().any(|u| u.volume == *name)) {
-                true => Err("waiting for a manager".to_owned()),
-                false => Ok(()),
+            return if stored.any(|((name, _), _)| uses.iter().any(|u| u.volume == *name)) {
+                Err("waiting for a manager".to_owned())
+            } else {
+                Ok(())
             };
         }
         let request = pb::CheckStartRequest {

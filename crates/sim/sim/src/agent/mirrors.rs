@@ -253,13 +253,12 @@ impl World {
                 let copy = state.mirror_copy(mirror.id, node);
                 copy.is_some_and(|copy| copy.spec == *spec && copy.is_in_sync())
             };
-            let is_settled = match nodes.clone().all(|node| self.is_alive(node)) {
-                true => {
-                    (spec.phase, mirror.epoch) == (MirrorPhase::Paired, state.epoch())
-                        && (nodes.all(is_in_sync) || serves_from_standby(state, mirror))
-                        && (spec.volumes.values()).all(|m| m.stage == MemberStage::Active)
-                }
-                false => self.now > self.params.chaos + REPLACEMENT_WAIT,
+            let is_settled = if nodes.clone().all(|node| self.is_alive(node)) {
+                (spec.phase, mirror.epoch) == (MirrorPhase::Paired, state.epoch())
+                    && (nodes.all(is_in_sync) || serves_from_standby(state, mirror))
+                    && (spec.volumes.values()).all(|m| m.stage == MemberStage::Active)
+            } else {
+                self.now > self.params.chaos + REPLACEMENT_WAIT
             };
             if !is_settled {
                 let copies = spec.standby.into_iter().chain([spec.primary]);

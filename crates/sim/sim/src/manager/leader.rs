@@ -325,9 +325,10 @@ impl World {
         self.rng = rng;
         match found {
             Some(planned) => {
-                let lag = match self.rng.chance(500) {
-                    true => self.rng.between(0, slow * 4),
-                    false => self.rng.between(0, slow),
+                let lag = if self.rng.chance(500) {
+                    self.rng.between(0, slow * 4)
+                } else {
+                    self.rng.between(0, slow)
                 };
                 let event = ManagerEvent::Propose(epoch, Box::new(planned));
                 self.schedule(at, lag, event);

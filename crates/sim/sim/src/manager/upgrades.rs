@@ -21,10 +21,7 @@ pub(crate) const GRACE: Duration = Duration::from_secs(2);
 /// upgraded within ten minutes; the others start with the new version.
 pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
     let draw = mix(seed ^ mix(at as u64));
-    match draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) {
-        true => OLDEST,
-        false => NEWEST,
-    }
+    if draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) { OLDEST } else { NEWEST }
 }
 
 impl World {

@@ -85,9 +85,10 @@ impl Backup {
         control::ingress::address::pause_all(&mut expected, now).map_err(broken)?;
         control::volume::generations::begin_epoch(&mut expected).map_err(broken)?;
         control::ingress::dns::pause(&mut expected).map_err(broken)?;
-        match without.state().digest() == expected.state().digest() {
-            true => Ok(restored),
-            false => Err(broken("a restore changes more than it adds its manager")),
+        if without.state().digest() == expected.state().digest() {
+            Ok(restored)
+        } else {
+            Err(broken("a restore changes more than it adds its manager"))
         }
     }
 

@@ -415,9 +415,10 @@ fn operations(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut at = 2 * SEC;
     let mut steps = Vec::new();
     while at < params.chaos {
-        let act = match rng.chance(params.churn) {
-            true => CHURN[weighted(rng, &churn)].0,
-            false => OPERATIONS[weighted(rng, &usual)].0,
+        let act = if rng.chance(params.churn) {
+            CHURN[weighted(rng, &churn)].0
+        } else {
+            OPERATIONS[weighted(rng, &usual)].0
         };
         let ms = rng.between(0, rng.clone().one_of(&[200, 5_000, 30_000]));
         let (who, how) = (rng.under(64), rng.next_u64() >> 20);

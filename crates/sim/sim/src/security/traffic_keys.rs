@@ -53,9 +53,12 @@ impl World {
     pub(crate) fn rotate_traffic_keys(&mut self, at: usize) {
         let (enabled, force) = (true, true);
         let request = SetEncryptionRequest { enabled, force };
-        self.edit(at, |draft| match data_path::set_encryption(draft, &request)? {
-            true => Ok(()),
-            false => data_path::rotate_keys(draft),
+        self.edit(at, |draft| {
+            if data_path::set_encryption(draft, &request)? {
+                Ok(())
+            } else {
+                data_path::rotate_keys(draft)
+            }
         });
     }
 

@@ -211,9 +211,10 @@ impl Trust {
             return Ok(());
         };
         let (mut old, mut settings) = (cluster.root_ca.clone(), cluster.spec.ca.clone());
-        (settings.signing_ca_cert, settings.signing_ca_key) = match back {
-            true => (old.ca_cert.clone(), SecretBytes::default()),
-            false => new_root(&mut self.rng).expect("a root is made"),
+        (settings.signing_ca_cert, settings.signing_ca_key) = if back {
+            (old.ca_cert.clone(), SecretBytes::default())
+        } else {
+            new_root(&mut self.rng).expect("a root is made")
         };
         let roots = match steps::requested_change(draft.state(), &cluster, &mut settings, NOW)? {
             RootChange::Roots(roots) => roots,

@@ -63,9 +63,8 @@ fn any_edit_without_an_effect_is_answered_from_the_masked_state() {
     for text in [answered, response_to(&world, &who, refuse).unwrap_err().to_string()] {
         assert!(text.contains("of-shop_db") && !text.contains("of-blog_db"));
     }
-    let refuse_if_seen = |draft: &mut Draft| match everything(draft).contains("of-blog_db") {
-        true => refuse(draft),
-        false => Ok(()),
+    let refuse_if_seen = |draft: &mut Draft| {
+        if everything(draft).contains("of-blog_db") { refuse(draft) } else { Ok(()) }
     };
     forbidden(response_to(&world, &who, refuse_if_seen), "only an admin may see");
 }

@@ -41,9 +41,10 @@ fn outcome(
     let (spec, status) = (&mirror.spec, mirrors::status(state, mirror));
     let is_primary = spec.primary == lost;
     let is_paired = matches!(status.state, "replicated" | "switching");
-    let problem = match is_paired {
-        true => mirrors::failover_obstacle(state, mirror).filter(|_| is_primary),
-        false => (status.problem).filter(|_| is_primary || status.state == "unavailable"),
+    let problem = if is_paired {
+        mirrors::failover_obstacle(state, mirror).filter(|_| is_primary)
+    } else {
+        (status.problem).filter(|_| is_primary || status.state == "unavailable")
     };
     match problem {
         None if !is_primary && has_no_disk(state, mirror) => {

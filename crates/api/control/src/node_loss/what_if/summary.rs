@@ -132,11 +132,10 @@ fn protect(state: &State, volume: &str) -> String {
         return format!("the first scheduled backup of {volume} has not succeeded yet");
     }
     let mut targets = state.targets().iter();
-    match targets.any(|target| target.is_confirmed && !target.is_read_only) {
-        true => format!(
-            "set x-backup (x-pin: false for a cache), or run `swarmctl volume backup {volume}`"
-        ),
-        false => "add a backup target and set x-backup (x-pin: false for a cache)".to_owned(),
+    if targets.any(|target| target.is_confirmed && !target.is_read_only) {
+        format!("set x-backup (x-pin: false for a cache), or run `swarmctl volume backup {volume}`")
+    } else {
+        "add a backup target and set x-backup (x-pin: false for a cache)".to_owned()
     }
 }
 

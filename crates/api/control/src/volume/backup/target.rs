@@ -89,9 +89,10 @@ fn location(text: &str) -> Result<String> {
     let text = text.trim().trim_end_matches('/');
     let is_plain = text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control);
     let Some(url) = text.strip_prefix("s3:") else {
-        return match is_plain && text.starts_with('/') {
-            true => Ok(text.to_owned()),
-            false => invalid("the location must be s3:URL/BUCKET or an absolute path".to_owned()),
+        return if is_plain && text.starts_with('/') {
+            Ok(text.to_owned())
+        } else {
+            invalid("the location must be s3:URL/BUCKET or an absolute path".to_owned())
         };
     };
     let rest = ["https://", "http://"].iter().find_map(|s| url.strip_prefix(s));
@@ -100,22 +101,24 @@ fn location(text: &str) -> Result<String> {
         let cause = "the location must not contain credentials".to_owned();
         return refuse(cause, "pass them with --credentials-file");
     }
-    match is_plain && !host.is_empty() && !path.is_empty() && !url.contains([' ', '?', '#']) {
-        true => Ok(text.to_owned()),
-        false => invalid(
+    if is_plain && !host.is_empty() && !path.is_empty() && !url.contains([' ', '?', '#']) {
+        Ok(text.to_owned())
+    } else {
+        invalid(
             "an S3 location names a server and a bucket, such as \
              s3:https://s3.example.com/BUCKET"
                 .to_owned(),
-        ),
+        )
     }
 }
 
 /// Checks that a password or credential can be passed to restic in an environment variable.
 fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     let text = std::str::from_utf8(value.expose()).unwrap_or_default();
-    match !text.is_empty() && text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control) {
-        true => Ok(()),
-        false => invalid(format!("{what} must be one line of 1 to {VALUE_BYTES_MAX} bytes")),
+    if !text.is_empty() && text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control) {
+        Ok(())
+    } else {
+        invalid(format!("{what} must be one line of 1 to {VALUE_BYTES_MAX} bytes"))
     }
 }
 

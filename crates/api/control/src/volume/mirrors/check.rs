@@ -86,12 +86,13 @@ fn check_use(state: &State, one: &VolumeUse<'_>) -> Result<()> {
         let cause = format!("volume {:?} exists with a driver or with options", one.volume);
         return refuse(&cause, "give the replicated volume another name");
     }
-    match state.mirror_of(&one.volume).is_some() && !one.waits {
-        true => refuse(
+    if state.mirror_of(&one.volume).is_some() && !one.waits {
+        refuse(
             &format!("volume {:?} is replicated, but this mount does not follow it", one.volume),
             "set x-replicated or x-copies: one for the volume",
-        ),
-        false => Ok(()),
+        )
+    } else {
+        Ok(())
     }
 }
 

@@ -195,14 +195,13 @@ fn is_outdated_copy(context: &Context<'_>, bind: &Bind<'_>) -> bool {
 }
 
 fn why_read_only(bind: &Bind<'_>, shown: &str) -> String {
-    match bind.is_read_only {
-        true => format!(
+    if bind.is_read_only {
+        format!(
             "{shown} stays a separate copy, and does not show what a service writes to its \
              directory"
-        ),
-        false => format!(
-            "{shown} is mounted read-only; add :ro to confirm, or :rw to keep it in a volume"
-        ),
+        )
+    } else {
+        format!("{shown} is mounted read-only; add :ro to confirm, or :rw to keep it in a volume")
     }
 }
 
@@ -251,10 +250,7 @@ fn mount(
     (inside, label): (&Path, String),
 ) -> Result<()> {
     let context = b.context;
-    let subpath = match seed.path.is_file() {
-        true => FILE.to_owned(),
-        false => inside.display().to_string(),
-    };
+    let subpath = if seed.path.is_file() { FILE.to_owned() } else { inside.display().to_string() };
     let mut pairs = vec![
         ("type", "volume".to_owned()),
         ("source", seed.volume.clone()),

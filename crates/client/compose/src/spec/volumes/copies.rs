@@ -37,9 +37,10 @@ pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str
 
 /// Mounts a single file.
 pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) -> Result<()> {
-    match fit(b.context, [(bind.source.clone(), metadata)]) {
-        true => config(b, (&bind.source, metadata), &bind.target),
-        false => binds::copy(b, bind),
+    if fit(b.context, [(bind.source.clone(), metadata)]) {
+        config(b, (&bind.source, metadata), &bind.target)
+    } else {
+        binds::copy(b, bind)
     }
 }
 
@@ -159,9 +160,10 @@ fn config(b: &mut Builder<'_>, (source, metadata): (&Path, &Metadata), target: &
     let context = b.context;
     let name = binds::name_of(context.project, source);
     // Configs can be read back from the cluster, so a private file becomes a secret.
-    let kind = match metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
-        true => FileKind::Secret,
-        false => FileKind::Config,
+    let kind = if metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX {
+        FileKind::Secret
+    } else {
+        FileKind::Config
     };
     if !context.notes.borrow().files.contains_key(&name) {
         let file =

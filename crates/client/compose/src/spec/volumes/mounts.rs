@@ -52,10 +52,8 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
             return Ok(());
         }
     }
-    let mut pairs = match item.value.is_object() {
-        true => long(context, item)?,
-        false => short(context, item)?,
-    };
+    let mut pairs =
+        if item.value.is_object() { long(context, item)? } else { short(context, item)? };
     let has = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, v)| v.clone());
     if has("type").is_some_and(|kind| kind == "volume") && has("source").is_none() {
         if context.is_compose() {
@@ -127,9 +125,10 @@ pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
 fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let text = field.text()?;
     let (source, target, options) = checked_volume_parts(field, &text)?;
-    let mut pairs = match is_path(source) {
-        true => bind(context, field, source)?,
-        false => named_volume(context, field, source)?,
+    let mut pairs = if is_path(source) {
+        bind(context, field, source)?
+    } else {
+        named_volume(context, field, source)?
     };
     pairs.push(("target", target.to_owned()));
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -223,9 +222,10 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
         return field.fail(format!("volume \"{name}\" is not declared under volumes"));
     };
     pairs.push(("source", context.project.full_name(name, &declared)?));
-    pairs.push(match is_external(&declared)? {
-        true => ("volume-label", format!("{EXTERNAL_LABEL}=true")),
-        false => stack_label(context),
+    pairs.push(if is_external(&declared)? {
+        ("volume-label", format!("{EXTERNAL_LABEL}=true"))
+    } else {
+        stack_label(context)
     });
     for (key, value) in declared.map()? {
         let each = |flag| {

@@ -12,10 +12,7 @@ use crate::field::Field;
 /// Reads the key of a volume. An empty value is an error, because an unset variable must not leave
 /// a volume unreplicated.
 pub(super) fn label(field: &Field<'_>) -> Result<(&'static str, String)> {
-    let text = match field.is_null() {
-        true => String::new(),
-        false => field.text()?,
-    };
+    let text = if field.is_null() { String::new() } else { field.text()? };
     match text.parse() {
         Ok(replication) => Ok(pair(replication)),
         Err(why) => field.fail(format!("invalid value \"{text}\": {why}")),

@@ -73,18 +73,16 @@ impl Seed {
                 Some("") => owner = entry.owner(),
                 name => has_content |= name.is_none_or(|name| !PLACEHOLDERS.contains(&name)),
             }
-            match bytes <= STORED_BYTES_MAX {
-                true => Ok(()),
-                false => Err(io::Error::other(format!(
+            if bytes <= STORED_BYTES_MAX {
+                Ok(())
+            } else {
+                Err(io::Error::other(format!(
                     "all files together may have {} GiB",
                     STORED_BYTES_MAX >> 30
-                ))),
+                )))
             }
         })?;
-        Ok(match has_content {
-            true => SeedSize::Bytes(bytes),
-            false => SeedSize::Empty(owner),
-        })
+        Ok(if has_content { SeedSize::Bytes(bytes) } else { SeedSize::Empty(owner) })
     }
 
     /// Writes the archive. Without modification times, the same files always give the same bytes.
@@ -143,9 +141,10 @@ impl Seed {
             let is_hollow = self.mount_points.contains(&inside);
             let name = root.iter().chain(&inside).collect();
             let children = Entry::visit(&path, name, is_hollow, &mut each).map_err(|why| {
-                match inside.as_os_str().is_empty() || inside == Path::new(FILE) {
-                    true => why,
-                    false => io::Error::other(format!("{}: {why}", inside.display())),
+                if inside.as_os_str().is_empty() || inside == Path::new(FILE) {
+                    why
+                } else {
+                    io::Error::other(format!("{}: {why}", inside.display()))
                 }
             })?;
             let children = children.into_iter().rev();

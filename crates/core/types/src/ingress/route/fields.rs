@@ -50,8 +50,9 @@ fn unquote(mut text: &str) -> Option<(String, &str)> {
 
 /// Returns a value as it is written in a route.
 pub fn quote(value: &str) -> Cow<'_, str> {
-    match value.contains(',') || value.starts_with('"') || value.trim() != value {
-        true => format!("\"{}\"", value.replace('"', "\"\"")).into(),
-        false => value.into(),
+    if value.contains(',') || value.starts_with('"') || value.trim() != value {
+        format!("\"{}\"", value.replace('"', "\"\"")).into()
+    } else {
+        value.into()
     }
 }

@@ -163,9 +163,10 @@ proptest! {
             put(&mut bytes, at, &history.sector(step - 1, at));
             put(&mut bytes, elsewhere, &history.sector(step, at));
             // The very last batch may count as torn: nothing says that it was acknowledged.
-            let allowed = match step == newest {
-                true => vec![newest, newest - 1],
-                false => vec![newest],
+            let allowed = if step == newest {
+                vec![newest, newest - 1]
+            } else {
+                vec![newest]
             };
             history.must_hold(&bytes, &allowed, "written elsewhere");
         }

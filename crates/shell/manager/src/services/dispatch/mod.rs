@@ -236,9 +236,10 @@ impl Driver {
                     self.catch_up();
                     self.feed(Input::Settled { batch, outcome });
                 }
-                (stream, open) = self.streams.next_ready() => self.feed(match open {
-                    true => Input::StreamReady { stream },
-                    false => Input::StreamClosed { stream },
+                (stream, open) = self.streams.next_ready() => self.feed(if open {
+                    Input::StreamReady { stream }
+                } else {
+                    Input::StreamClosed { stream }
                 }),
                 Ok(()) = self.members.changes.changed() => self.check_managers(),
                 _ = managers_due.tick() => self.check_managers(),

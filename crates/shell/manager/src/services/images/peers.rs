@@ -94,10 +94,7 @@ impl Peers {
             }
         }
         let nobody = || Status::not_found(format!("no manager has blob {}", blob.digest));
-        match self.files.has(blob) {
-            true => Ok(()),
-            false => Err(first_error.unwrap_or_else(nobody)),
-        }
+        if self.files.has(blob) { Ok(()) } else { Err(first_error.unwrap_or_else(nobody)) }
     }
 
     async fn fetch_from(&self, member: &Member, blob: Blob) -> Result<(), Status> {

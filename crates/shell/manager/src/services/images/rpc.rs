@@ -75,9 +75,10 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn list(&self, _: Request<pb::ListImagesRequest>) -> Reply<pb::ListImagesResponse> {
         let state = self.control.read().await?;
-        let holdings = match state.stored_images().is_empty() {
-            true => Vec::new(),
-            false => self.peers.holdings().await.into_values().collect(),
+        let holdings = if state.stored_images().is_empty() {
+            Vec::new()
+        } else {
+            self.peers.holdings().await.into_values().collect()
         };
         let errors = locked(&self.copy_errors).clone();
         let warning = |name: &str| {

@@ -70,8 +70,5 @@ pub(super) fn firewall() -> &'static str {
         return "ufw";
     }
     // The runtime directory of firewalld's systemd unit exists only while firewalld runs.
-    match Path::new("/run/firewalld").exists() {
-        true => "firewalld",
-        false => "",
-    }
+    if Path::new("/run/firewalld").exists() { "firewalld" } else { "" }
 }

@@ -41,9 +41,12 @@ fn choose(
     };
     // A stopped container identifies this machine only if the host name matches too, because it may
     // have been cloned from another node with a disk image.
-    let proves = |c: &&TaskContainer| match c.is_running {
-        true => is_of_cluster(c),
-        false => row(c).is_some_and(|node| node.hostname() == hostname),
+    let proves = |c: &&TaskContainer| {
+        if c.is_running {
+            is_of_cluster(c)
+        } else {
+            row(c).is_some_and(|node| node.hostname() == hostname)
+        }
     };
     let may_return = |id: &NodeId| !control::node::is_removed(state, *id);
     let rank = |c: &&TaskContainer| {
