@@ -12,7 +12,7 @@ use crate::workspace::root;
 /// Longest line, in columns.
 const LINE_COLUMNS_MAX: usize = 100;
 
-/// Most lines of a file without its tests.
+/// The most lines of code in a file. Tests, comments and blank lines do not count.
 const FILE_LINES_MAX: usize = 800;
 
 /// Words that may not stand in the code, with the reason.
@@ -61,9 +61,9 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
     if !source.opens_with_doc() {
         findings.push(format!("{name}:1: does not open with `//!`"));
     }
-    let lines = source.lines_without_tests();
+    let lines = source.code().count();
     if lines > FILE_LINES_MAX {
-        findings.push(format!("{name}: {lines} lines without tests, at most {FILE_LINES_MAX}"));
+        findings.push(format!("{name}: {lines} lines of code, at most {FILE_LINES_MAX}"));
     }
     let excused = EXCEPTIONS.iter().any(|(path, _)| *path == name);
     for (number, line) in source.lines() {
