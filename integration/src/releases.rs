@@ -36,8 +36,11 @@ impl Release {
     /// The release that introduced feature level 3.
     pub const V0_3_0: Self = Self { version: "0.3.0", level: 3, commit: "39ddacac" };
 
+    /// The release that introduced feature level 4.
+    pub const V0_4_0: Self = Self { version: "0.4.0", level: 4, commit: "6b5d0bb8" };
+
     /// The latest release whose version is lower than this build's.
-    pub const LAST: Self = Self::V0_3_0;
+    pub const LAST: Self = Self::V0_4_0;
 
     /// The directory with the state that it stored, which is part of the repository.
     pub fn fixture(self) -> PathBuf {

@@ -143,8 +143,11 @@ pub const ONE_OFFS: u32 = 4;
 /// The cluster stores mirrors, which keep replicated volumes on two nodes.
 pub const REPLICATED_VOLUMES: u32 = 4;
 
+/// The leader checks what each change does to the data of an application, and stores the answer.
+pub const ADMISSION: u32 = 5;
+
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = COPY_GENERATIONS;
+pub const NEWEST: u32 = ADMISSION;
 
 /// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
 /// so it avoids the prefix `swarm.`, under which they reject unknown keys.

@@ -11,6 +11,7 @@ const LEVELS: [&str; types::level::NEWEST as usize] = [
     include_str!("../../levels/2.txt"),
     include_str!("../../levels/3.txt"),
     include_str!("../../levels/4.txt"),
+    include_str!("../../levels/5.txt"),
 ];
 
 /// Adds the fields of a message and of its nested messages.
