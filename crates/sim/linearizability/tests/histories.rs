@@ -65,7 +65,6 @@ fn cas(client: u64, from: u64, to: u64, (expected, value): (u64, u64), set: bool
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "a table")]
 fn classifies_known_register_histories() {
     let table: Vec<(&str, bool, Vec<R>)> = vec![
         ("nothing happened", true, vec![]),

@@ -87,7 +87,7 @@ impl Pool {
                 others.any(|(a, is_open)| *is_open && a.is_ipv4() == address.is_ipv4());
             if let Some(member) = self.members.get_mut(address).filter(|_| is_telling) {
                 member.probe_failures =
-                    if is_open { 0 } else { member.probe_failures.saturating_add(1) };
+                    if *is_open { 0 } else { member.probe_failures.saturating_add(1) };
             }
         }
     }

@@ -80,10 +80,13 @@ impl Redirect {
                 let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
                 let query = if to.contains('?') { "" } else { query };
                 let is_absolute = to.starts_with("https://") || to.starts_with("http://");
-                from.replace(path, to)?.map(|new| match is_absolute {
-                    true if new.starts_with("http") => format!("{new}{query}"),
-                    // With its own host in front, a path such as `//other.test` stays a path.
-                    _ => format!("{scheme}://{authority}{}{query}", rooted(&new)),
+                from.replace(path, to)?.map(|new| {
+                    if is_absolute && new.starts_with("http") {
+                        format!("{new}{query}")
+                    } else {
+                        // With its own host in front, a path such as `//other.test` stays a path.
+                        format!("{scheme}://{authority}{}{query}", rooted(&new))
+                    }
                 })
             }
         };

@@ -67,7 +67,7 @@ impl Drbd {
             return false;
         }
         for (block, is_written) in changes {
-            if is_written {
+            if *is_written {
                 self.store.content.insert(*block)
             } else {
                 self.store.content.remove(block)
