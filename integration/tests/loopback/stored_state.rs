@@ -19,6 +19,17 @@ fn opens(release: Release, part: &str) -> Result<()> {
     Ok(())
 }
 
+/// Opens a part whose state names outside servers, which a test must not contact.
+fn opens_in_namespace(release: Release, part: &str) -> Result<()> {
+    let unshare = Command::new("unshare").args(["-rn", "ip", "link", "set", "lo", "up"]).output();
+    let can_isolate = unshare.is_ok_and(|output| output.status.success());
+    if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
+        return Ok(());
+    }
+
+    opens(release, part)
+}
+
 #[test]
 fn a_manager_of_0_1_0_opens_before_and_after_the_level_rises() -> Result<()> {
     opens(Release::V0_1_0, "alone")
@@ -91,10 +102,44 @@ fn locked_managers_of_0_3_0_finish_the_rotation_of_their_root() -> Result<()> {
 
 #[test]
 fn a_site_of_0_3_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    let unshare = Command::new("unshare").args(["-rn", "ip", "link", "set", "lo", "up"]).output();
-    let can_isolate = unshare.is_ok_and(|output| output.status.success());
-    if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
-        return Ok(());
-    }
-    opens(Release::V0_3_0, "site")
+    opens_in_namespace(Release::V0_3_0, "site")
+}
+
+#[test]
+fn a_manager_of_0_4_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_4_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_4_0_restarts() -> Result<()> {
+    opens(Release::V0_4_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_4_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_4_0, "agent")
+}
+
+#[test]
+#[ignore = "soak: the gate restores the backup of the site"]
+fn backups_of_0_4_0_are_restored() -> Result<()> {
+    opens(Release::V0_4_0, "backup")
+}
+
+#[test]
+#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
+fn locked_managers_of_0_4_0_finish_the_rotation_of_their_root() -> Result<()> {
+    opens(Release::V0_4_0, "locked")
+}
+
+#[test]
+#[ignore = "soak: the gate opens the site of 0.3.0"]
+fn a_site_of_0_4_0_keeps_its_volumes_routes_and_users() -> Result<()> {
+    opens_in_namespace(Release::V0_4_0, "site")
+}
+
+#[test]
+fn projects_of_0_4_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
+    opens_in_namespace(Release::V0_4_0, "app")
 }

@@ -127,6 +127,17 @@ fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result
     upgrade(Release::V0_3_0, LEADER_FIRST)
 }
 
+#[test]
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_4_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_4_0, LEADER_LAST)
+}
+
+#[test]
+fn managers_of_0_4_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_4_0, LEADER_FIRST)
+}
+
 /// Begins and ends with the feature level held at `level`.
 fn advice_about_holding_the_level_works(cluster: &mut Cluster, level: u32) -> anyhow::Result<()> {
     let output = wait_status(cluster, 0, &format!("level {level}, held;"))?;
@@ -239,6 +250,11 @@ fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> any
 #[test]
 fn a_downgrade_to_0_3_0_works_until_the_level_rises() -> anyhow::Result<()> {
     downgrade(Release::V0_3_0)
+}
+
+#[test]
+fn a_downgrade_to_0_4_0_works_until_the_level_rises() -> anyhow::Result<()> {
+    downgrade(Release::V0_4_0)
 }
 
 #[test]
