@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use sim::{BUGS, Bug, Failure, Options, Scenario, Show, run_scenario};
+use sim::{BUGS, Bug, Failure, Mix, Options, Scenario, Show, run_scenario};
 use swarm_sim::{
     Batch, ShrinkLimits, catch_all, cores, is_enough, run_batch, shrink, table, unreached,
     unviolated_rules,
@@ -26,13 +26,14 @@ const BATCH: (u64, u64) = (500, 10_000);
 const USAGE: &str =
     "usage: swarm-sim [--seed S] [--seeds N] [--ticks N] [--threads N] [--keep-going]
            [--bug NAME] [--scenario FILE] [--show] [--until SECS] [--shrink]
-           [--bugs [--write FILE]] [--twice] [--print]";
+           [--bugs [--write FILE]] [--twice] [--print] [--volumes]";
 
 #[derive(Default)]
 struct Args {
     seed: u64,
     seeds: Option<u64>,
     ticks: Option<u64>,
+    mix: Mix,
     until: Option<u64>,
     threads: Option<u64>,
     bug: Option<Bug>,
@@ -48,7 +49,7 @@ struct Args {
 
 impl Args {
     fn options(&self) -> Options {
-        Options { bug: self.bug, ticks: self.ticks }
+        Options { bug: self.bug, ticks: self.ticks, mix: self.mix }
     }
 
     fn threads(&self) -> usize {
@@ -60,7 +61,7 @@ impl Args {
     fn scenario(&self) -> Result<Scenario, String> {
         let Some(path) = &self.scenario else {
             let chaos = self.ticks.map(|t| t * 100_000);
-            return Ok(Scenario::of_seed_lasting(self.seed, chaos));
+            return Ok(Scenario::of_seed_lasting(self.seed, chaos).with_mix(self.mix));
         };
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|e| format!("{}: {e}", path.display()))?;
@@ -85,6 +86,7 @@ fn parse() -> Result<Args, String> {
             "--threads" => args.threads = Some(number(value()?)?),
             "--scenario" => args.scenario = Some(value()?.into()),
             "--write" => args.write = Some(value()?.into()),
+            "--volumes" => args.mix = Mix::Volumes,
             "--show" => args.show = true,
             "--shrink" => args.shrink = true,
             "--bugs" => args.bugs = true,
@@ -157,11 +159,10 @@ fn heading(failure: &Failure) -> String {
 
 /// Prints a failure, with the commands to reproduce and shrink it.
 fn print_failure(args: &Args, failure: &Failure) {
-    let ticks = failure.ticks.map(|t| format!(" --ticks {t}"));
-    let bug = args.bug.map(|b| format!(" --bug {b:?}"));
-    let (seed, ticks, bug) = (failure.seed, ticks.unwrap_or_default(), bug.unwrap_or_default());
+    let arguments = failure.arguments();
+    let bug = args.bug.map(|bug| format!(" --bug {bug:?}")).unwrap_or_default();
     println!("{failure}");
-    println!("  make small: cargo xtask sim --seed {seed}{ticks}{bug} --shrink > FILE.sim");
+    println!("  make small: cargo xtask sim {arguments}{bug} --shrink > FILE.sim");
 }
 
 fn batch(args: &Args) -> bool {
@@ -175,7 +176,7 @@ fn batch(args: &Args) -> bool {
     }
     batch.failures.iter().for_each(|f| print_failure(args, f));
     let missed = unreached(&batch.marks);
-    let complete = missed.is_empty() || batch.seeds < LARGE_BATCH;
+    let complete = missed.is_empty() || batch.seeds < LARGE_BATCH || args.mix != Mix::General;
     if !complete {
         println!("never reached: {missed:?}");
     }
@@ -197,7 +198,7 @@ fn summary(batch: &Batch, took: Duration) {
 fn bugs(args: &Args) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
     let (seeds, ticks) = (args.seeds.unwrap_or(BATCH.0), args.ticks.unwrap_or(BATCH.1));
-    let options = Options { ticks: Some(ticks), ..Options::default() };
+    let options = Options { ticks: Some(ticks), mix: args.mix, ..Options::default() };
     let only: Vec<Bug> = args.bug.into_iter().collect();
     let wanted = if only.is_empty() { BUGS } else { &only };
     let range = args.seed..args.seed + seeds;

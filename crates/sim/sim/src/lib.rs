@@ -32,6 +32,6 @@ pub use bugs::{BUGS, Bug};
 pub use convergence::{CONVERGED_WITHIN, QUIET};
 pub use run::{Failure, Options, RunOutcome, run, run_scenario, run_with};
 pub use script::params::{Params, SEC};
-pub use script::scenario::Scenario;
+pub use script::scenario::{Mix, Scenario};
 pub use script::schedule::{Act, Step};
 pub use world::{Marks, Show};

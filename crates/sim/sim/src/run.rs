@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::bugs::Bug;
 use crate::script::params::SEC;
-use crate::script::scenario::Scenario;
+use crate::script::scenario::{Mix, Scenario};
 use crate::world::{Marks, Show, TICK, World};
 
 /// The result of a successful run.
@@ -27,6 +27,8 @@ pub struct Failure {
     pub seed: u64,
     /// The requested duration of faults, in ticks. A different duration gives a different run.
     pub ticks: Option<u64>,
+    /// The mix of steps.
+    pub mix: Mix,
     /// When, in simulated microseconds.
     pub at: u64,
     /// The violation or panic message.
@@ -34,6 +36,18 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// Returns the arguments that generate the same scenario.
+    pub fn arguments(&self) -> String {
+        let mut arguments = format!("--seed {}", self.seed);
+        if let Some(ticks) = self.ticks {
+            arguments.push_str(&format!(" --ticks {ticks}"));
+        }
+        if self.mix == Mix::Volumes {
+            arguments.push_str(" --volumes");
+        }
+        arguments
+    }
+
     /// Returns the violated invariant's name, or the start of the panic message.
     pub fn rule(&self) -> &str {
         let text = self.what.strip_prefix("panic: ").unwrap_or(&self.what);
@@ -44,14 +58,13 @@ impl Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { seed, at, what, .. } = self;
-        let ticks = self.ticks.map(|t| format!(" --ticks {t}"));
-        let ticks = ticks.unwrap_or_default();
+        let arguments = self.arguments();
         let (secs, ms) = (at / SEC, at / 1_000 % 1_000);
         let until = secs + 1;
         write!(
             f,
             "seed {seed} at {secs}.{ms:03} s: {what}\n  reproduce: \
-             cargo xtask sim --seed {seed}{ticks} --show --until {until}"
+             cargo xtask sim {arguments} --show --until {until}"
         )
     }
 }
@@ -63,6 +76,8 @@ pub struct Options {
     pub bug: Option<Bug>,
     /// The duration of faults, in raft ticks of 100 ms. By default, the seed decides.
     pub ticks: Option<u64>,
+    /// The mix of steps.
+    pub mix: Mix,
 }
 
 /// Runs a seed.
@@ -80,7 +95,7 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<RunOutcome, Failure> {
 /// The first invariant that did not hold.
 pub fn run_with(seed: u64, options: &Options, show: Option<Show>) -> Result<RunOutcome, Failure> {
     let chaos = options.ticks.map(|ticks| ticks * TICK);
-    run_scenario(&Scenario::of_seed_lasting(seed, chaos), options, show)
+    run_scenario(&Scenario::of_seed_lasting(seed, chaos).with_mix(options.mix), options, show)
 }
 
 /// Runs a scenario.
@@ -114,7 +129,7 @@ pub fn run_scenario(
         }
         (Ok(Ok(())), None) => "nothing was run".into(),
     };
-    Err(Failure { seed: scenario.seed, ticks: options.ticks, at: now, what })
+    Err(Failure { seed: scenario.seed, ticks: options.ticks, mix: options.mix, at: now, what })
 }
 
 fn outcome(world: World) -> RunOutcome {

@@ -8,3 +8,4 @@ pub(crate) mod rng;
 pub(crate) mod scenario;
 pub(crate) mod schedule;
 pub(crate) mod spec_text;
+mod volume_mix;

@@ -13,10 +13,20 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::script::maintenance;
 use crate::script::params::Params;
 use crate::script::rng::{Rng, mix};
 use crate::script::schedule::{self, Step};
+use crate::script::{maintenance, volume_mix};
+
+/// Which kinds of steps a generated scenario emphasizes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mix {
+    /// All faults and operations.
+    #[default]
+    General,
+    /// Those, and many moves, backups and restores of volumes.
+    Volumes,
+}
 
 /// The complete input of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +53,19 @@ impl Scenario {
         steps.extend(maintenance::from_seed(&mut Rng::new(mix(seed) ^ 0xfa02), &params));
         steps.sort_by_key(|s| s.at);
         Self { seed, params, steps }
+    }
+
+    /// Adds the steps of a mix.
+    #[must_use]
+    pub fn with_mix(mut self, kind: Mix) -> Self {
+        if kind == Mix::Volumes {
+            let mut rng = Rng::new(mix(self.seed) ^ 0xfa03);
+            volume_mix::adjust(&mut self.params);
+            self.steps.extend(volume_mix::steps(&mut rng, &self.params));
+            self.steps.sort_by_key(|step| step.at);
+        }
+
+        self
     }
 
     fn params(seed: u64) -> Params {

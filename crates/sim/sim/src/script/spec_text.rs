@@ -152,6 +152,7 @@ fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Re
         "image" => container.image = value.into(),
         "env" => container.env = vec![format!("N={value}")],
         "grace" => container.stop_grace_period = Some(Duration::from_secs(number(key, value)?)),
+        "volume" | "one-copy" if container.mounts.iter().any(|mount| mount.source == value) => {}
         "volume" | "one-copy" => container.mounts.push(Mount {
             volume: (key == "one-copy").then(|| VolumeOptions {
                 labels: [(COPIES_LABEL.to_owned(), Copies::One.name().to_owned())].into(),
