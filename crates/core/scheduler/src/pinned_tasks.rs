@@ -59,6 +59,13 @@ impl PinnedTasks {
                 self.is_all_stale |= specs.any(|spec| {
                     volume_claims::named_volumes(spec).next().is_some() || Role::of(spec).is_some()
                 });
+
+                // The replica count decides which claims a task needs. A waiting task may have an
+                // older spec, with volumes that neither of these specs mounts.
+                if let Some(old) = &diff.old {
+                    self.is_all_stale |=
+                        diff.new.as_ref().is_none_or(|new| new.spec.mode != old.spec.mode);
+                }
             }
             _ => {}
         }

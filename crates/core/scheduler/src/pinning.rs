@@ -2,7 +2,7 @@
 
 use cluster_state::State;
 use types::{Availability, NodeId, NodeState, Task};
-use volume_claims::{Binding, Group, RequiredNodes, VolumeConflict};
+use volume_claims::{Binding, Group, RequiredNodes, VolumeConflict, VolumeUse};
 
 use crate::filter::Filter;
 
@@ -30,6 +30,24 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
         }
     }
     Ok(binding)
+}
+
+/// Returns a pinned volume that a task would lack on `node`.
+pub(crate) fn missing_on(
+    view: &State,
+    volumes: &[VolumeUse<'_>],
+    node: NodeId,
+) -> Option<RequiredNodes> {
+    if !view.pins_volumes() {
+        return None;
+    }
+
+    let claim = volumes
+        .iter()
+        .filter(|volume| volume.waits)
+        .filter_map(|volume| volume.claim(view))
+        .find(|claim| claim.node != node)?;
+    Some(RequiredNodes { volume: claim.volume.clone(), nodes: [claim.node].into() })
 }
 
 /// Whether a task with this binding need not wait for a node that is down or closed.

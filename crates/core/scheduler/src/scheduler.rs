@@ -716,6 +716,17 @@ impl<'a> Cycle<'a> {
         if !self.take() {
             return false;
         }
+
+        self.set_reason(task, text);
+        true
+    }
+
+    /// Like [`Self::report_pending`], for a caller that has already taken a step of the budget.
+    fn set_reason(&mut self, task: &Task, text: &str) {
+        if *task.status.err == *text {
+            return;
+        }
+
         let status = TaskStatus {
             timestamp: self.now,
             err: text.into(),
@@ -723,7 +734,6 @@ impl<'a> Cycle<'a> {
             ..task.status.clone()
         };
         self.report(task, status);
-        true
     }
 
     fn report(&mut self, task: &Task, status: TaskStatus) {

@@ -4,6 +4,7 @@ mod affinities;
 mod explaining;
 mod filters;
 pub(crate) mod fixtures;
+mod pinning;
 mod preempting;
 mod properties;
 mod ranking;

@@ -167,11 +167,21 @@ impl Scheduler {
 impl Cycle<'_> {
     /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
     /// changes a claim of the task or its group; the next plan then reviews the task again.
+    /// Also returns `None`, and reports why, if the task's data is on another node.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
         let all = volume_claims::uses(self.view, task);
         if all.is_empty() {
             return Some(self.without_claims());
         }
+
+        // Reviews are cached, and a task that was made for a node ignores them. This check reads
+        // only the state, so that neither can start a task without its data.
+        if let Some(missing) = pinning::missing_on(self.view, &all, node) {
+            debug_assert!(task.node_id.is_some(), "the review of a pinned task is up to date");
+            self.set_reason(task, &format!("no suitable node ({})", missing.describe(self.view)));
+            return None;
+        }
+
         let keys = || all.iter().filter_map(|one| Some((one.volume.clone(), one.slot?)));
         let group = Group::undecided(self.view, task).into_iter();
         let mut decisive = keys().chain(group.flat_map(|group| group.claims));
