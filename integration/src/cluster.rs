@@ -398,12 +398,13 @@ impl Cluster {
         }
         let own = |flag: &str| node.flags.iter().any(|f| f == flag);
         let endpoint = node.endpoint();
+        let log_level = std::env::var("SWARM_LOG_LEVEL").unwrap_or_else(|_| "info".to_owned());
         let defaults: [(&str, &str); 5] = [
             ("--listen-addr", &endpoint),
             ("--advertise-addr", &endpoint),
             ("--hostname", &node.name),
             ("--executor", &self.executor),
-            ("--log-level", "info"),
+            ("--log-level", &log_level),
         ];
         for (flag, value) in defaults.iter().filter(|(flag, _)| !own(flag)) {
             command.args([flag, value]);
@@ -692,8 +693,7 @@ fn describe(tasks: &[TaskRow]) -> String {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let failed = std::thread::panicking();
-        if failed {
+        if std::thread::panicking() {
             eprintln!("{}", self.log_tails());
         }
         for node in 0..self.nodes.len() {
@@ -707,7 +707,7 @@ impl Drop for Cluster {
             }
         }
         loopback::kill_tasks_below(self.dir());
-        if failed && std::env::var_os("SWARM_KEEP").is_some() {
+        if std::env::var_os("SWARM_KEEP").is_some() {
             let kept = self.dir.take().map(TempDir::keep);
             eprintln!("kept: {}", kept.unwrap_or_default().display());
         }

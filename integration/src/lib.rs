@@ -8,7 +8,7 @@
 //!   [`Release`] finds those of earlier releases.
 //!
 //! Dropping a cluster kills all its processes. After a failure, it prints the tail of every node's
-//! log. Set `SWARM_KEEP=1` to keep the directory of a failed cluster. Loopback clusters store their
+//! log. Set `SWARM_KEEP=1` to keep the directory of every cluster. Loopback clusters store their
 //! files in [`loopback_dir`], which `SWARM_LOOPBACK_DIR` overrides.
 //!
 //! The harness treats swarmd as a black box.

@@ -43,6 +43,9 @@ pub(crate) struct Cli {
     /// Context to use; must precede the command (default: SWARMCTL_CONTEXT, or the current one)
     #[arg(long, value_name = "NAME", conflicts_with = "host")]
     pub context: Option<String>,
+    /// Print each call to the manager on standard error; must precede the command
+    #[arg(short = 'D', long)]
+    debug: bool,
     /// Whether a flag or a variable names the socket.
     #[arg(skip)]
     names_socket: bool,
@@ -258,6 +261,10 @@ impl Cli {
 
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<()> {
+        if self.debug {
+            manager_client::debug::enable();
+        }
+
         if let Command::Service(command) = &self.command {
             command.check()?;
         }

@@ -6,6 +6,11 @@ use tracing::level_filters::LevelFilter;
 /// raft of each start of a single manager, and sled of a settings file that it then writes again.
 const QUIET: &str = "raft=error,raft_engine=error,sled=error";
 
+/// Libraries that log single frames or whole messages at the debug level. The messages of raft and
+/// bollard hold secrets and environment variables.
+const VERBOSE: &str = "bollard=info,h2=info,hyper=info,raft=info,rustls=info,sled=info,tonic=info,\
+                       tower=info,tungstenite=info";
+
 /// The crates that log and were renamed after release 0.3.0, as pairs of old and current name.
 const RENAMED: [(&str, &str); 5] = [
     ("backup_runner", "volume_runner"),
@@ -15,10 +20,11 @@ const RENAMED: [(&str, &str); 5] = [
     ("storage", "disk_storage"),
 ];
 
-/// Returns the directives for a level or a filter. `info` and `warn` omit the noisy libraries.
+/// Returns the directives for a level or a filter. Plain levels omit the noisy libraries.
 pub(super) fn directives(level: &str) -> String {
     let filter = match level.to_ascii_lowercase().as_str() {
         "info" | "warn" => format!("{level},{QUIET}"),
+        "debug" => format!("{level},{VERBOSE}"),
         _ => level.to_owned(),
     };
     let mut all = Vec::new();

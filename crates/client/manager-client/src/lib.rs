@@ -14,6 +14,7 @@
 
 pub mod check;
 pub mod client;
+pub mod debug;
 pub mod endpoint;
 pub mod error;
 pub mod field_source;

@@ -10,6 +10,8 @@ use tonic::transport::{Channel, Error};
 use tower::Service;
 use tower::util::BoxCloneSyncService;
 
+use crate::debug;
+
 /// The services of a manager in the same process.
 pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
@@ -36,6 +38,10 @@ impl Service<Request<Body>> for Link {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         match self {
+            Self::Connection(channel) if debug::is_enabled() => {
+                let method = request.uri().path().to_owned();
+                Box::pin(debug::report_call(method, Box::pin(channel.call(request))))
+            }
             Self::Connection(channel) => Box::pin(channel.call(request)),
             Self::Direct(services) => {
                 let response = services.call(request);

@@ -12,6 +12,7 @@
 
 pub mod clock;
 pub mod compaction;
+mod debug_log;
 pub mod entropy;
 pub mod former_managers;
 pub mod health;

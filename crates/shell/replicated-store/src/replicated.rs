@@ -478,6 +478,8 @@ impl ReplicatedStore {
     }
 
     fn publish(&self, state: Arc<State>, commits: Vec<Arc<Commit>>) {
+        commits.iter().for_each(|commit| crate::debug_log::log_steps(commit));
+
         let version = state.version();
         let mut feed = lock(&self.feed);
         commits.into_iter().for_each(|commit| feed.push(commit));

@@ -182,8 +182,17 @@ where
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let admitted = match self.shared.admit(&mut request) {
             Ok(admitted) => admitted,
-            Err(status) => return Box::pin(async move { Ok(status.into_http()) }),
+            Err(status) => {
+                tracing::debug!(method = request.uri().path(), code = ?status.code(), "refused a call");
+                return Box::pin(async move { Ok(status.into_http()) });
+            }
         };
+        tracing::debug!(
+            method = admitted.call_info.method,
+            route = ?admitted.decision.route,
+            "received a call"
+        );
+
         // Use the instance that was polled ready, and keep a clone for the next call.
         let fresh = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, fresh);
