@@ -300,7 +300,7 @@ pub(super) const AREAS: &[Area] = &[
     },
     Area {
         name: "sim",
-        about: "500 fixed and 100 fresh seeds of the simulator, and its determinism",
+        about: "500 fixed and 600 fresh seeds of the simulator, and its determinism",
         covers: "crates/core control sim invariants swarm-sim",
         runs: "swarm-sim",
         steps: &[
@@ -308,6 +308,7 @@ pub(super) const AREAS: &[Area] = &[
             Step::Program("sim/swarm-sim --twice --seed 1 --seeds 3"),
             Step::Program("sim/swarm-sim --seeds 500 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --seeds 100 --ticks 10000"),
+            Step::FreshSeeds("sim/swarm-sim --volumes --seeds 500"),
         ],
     },
     Area {
