@@ -31,7 +31,7 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
 fn markdown_files(root: &Path) -> Vec<PathBuf> {
     let dirs = ["docs", "design", "packaging", "crates", "integration"];
     let mut files = files_below(&dirs.map(|dir| root.join(dir)), "md");
-    files.extend(["README.md", "CHANGELOG.md"].map(|name| root.join(name)));
+    files.extend(["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root.join(name)));
     files
 }
 
