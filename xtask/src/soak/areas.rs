@@ -308,7 +308,7 @@ pub(super) const AREAS: &[Area] = &[
             Step::Program("sim/swarm-sim --twice --seed 1 --seeds 3"),
             Step::Program("sim/swarm-sim --seeds 500 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --seeds 100 --ticks 10000"),
-            Step::FreshSeeds("sim/swarm-sim --volumes --seeds 500"),
+            Step::FreshSeeds("sim/swarm-sim --volumes --seeds 500 --ticks 5000"),
         ],
     },
     Area {
