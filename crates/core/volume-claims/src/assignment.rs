@@ -15,33 +15,37 @@ const LEFT_ON_MAX: usize = 8;
 pub fn claim_step(
     view: &State,
     task: &Task,
-    all: &[VolumeUse<'_>],
+    volumes: &[VolumeUse<'_>],
     node: NodeId,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = Step::default();
+
     // Guard the cluster, whose volume policy decides whether claims move, and the service, whose
     // replica count decides which claims the task needs.
     let version = view.cluster().map(|cluster| cluster.meta.version);
     step.guards.extend(version.map(|version| Guard::Cluster { version }));
     let service = task.service_id.and_then(|id| view.services().get(id));
-    step.guards.extend(service.map(|s| Guard::service(s)));
-    for one in all {
-        let Some(slot) = one.slot else { continue };
-        let Some(claim) = one.claim(view) else {
+    step.guards.extend(service.map(|service| Guard::service(service)));
+
+    for used in volumes {
+        let Some(slot) = used.slot else { continue };
+        let Some(claim) = used.claim(view) else {
             let claim = Claim {
-                pinned: one.waits,
-                ..Claim::new(ClaimId::random(entropy), &one.volume, slot, node)
+                pinned: used.waits,
+                ..Claim::new(ClaimId::random(entropy), &used.volume, slot, node)
             };
             step.actions.push(Action::Create(claim.into()));
             continue;
         };
+
         step.guards.push(Guard::claim(claim));
-        let next = after_assignment(view, task, one, claim, node);
+        let next = after_assignment(view, task, used, claim, node);
         if next != **claim {
             step.actions.push(Action::Update(next.into()));
         }
     }
+
     step
 }
 
@@ -49,31 +53,37 @@ pub fn claim_step(
 fn after_assignment(
     view: &State,
     task: &Task,
-    one: &VolumeUse<'_>,
+    used: &VolumeUse<'_>,
     claim: &Claim,
     node: NodeId,
 ) -> Claim {
     let mut next = claim.clone();
     if claim.node == node {
-        next.pinned |= one.waits;
+        next.pinned |= used.waits;
         return next;
     }
+
     debug_assert!(
-        !(one.waits && view.pins_volumes()),
+        !(used.waits && view.pins_volumes()),
         "a pinned task is assigned to the node of its claim"
     );
-    let only_prefers = !one.waits && !one.is_image();
+
+    // A task that only prefers its copy takes the claim along, unless somebody else relies on it.
+    let only_prefers = !used.waits && !used.is_image();
     if (claim.pinned && only_prefers) || serves_another_service(view, task, claim) {
         return next;
     }
+
+    // The claim moves. Remember where it leaves data that a task depended on.
     next.left_on.retain(|earlier| *earlier != node);
     if claim.pinned && claim.created && next.left_on.len() < LEFT_ON_MAX {
         next.left_on.push(claim.node);
     }
+
     Claim {
         node,
         created: false,
-        pinned: one.waits,
+        pinned: used.waits,
         generation: next_generation(view, claim, Data::Other),
         ..next
     }
@@ -81,14 +91,12 @@ fn after_assignment(
 
 /// Whether a task of another service continues to use the claimed copy.
 fn serves_another_service(view: &State, task: &Task, claim: &Claim) -> bool {
-    let mut there = view.tasks().on_node(claim.node);
-    there.any(|other| {
+    view.tasks().on_node(claim.node).any(|other| {
         other.service_id != task.service_id && other.is_runnable() && mounts(view, other, claim)
     })
 }
 
 /// Whether a task uses a claim.
 pub(crate) fn mounts(view: &State, task: &Task, claim: &Claim) -> bool {
-    let is_it = |one: &VolumeUse<'_>| one.volume == claim.volume && one.slot == Some(claim.slot);
-    uses(view, task).iter().any(is_it)
+    uses(view, task).iter().any(|used| used.volume == claim.volume && used.slot == Some(claim.slot))
 }

@@ -1,4 +1,9 @@
 //! Determines the nodes to which a task's volumes bind it.
+//!
+//! The scheduler calls [`binding`] before it places a task. A pinned or external volume *requires*
+//! the nodes that have it, and several such volumes require the nodes that have them all. Any other
+//! data only makes its node *preferred*. If no node is left, the task stays pending with a
+//! [`VolumeConflict`]. See `design/volumes.md`.
 
 use std::collections::BTreeSet;
 
@@ -60,20 +65,26 @@ impl VolumeConflict {
     /// Describes the conflict for a task's status message.
     pub fn describe(&self, view: &State) -> String {
         match self {
-            Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
+            Self::Split(first, second) => {
+                format!("{}, but {}", first.describe(view), second.describe(view))
+            }
             Self::Ambiguous(copies) => format!("{}, and none is pinned", copies.describe(view)),
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
             Self::NoCommonNode(volume) => {
                 format!("no node can run all services that share a node with volume {volume:?}")
             }
             Self::Replicating(volume) => {
-                let doing = crate::replicated::hold(view, volume).unwrap_or("is not ready");
-                format!("volume {volume:?} {doing}")
+                let reason = crate::replicated::hold_reason(view, volume).unwrap_or("is not ready");
+                format!("volume {volume:?} {reason}")
             }
             Self::Held(volume) => {
-                match view.operation_holding(volume).and_then(|hold| hold.as_move()) {
-                    Some(_) => format!("volume {volume:?} is being moved"),
-                    None => format!("volume {volume:?} is being restored"),
+                let is_move = view
+                    .operation_holding(volume)
+                    .is_some_and(|operation| operation.as_move().is_some());
+                if is_move {
+                    format!("volume {volume:?} is being moved")
+                } else {
+                    format!("volume {volume:?} is being restored")
                 }
             }
         }
@@ -86,22 +97,28 @@ impl RequiredNodes {
 
     /// Describes where the volume is, for a task's status message.
     pub fn describe(&self, view: &State) -> String {
-        let names = self.nodes.iter().take(Self::NAMED_MAX);
-        let names: Vec<_> = names.map(|node| view.node_name(*node)).collect();
-        let (volume, names) = (&self.volume, names.join(", "));
+        let volume = &self.volume;
+        let names = self
+            .nodes
+            .iter()
+            .take(Self::NAMED_MAX)
+            .map(|node| view.node_name(*node))
+            .collect::<Vec<_>>()
+            .join(", ");
+
         match self.nodes.len() {
             1 => format!("volume {volume:?} is on node {names}"),
             ..=Self::NAMED_MAX => format!("volume {volume:?} is on nodes {names}"),
-            all => format!("volume {volume:?} is on {all} nodes, including {names}"),
+            count => format!("volume {volume:?} is on {count} nodes, including {names}"),
         }
     }
 }
 
 /// The nodes that have a volume of this name, according to their reports and to the claims.
 pub fn holders(view: &State, volume: &str) -> BTreeSet<NodeId> {
-    let reported = view.inventories().iter().filter(|i| i.contains(volume));
+    let reported = view.inventories().iter().filter(|inventory| inventory.contains(volume));
     let claimed = view.claims_of(volume).map(|claim| claim.node);
-    reported.map(|i| i.id).chain(claimed).collect()
+    reported.map(|inventory| inventory.id).chain(claimed).collect()
 }
 
 /// Returns the nodes that a task's volumes require or prefer. `is_allowed` evaluates the task's
@@ -114,69 +131,91 @@ pub fn binding(
     task: &Task,
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> Result<Binding, VolumeConflict> {
+    let mut volumes = uses(view, task);
+    check_not_held(view, &volumes)?;
+
+    // The copies that a task depends on come before those that it only prefers.
+    volumes.sort_by_key(|used| !used.waits);
+
     let mut binding = Binding::default();
-    let mut undecided = None;
-    let mut all = uses(view, task);
-    let is_held = |one: &&VolumeUse<'_>| {
-        view.operation_holding(&one.volume).is_some()
-            || (one.slot).is_some_and(|slot| view.is_being_recovered(&one.volume, slot))
-    };
-    if let Some(held) = all.iter().find(is_held) {
-        return Err(VolumeConflict::Held(held.volume.clone()));
+    let mut unclaimed_sole_volume = None;
+    for used in &volumes {
+        let claimed_node = used.claim(view).map(|claim| claim.node);
+        binding.preferred.extend(claimed_node);
+
+        let is_pinned = view.pins_volumes() && used.waits;
+        let nodes = match claimed_node {
+            Some(node) if is_pinned => [node].into(),
+            _ => candidate_copies(view, used, claimed_node.is_some(), is_allowed),
+        };
+
+        let is_required =
+            (is_pinned && !nodes.is_empty()) || (view.pins_volumes() && used.is_external);
+        if is_required {
+            if is_pinned && used.is_sole && claimed_node.is_none() {
+                unclaimed_sole_volume = Some(used.volume.clone());
+            }
+            binding.require(&used.volume, nodes)?;
+        } else {
+            binding.preferred.extend(crate::image::failover_nodes(view, used));
+            if used.waits {
+                binding.preferred.extend(nodes);
+            }
+        }
     }
-    if let Some(held) = all.iter().find(|one| crate::replicated::is_held(view, one)) {
+
+    binding.preferred.extend(last_node(view, task));
+    binding.preferred.extend(planned_nodes(view, &volumes));
+
+    // Only an operator can say which of several existing copies has the right data.
+    if let Some(volume) = unclaimed_sole_volume
+        && let Some(required) = &binding.required
+        && required.nodes.len() > 1
+    {
+        let nodes = required.nodes.clone();
+        return Err(VolumeConflict::Ambiguous(RequiredNodes { volume, nodes }));
+    }
+    Ok(binding)
+}
+
+/// Refuses volumes on which a restore, a move or their mirror is working.
+fn check_not_held(view: &State, volumes: &[VolumeUse<'_>]) -> Result<(), VolumeConflict> {
+    for used in volumes {
+        if view.operation_holding(&used.volume).is_some()
+            || used.slot.is_some_and(|slot| view.is_being_recovered(&used.volume, slot))
+        {
+            return Err(VolumeConflict::Held(used.volume.clone()));
+        }
+    }
+
+    if let Some(held) = volumes.iter().find(|used| crate::replicated::is_held(view, used)) {
         return Err(VolumeConflict::Replicating(held.volume.clone()));
     }
-    // The copies that a task depends on come before those that it only prefers.
-    all.sort_by_key(|one| !one.waits);
-    for one in &all {
-        let claimed = one.claim(view).map(|claim| claim.node);
-        let must_wait = view.pins_volumes() && one.waits;
-        let nodes = match claimed {
-            Some(node) if must_wait => [node].into(),
-            _ => copies(view, one, claimed.is_some(), is_allowed),
-        };
-        let is_required =
-            (must_wait && !nodes.is_empty()) || (view.pins_volumes() && one.is_external);
-        binding.preferred.extend(claimed);
-        if !is_required {
-            binding.preferred.extend(crate::image::refuges(view, one));
-            binding.preferred.extend(nodes.iter().filter(|_| one.waits));
-            continue;
-        }
-        if must_wait && one.is_sole && claimed.is_none() {
-            undecided = Some(one.volume.clone());
-        }
-        binding.require(&one.volume, nodes)?;
-    }
-    let unclaimed = all.iter().filter(|o| o.waits && o.claim(view).is_none());
-    let first_nodes = unclaimed.filter_map(|one| one.mount.volume_label(FIRST_NODE_LABEL));
-    let first_nodes = first_nodes.filter_map(|id| id.parse::<NodeId>().ok());
-    binding.preferred.extend(last_node(view, task));
-    binding.preferred.extend(first_nodes);
-    match (undecided, &binding.required) {
-        (Some(volume), Some(RequiredNodes { nodes, .. })) if nodes.len() > 1 => {
-            let nodes = nodes.clone();
-            Err(VolumeConflict::Ambiguous(RequiredNodes { volume, nodes }))
-        }
-        _ => Ok(binding),
-    }
+    Ok(())
+}
+
+/// The nodes that a deploy has chosen for the volumes that have no claim yet.
+fn planned_nodes(view: &State, volumes: &[VolumeUse<'_>]) -> impl Iterator<Item = NodeId> {
+    volumes
+        .iter()
+        .filter(|used| used.waits && used.claim(view).is_none())
+        .filter_map(|used| used.mount.volume_label(FIRST_NODE_LABEL)?.parse().ok())
 }
 
 /// Returns the nodes with an existing copy of a volume, preferring nodes that the constraints
 /// allow. Only an external volume, or a service's sole copy before its first claim, looks for
 /// existing copies. For other volumes the result is empty.
-fn copies(
+fn candidate_copies(
     view: &State,
-    one: &VolumeUse<'_>,
+    used: &VolumeUse<'_>,
     is_claimed: bool,
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
-    let seeks_first_claim = one.waits && one.is_sole && !is_claimed;
-    if !seeks_first_claim && !one.is_external {
+    let seeks_first_claim = used.waits && used.is_sole && !is_claimed;
+    if !seeks_first_claim && !used.is_external {
         return BTreeSet::new();
     }
-    existing_copies(view, &one.volume, is_allowed)
+    existing_copies(view, &used.volume, is_allowed)
 }
 
 /// Returns the nodes that have data under this name. If `is_allowed` accepts some of them, it
@@ -186,10 +225,11 @@ pub(crate) fn existing_copies(
     volume: &str,
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
-    let mut all = holders(view, volume);
-    all.extend(earlier_writers(view, volume));
-    let allowed: BTreeSet<_> = all.iter().copied().filter(|n| is_allowed(*n)).collect();
-    if allowed.is_empty() { all } else { allowed }
+    let mut nodes = holders(view, volume);
+    nodes.extend(earlier_writers(view, volume));
+
+    let allowed: BTreeSet<_> = nodes.iter().copied().filter(|node| is_allowed(*node)).collect();
+    if allowed.is_empty() { nodes } else { allowed }
 }
 
 impl Binding {
@@ -202,16 +242,19 @@ impl Binding {
         if nodes.is_empty() {
             return Err(VolumeConflict::NotFound(volume));
         }
+
         let new = RequiredNodes { volume, nodes };
-        let Some(known) = self.required.take() else {
+        let Some(earlier) = self.required.take() else {
             self.required = Some(new);
             return Ok(());
         };
-        let nodes: BTreeSet<_> = known.nodes.intersection(&new.nodes).copied().collect();
+
+        let nodes: BTreeSet<_> = earlier.nodes.intersection(&new.nodes).copied().collect();
         if nodes.is_empty() {
-            return Err(VolumeConflict::Split(known, new));
+            return Err(VolumeConflict::Split(earlier, new));
         }
-        let narrower = std::cmp::min_by_key(known, new, |required| required.nodes.len());
+
+        let narrower = std::cmp::min_by_key(earlier, new, |required| required.nodes.len());
         self.required = Some(RequiredNodes { nodes, ..narrower });
         Ok(())
     }

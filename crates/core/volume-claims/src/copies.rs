@@ -5,31 +5,37 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::claim::Copies;
-use types::{Claim, NodeId, Service, ServiceMode, ServiceSpec, Task};
+use types::{Claim, NodeId, ServiceMode, ServiceSpec, Task};
 
 use crate::assignment::mounts;
 use crate::mounts::named_volumes;
 use crate::unpinned::earlier_writers;
 
+/// The slot in the claim of a volume's first copy. A volume with only one copy has no other claim.
+pub const FIRST_COPY: u64 = 1;
+
 fn mounts_as_one(spec: &ServiceSpec, volume: &str) -> bool {
-    let mut all = named_volumes(spec);
-    !spec.mode.is_global() && all.any(|m| m.source == volume && m.copies() == Some(Copies::One))
+    !spec.mode.is_global()
+        && named_volumes(spec)
+            .any(|mount| mount.source == volume && mount.copies() == Some(Copies::One))
 }
 
 /// Whether a service mounts this volume as one copy.
 pub fn is_single_copy(view: &State, volume: &str) -> bool {
-    let mut services = view.services().iter();
-    services.any(|service| mounts_as_one(&service.spec, volume))
+    view.services().iter().any(|service| mounts_as_one(&service.spec, volume))
 }
 
 /// The nodes on which tasks have used a volume, if there are several and none was chosen.
 pub fn separate_copies(view: &State, volume: &str) -> Option<BTreeSet<NodeId>> {
-    let counts = |claim: &&Arc<Claim>| claim.created || claim.slot == 1;
-    let claims = view.claims_of(volume).filter(counts);
-    let mut nodes: BTreeSet<_> = claims.map(|claim| claim.node).collect();
+    let mut nodes: BTreeSet<_> = view
+        .claims_of(volume)
+        .filter(|claim| claim.created || claim.slot == FIRST_COPY)
+        .map(|claim| claim.node)
+        .collect();
     if nodes.is_empty() {
         nodes = earlier_writers(view, volume);
     }
+
     (nodes.len() > 1).then_some(nodes)
 }
 
@@ -41,22 +47,32 @@ pub(crate) fn surplus_claims<'a>(
     volume: &str,
 ) -> Vec<&'a Arc<Claim>> {
     let service = task.service_id.and_then(|id| view.services().get(id));
-    let is_one = service.is_some_and(|service| mounts_as_one(&service.spec, volume));
-    let Some(first) = view.claim(volume, 1).filter(|_| is_one) else {
+    if !service.is_some_and(|service| mounts_as_one(&service.spec, volume)) {
+        return Vec::new();
+    }
+    let Some(first) = view.claim(volume, FIRST_COPY) else {
         return Vec::new();
     };
-    let has_replicas_of_its_own = |service: &Arc<Service>| {
-        matches!(service.spec.mode, ServiceMode::Replicated { replicas: 2.. })
-            && named_volumes(&service.spec).any(|mount| mount.source == volume)
-            && !mounts_as_one(&service.spec, volume)
-    };
-    let is_needed = |claim: &Claim| {
-        let mut there = view.tasks().on_node(claim.node);
-        there.any(|other| other.is_active() && mounts(view, other, claim))
-            || view.services().iter().any(has_replicas_of_its_own)
-            || (view.operations().iter()).any(|one| one.is_active() && one.concerns(volume))
-    };
-    let further = view.claims_of(volume).filter(|claim| claim.slot != 1);
-    let same_data = further.filter(|claim| claim.node == first.node);
-    same_data.filter(|claim| !is_needed(claim)).collect()
+
+    view.claims_of(volume)
+        .filter(|claim| claim.slot != FIRST_COPY && claim.node == first.node)
+        .filter(|claim| !is_needed(view, claim))
+        .collect()
+}
+
+/// Whether a task, another service or an operation still relies on the claim of a further replica.
+fn is_needed(view: &State, claim: &Claim) -> bool {
+    let volume = &claim.volume;
+    view.tasks().on_node(claim.node).any(|task| task.is_active() && mounts(view, task, claim))
+        || view.services().iter().any(|service| has_copy_per_replica(&service.spec, volume))
+        || view
+            .operations()
+            .iter()
+            .any(|operation| operation.is_active() && operation.concerns(volume))
+}
+
+fn has_copy_per_replica(spec: &ServiceSpec, volume: &str) -> bool {
+    matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
+        && named_volumes(spec).any(|mount| mount.source == volume)
+        && !mounts_as_one(spec, volume)
 }

@@ -3,6 +3,16 @@
 //! A restored or forced cluster state can be older than the disks. So each node stores the newest
 //! claim that it has seen beside its copy, and reports these records. The highest generation wins,
 //! whether a claim or a record has it.
+//!
+//! A [`Generation`] has three parts:
+//!
+//! - The *number* rises whenever the claim names another copy.
+//! - The *origin* identifies the data, and stays the same when that data is moved.
+//! - The *epoch* is the one in which the claim was last confirmed. Each recovery of the cluster
+//!   state begins a new epoch, in which the nodes must report again.
+//!
+//! [`obstacle`] keeps work off a copy that may be stale, and [`GenerationKeeper`] corrects the
+//! claims. See `design/volumes.md`.
 
 mod keeper;
 #[cfg(test)]
@@ -47,7 +57,9 @@ struct NewerCopy<'a> {
 impl Obstacle {
     /// Describes the obstacle for a task's status message.
     pub fn describe(self, view: &State, claim: &Claim) -> String {
-        let (volume, here) = (&claim.volume, view.node_name(claim.node));
+        let volume = &claim.volume;
+        let here = view.node_name(claim.node);
+
         match self {
             Self::Superseded(node) => format!(
                 "the copy of volume {volume:?} on node {here} was superseded by one on node {}",
@@ -67,11 +79,15 @@ pub fn next_generation(view: &State, claim: &Claim, data: Data) -> Generation {
     if view.feature_level() < COPY_GENERATIONS {
         return Generation::default();
     }
-    let newer = newer_copy(view, claim).map(|newer| newer.record.generation);
-    let known = newer.unwrap_or(claim.generation.number);
+
+    let highest_known = match newer_copy(view, claim) {
+        Some(newer) => newer.record.generation,
+        None => claim.generation.number,
+    };
+
     // Use the time, so that the number also exceeds those on nodes that are away, and that the
     // cluster state has forgotten. A clock that is behind causes an obstacle, and no data loss.
-    let number = (view.time().0 / NANOS_PER_MILLI).max(known.saturating_add(1));
+    let number = (view.time().0 / NANOS_PER_MILLI).max(highest_known.saturating_add(1));
     Generation {
         number,
         origin: match data {
@@ -85,18 +101,21 @@ pub fn next_generation(view: &State, claim: &Claim, data: Data) -> Generation {
 /// Returns the generation of a claim that an operator pins to `node`. `is_empty` is whether the
 /// operator accepts an empty volume.
 pub fn pinned_generation(view: &State, claim: &Claim, node: NodeId, is_empty: bool) -> Generation {
-    let is_up_to_date = |record: &&CopyRecord| record.generation >= claim.generation.number;
-    let record = record_on(view, claim, node).filter(is_up_to_date);
-    let origin = match record {
-        _ if is_empty => None,
-        Some(record) => record.is_current.then(|| record.origin.clone()),
-        None => (node == claim.node).then(|| claim.generation.origin.clone()),
-    };
-    let is_older = newer_copy(view, claim).is_some_and(|newer| newer.node != node);
     let next = next_generation(view, claim, Data::Other);
-    match origin.filter(|_| !is_older) {
-        Some(origin) => Generation { origin, ..next },
-        None => next,
+    let is_superseded = newer_copy(view, claim).is_some_and(|newer| newer.node != node);
+    if is_empty || is_superseded {
+        return next;
+    }
+
+    // The origin stays if the node has the current data.
+    let record =
+        record_on(view, claim, node).filter(|record| record.generation >= claim.generation.number);
+    match record {
+        Some(record) if record.is_current => Generation { origin: record.origin.clone(), ..next },
+        None if node == claim.node => {
+            Generation { origin: claim.generation.origin.clone(), ..next }
+        }
+        _ => next,
     }
 }
 
@@ -105,9 +124,12 @@ pub fn obstacle(view: &State, claim: &Claim) -> Option<Obstacle> {
     if let Some(newer) = newer_copy(view, claim).filter(|newer| newer.node != claim.node) {
         return Some(Obstacle::Superseded(newer.node));
     }
+
     // Without a recovery, a claim is unconfirmed only because it is new, and nothing was lost.
-    let awaited = awaited_node(view, claim).filter(|_| view.recoveries() > 0);
-    awaited.map(Obstacle::Unconfirmed)
+    if view.recoveries() == 0 {
+        return None;
+    }
+    awaited_node(view, claim).map(Obstacle::Unconfirmed)
 }
 
 /// Returns why a task must not start on the claimed copy. `stored` is the record that the claim's
@@ -117,13 +139,17 @@ pub fn start_obstacle(
     claim: &Claim,
     stored: Option<&CopyRecord>,
 ) -> Option<Obstacle> {
-    let superseding = stored.filter(|record| is_superseded_by(claim, record));
-    let found = superseding.map(|record| Obstacle::Superseded(record.holder));
+    let found = match stored {
+        Some(record) if is_superseded_by(claim, record) => Obstacle::Superseded(record.holder),
+        _ => obstacle(view, claim)?,
+    };
+    if is_protected(view, claim) {
+        return Some(found);
+    }
+
     // A task that may fail over to an empty volume waits only for the keeper to update its claim.
-    found.or_else(|| obstacle(view, claim)).filter(|found| {
-        let has_keeper = view.feature_level() >= COPY_GENERATIONS;
-        is_protected(view, claim) || (has_keeper && matches!(found, Obstacle::Superseded(_)))
-    })
+    let has_keeper = view.feature_level() >= COPY_GENERATIONS;
+    (has_keeper && matches!(found, Obstacle::Superseded(_))).then_some(found)
 }
 
 /// Returns the records that a node must store for these claims, given those that it has.
@@ -132,36 +158,47 @@ pub fn record_updates<'a>(
     node: NodeId,
     stored: &CopyRecords,
 ) -> CopyRecords {
-    let update = |claim: &Claim| {
+    let mut updates = CopyRecords::new();
+    for claim in claims {
         let key = (claim.volume.clone(), claim.slot);
-        let (generation, is_current) = (claim.generation.number, claim.node == node);
+        let generation = claim.generation.number;
+        let is_current = claim.node == node;
+
         let is_due = match stored.get(&key) {
             // A copy that was never claimed has no generation.
             None => is_current && generation > 0,
             Some(old) if old.generation == generation => old.holder != claim.node,
             Some(old) => old.generation < generation,
         };
-        let record =
-            || CopyRecord { generation, holder: claim.node, is_current, origin: claim.origin() };
-        is_due.then(|| (key, record()))
-    };
-    claims.filter_map(update).collect()
+        if is_due {
+            let origin = claim.origin();
+            updates.insert(key, CopyRecord { generation, holder: claim.node, is_current, origin });
+        }
+    }
+    updates
 }
 
 /// Whether a node's copy of a claimed volume is the current one. Returns `None` for a copy without
 /// a generation, unless it is the claimed one.
 pub fn is_current_copy(view: &State, claim: &Claim, node: NodeId) -> Option<bool> {
     let record = record_on(view, claim, node);
-    match newer_copy(view, claim) {
-        Some(newer) if newer.node == node => Some(true),
-        Some(_) => (record.is_some() || node == claim.node).then_some(false),
-        None if node == claim.node => Some(true),
-        // The record of a machine that has joined again names the node ID that it had before.
-        None => record.map(|record| {
-            record.is_current
-                && (record.generation, record.holder) == (claim.generation.number, claim.node)
-        }),
+    if let Some(newer) = newer_copy(view, claim) {
+        if newer.node == node {
+            return Some(true);
+        }
+        let has_older_copy = record.is_some() || node == claim.node;
+        return has_older_copy.then_some(false);
     }
+    if node == claim.node {
+        return Some(true);
+    }
+
+    // The record of a machine that has joined again names the node ID that it had before.
+    record.map(|record| {
+        record.is_current
+            && record.generation == claim.generation.number
+            && record.holder == claim.node
+    })
 }
 
 /// Whether the tasks of a claim never start without its data.
@@ -179,6 +216,7 @@ fn record_on<'a>(view: &'a State, claim: &Claim, node: NodeId) -> Option<&'a Cop
     inventory.generations.get(&claim.volume, claim.slot)
 }
 
+/// Returns the newest copy that any node knows of, if it is newer than the claim.
 fn newer_copy<'a>(view: &'a State, claim: &Claim) -> Option<NewerCopy<'a>> {
     let key = (claim.volume.clone(), claim.slot);
     let reported = view.inventories().iter().filter_map(|inventory| {
@@ -189,17 +227,22 @@ fn newer_copy<'a>(view: &'a State, claim: &Claim) -> Option<NewerCopy<'a>> {
     reported.max_by_key(|newer| (newer.record.generation, newer.record.is_current))
 }
 
+/// Whether a node has not reported since the last recovery.
 fn is_stale(view: &State, inventory: &Inventory) -> bool {
     inventory.generations.epoch != view.epoch()
 }
 
 /// Whether a node's machine has reported under a new ID, as a manager does that was rebuilt.
 fn is_replaced(view: &State, node: &Node) -> bool {
-    let fresh = view.inventories().iter().filter(|i| !is_stale(view, i));
-    let mut reported = fresh.filter_map(|inventory| view.nodes().get(inventory.id));
-    !node.status.addr.is_empty()
-        && reported
-            .any(|new| new.hostname() == node.hostname() && new.status.addr == node.status.addr)
+    if node.status.addr.is_empty() {
+        return false;
+    }
+
+    view.inventories()
+        .iter()
+        .filter(|inventory| !is_stale(view, inventory))
+        .filter_map(|inventory| view.nodes().get(inventory.id))
+        .any(|new| new.hostname() == node.hostname() && new.status.addr == node.status.addr)
 }
 
 /// Returns a node that must report before a claim is confirmed, preferring one that is not down.
@@ -207,15 +250,20 @@ fn awaited_node(view: &State, claim: &Claim) -> Option<NodeId> {
     if claim.generation.epoch == view.epoch() {
         return None;
     }
+
     // A node that is down holds back neither a new volume nor a task that may fail over. Nor does
     // it hold back a copy that a task has been writing to, where a successor does no more harm.
-    let own = view.inventories().get(claim.node);
-    let own = own.filter(|inventory| !is_stale(view, inventory));
-    let was_in_use = own.is_some_and(|i| i.generations.in_use.contains(&claim.volume));
-    let awaits_all = claim.generation.number > 0 && is_protected(view, claim) && !was_in_use;
-    let stale = view.inventories().iter().filter(|i| is_stale(view, i));
-    let nodes = stale.filter_map(|inventory| view.nodes().get(inventory.id));
-    let nodes = nodes.filter(|node| !is_replaced(view, node)).map(|node| node.id);
-    let awaited = nodes.filter(|id| awaits_all || !view.is_node_lost(*id));
-    awaited.min_by_key(|id| view.is_node_lost(*id))
+    let was_in_use = view.inventories().get(claim.node).is_some_and(|inventory| {
+        !is_stale(view, inventory) && inventory.generations.in_use.contains(&claim.volume)
+    });
+    let awaits_lost_nodes = claim.generation.number > 0 && is_protected(view, claim) && !was_in_use;
+
+    view.inventories()
+        .iter()
+        .filter(|inventory| is_stale(view, inventory))
+        .filter_map(|inventory| view.nodes().get(inventory.id))
+        .filter(|node| !is_replaced(view, node))
+        .map(|node| node.id)
+        .filter(|id| awaits_lost_nodes || !view.is_node_lost(*id))
+        .min_by_key(|id| view.is_node_lost(*id))
 }

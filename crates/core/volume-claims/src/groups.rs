@@ -3,6 +3,9 @@
 //! A task joins the claims that it waits for, and a host path joins the paths above and below it.
 //! Services that share a network namespace are joined too, with or without claims.
 //! Groups are derived from specs and never stored, so a service without tasks counts too.
+//!
+//! [`Groups`] lists what the replicas of each service wait for. A [`Group`] is then one connected
+//! component of that list. See `design/volumes.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +14,7 @@ use cluster_state::State;
 use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path, shared_network};
 
 use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
+use crate::copies::FIRST_COPY;
 use crate::image::has_image_volumes;
 use crate::mounts::{has_claims, has_single_copy, uses, uses_under};
 
@@ -69,31 +73,35 @@ impl Groups {
         if !has_claims(spec) && !has_images && namespace.is_none() {
             return;
         }
-        let mut same_for_all = None;
-        for slot in slots(spec.mode) {
-            if let Some(demand) = same_for_all.and_then(|at: usize| self.0.get_mut(at)) {
-                demand.slots.push(slot);
-                continue;
+
+        let mut remaining_slots = slots(spec.mode);
+        while let Some(slot) = remaining_slots.next() {
+            let task = placeholder_task(service, spec, slot);
+            let mut volumes = uses_under(view, &task, spec.mode);
+            volumes.retain(|used| used.waits);
+            if volumes.is_empty() && namespace.is_none() {
+                // Only some slots may have image volumes. Otherwise, no slot waits for anything.
+                if has_images {
+                    continue;
+                }
+                return;
             }
-            let task = placeholder(service, spec, slot);
-            let mut all = uses_under(view, &task, spec.mode);
-            all.retain(|one| one.waits);
-            match all.is_empty() && namespace.is_none() {
-                // Only some slots may have image volumes.
-                true if has_images => continue,
-                true => return,
-                false => {}
+
+            // If all replicas use the same copies, one demand covers them.
+            let mut slots = vec![slot];
+            if !has_images && volumes.iter().all(|used| used.is_sole && !used.is_per_slot) {
+                slots.extend(&mut remaining_slots);
             }
-            if !has_images && all.iter().all(|one| one.is_sole && !one.is_per_slot) {
-                same_for_all = Some(self.0.len());
-            }
-            let claims = all.iter().filter_map(|o| Some((o.volume.clone(), o.slot?)));
-            let single = all.iter().filter(|one| one.slot == Some(1));
-            let paths = single.filter_map(|one| one.mount.host_path());
+
+            let claims = volumes.iter().filter_map(|used| Some((used.volume.clone(), used.slot?)));
+            let paths = volumes
+                .iter()
+                .filter(|used| used.slot == Some(FIRST_COPY))
+                .filter_map(|used| used.mount.host_path());
             self.0.push(Demand {
                 service,
                 spec: spec.clone(),
-                slots: vec![slot],
+                slots,
                 claims: claims.collect(),
                 paths: paths.map(str::to_owned).collect(),
                 namespace: namespace.map(str::to_owned),
@@ -105,28 +113,32 @@ impl Groups {
     /// shares no network namespace.
     pub fn of_service(&self, service: ServiceId) -> Group {
         let first = self.0.iter().find(|demand| demand.service == service);
-        let claims = first.into_iter().flat_map(|d| d.claims.clone()).collect();
-        self.connect(claims, first.and_then(|d| d.namespace.as_deref()))
+        let claims = first.into_iter().flat_map(|demand| demand.claims.clone()).collect();
+        self.connected_group(claims, first.and_then(|demand| demand.namespace.as_deref()))
     }
 
-    fn connect(&self, claims: BTreeSet<ClaimKey>, namespace: Option<&str>) -> Group {
+    /// Grows a group from some claims and a namespace, until no further demand touches it.
+    fn connected_group(&self, claims: BTreeSet<ClaimKey>, namespace: Option<&str>) -> Group {
         let mut namespaces = Vec::from_iter(namespace);
-        let (mut group, mut paths) = (Group::default(), Vec::<&str>::new());
-        group.claims = claims;
+        let mut paths: Vec<&str> = Vec::new();
+        let mut group = Group { claims, tasks: Vec::new() };
+
         let mut rest: Vec<_> = self.0.iter().collect();
         loop {
             let is_joined = |demand: &&Demand| {
-                let overlaps = |own: &String| paths.iter().any(|p| host_path::overlaps(p, own));
+                let overlaps =
+                    |path: &String| paths.iter().any(|joined| host_path::overlaps(joined, path));
                 demand.claims.iter().any(|key| group.claims.contains(key))
                     || demand.paths.iter().any(overlaps)
-                    || (demand.namespace.as_deref()).is_some_and(|own| namespaces.contains(&own))
+                    || demand.namespace.as_deref().is_some_and(|owner| namespaces.contains(&owner))
             };
             let (joined, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_joined);
             if joined.is_empty() {
                 return group;
             }
+
             for demand in joined {
-                let task = |slot: &u64| placeholder(demand.service, &demand.spec, *slot);
+                let task = |slot: &u64| placeholder_task(demand.service, &demand.spec, *slot);
                 group.tasks.extend(demand.slots.iter().map(task));
                 group.claims.extend(demand.claims.iter().cloned());
                 paths.extend(demand.paths.iter().map(String::as_str));
@@ -139,9 +151,10 @@ impl Groups {
 
 /// Returns the owner of a spec's network namespace, unless every node has such a namespace.
 pub fn single_namespace<'a>(view: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
-    let name = shared_network::namespace(spec).filter(|_| !spec.mode.is_global())?;
-    let mut owners = view.services().by_name(name);
-    (!owners.any(|owner| owner.spec.mode.is_global())).then_some(name)
+    let name = shared_network::namespace(spec)?;
+    let is_on_every_node = spec.mode.is_global()
+        || view.services().by_name(name).any(|owner| owner.spec.mode.is_global());
+    if is_on_every_node { None } else { Some(name) }
 }
 
 /// The slots of a service. A service that is scaled to 0 keeps slot 1, because it may return.
@@ -152,19 +165,20 @@ fn slots(mode: ServiceMode) -> std::ops::RangeInclusive<u64> {
     }
 }
 
-fn placeholder(service: ServiceId, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
+fn placeholder_task(service: ServiceId, spec: &Arc<ServiceSpec>, slot: u64) -> Task {
     Task { service_id: Some(service), slot, ..Task::new(TaskId::MIN, spec.clone()) }
 }
 
 impl Group {
     /// The group of one copy of a volume, according to the stored services.
     pub fn around(view: &State, volume: &str, slot: u64) -> Self {
-        Groups::of(view).connect([(volume.to_owned(), slot)].into(), None)
+        Groups::of(view).connected_group([(volume.to_owned(), slot)].into(), None)
     }
 
     /// The groups of the single copies of several volumes, joined into one.
     pub fn around_all<'a>(view: &State, volumes: impl Iterator<Item = &'a str>) -> Self {
-        Groups::of(view).connect(volumes.map(|name| (name.to_owned(), 1)).collect(), None)
+        Groups::of(view)
+            .connected_group(volumes.map(|name| (name.to_owned(), FIRST_COPY)).collect(), None)
     }
 
     /// The group of a task that mounts a single copy, while none of the task's volumes is claimed.
@@ -173,34 +187,38 @@ impl Group {
         if !view.pins_volumes() || !has_single_copy(&task.service_spec) {
             return None;
         }
-        let mut all = uses(view, task);
-        all.retain(|one| one.waits);
-        if all.is_empty() || all.iter().any(|one| one.claim(view).is_some()) {
+
+        let mut volumes = uses(view, task);
+        volumes.retain(|used| used.waits);
+        if volumes.is_empty() || volumes.iter().any(|used| used.claim(view).is_some()) {
             return None;
         }
-        let claims = all.into_iter().filter_map(|o| Some((o.volume, o.slot?)));
-        Some(Groups::of(view).connect(claims.collect(), None))
+
+        let claims = volumes.into_iter().filter_map(|used| Some((used.volume, used.slot?)));
+        Some(Groups::of(view).connected_group(claims.collect(), None))
     }
 
     /// The group of a task that owns a network namespace. Its members can only follow it, so it
     /// must go where they can run.
     pub fn of_owner(view: &State, task: &Task) -> Option<Self> {
         let spec = &task.service_spec;
-        let name = single_namespace(view, spec).filter(|_| shared_network::is_owner(spec))?;
-        Some(Groups::of(view).connect(BTreeSet::new(), Some(name)))
+        if !shared_network::is_owner(spec) {
+            return None;
+        }
+
+        let name = single_namespace(view, spec)?;
+        Some(Groups::of(view).connected_group(BTreeSet::new(), Some(name)))
     }
 
     /// One task of each service.
     pub fn members(&self) -> impl Iterator<Item = &Task> {
         let mut seen = BTreeSet::new();
-        let all = self.tasks.iter();
-        all.filter(move |task| seen.insert(task.service_id))
+        self.tasks.iter().filter(move |task| seen.insert(task.service_id))
     }
 
     /// Whether some volume of the group has no claim yet.
     pub fn has_unclaimed(&self, view: &State) -> bool {
-        let mut all = self.claims.iter();
-        all.any(|(volume, slot)| view.claim(volume, *slot).is_none())
+        self.claims.iter().any(|(volume, slot)| view.claim(volume, *slot).is_none())
     }
 
     /// The node that the claims of the group name, if it has any.
@@ -209,7 +227,7 @@ impl Group {
     /// If they name different nodes.
     pub fn claimed_node(&self, view: &State) -> Result<Option<RequiredNodes>, VolumeConflict> {
         let mut binding = Binding::default();
-        for claim in self.claims.iter().filter_map(|(v, s)| view.claim(v, *s)) {
+        for claim in self.claims.iter().filter_map(|(volume, slot)| view.claim(volume, *slot)) {
             binding.require(&claim.volume, [claim.node].into())?;
         }
         Ok(binding.required)
@@ -226,14 +244,17 @@ impl Group {
         is_allowed: &dyn Fn(NodeId) -> bool,
     ) -> Result<Option<RequiredNodes>, VolumeConflict> {
         let mut binding = Binding { required: self.claimed_node(view)?, ..Binding::default() };
+
+        // A volume without a claim may already exist on some nodes.
         for (volume, slot) in &self.claims {
-            if *slot == 1 && view.claim(volume, 1).is_none() {
+            if *slot == FIRST_COPY && view.claim(volume, FIRST_COPY).is_none() {
                 let nodes = existing_copies(view, volume, is_allowed);
                 if !nodes.is_empty() {
                     binding.require(volume, nodes)?;
                 }
             }
         }
+
         match binding.required {
             Some(copies) if copies.nodes.len() > 1 => Err(VolumeConflict::Ambiguous(copies)),
             home => Ok(home),

@@ -10,6 +10,7 @@ use types::image_volume::{self, are_kept};
 use types::{Availability, Claim, ClaimId, Entropy, NodeId, ServiceSpec, Task};
 
 use crate::binding::holders;
+use crate::copies::FIRST_COPY;
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, has_claims};
 
@@ -42,30 +43,36 @@ pub fn has_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
     if !are_kept(spec) {
         return false;
     }
+
     let prefix = image_volume::service_prefix(&spec.annotations.name);
     if spec.mode.is_global() {
-        let nodes = view.inventories().iter();
-        let mut names = nodes.flat_map(|inventory| reported(view, inventory.id, &prefix));
-        return names.any(|name| is_mounted(spec, name));
+        // The volumes of global services have no claims.
+        return view
+            .inventories()
+            .iter()
+            .flat_map(|inventory| reported_volumes(view, inventory.id, &prefix))
+            .any(|name| is_mounted(spec, name));
     }
-    let mut claims = view.claims_with_prefix(&prefix);
-    claims.any(|claim| is_mounted(spec, &claim.volume))
+    view.claims_with_prefix(&prefix).any(|claim| is_mounted(spec, &claim.volume))
 }
 
 /// Whether a name is that of an image volume, and no mount of the spec takes its place.
 fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
-    let mut mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
-    image_volume::parse(volume).is_some_and(|name| !mounts.any(|m| name.is_at(&m.target)))
+    let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    image_volume::parse(volume).is_some_and(|name| !mounts.any(|mount| name.is_at(&mount.target)))
 }
 
-fn reported<'a>(
+/// The volumes on a node whose names begin with `prefix`.
+fn reported_volumes<'a>(
     view: &'a State,
     node: NodeId,
     prefix: &'a str,
 ) -> impl Iterator<Item = &'a String> {
-    let inventory = view.inventories().get(node).into_iter();
-    let from = inventory.flat_map(move |i| i.local.range(prefix.to_owned()..));
-    from.take_while(move |name| name.starts_with(prefix))
+    view.inventories()
+        .get(node)
+        .into_iter()
+        .flat_map(move |inventory| inventory.local.range(prefix.to_owned()..))
+        .take_while(move |name| name.starts_with(prefix))
 }
 
 /// The start of the names of a task's image volumes, if they get claims.
@@ -78,8 +85,8 @@ fn prefix_of(task: &Task) -> Option<String> {
 /// Whether tasks give up the image volumes on a node. A node that was drained before it went down
 /// is in maintenance, and its tasks keep waiting for it.
 fn is_given_up(view: &State, node: NodeId) -> bool {
-    let known = view.nodes().get(node);
-    let is_drained = known.is_some_and(|node| node.spec.availability == Availability::Drain);
+    let is_drained =
+        view.nodes().get(node).is_some_and(|node| node.spec.availability == Availability::Drain);
     view.is_node_lost(node) && !is_drained
 }
 
@@ -88,32 +95,33 @@ pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
     let Some(prefix) = prefix_of(task) else {
         return Vec::new();
     };
-    let claims = view.claims_with_prefix(&prefix);
-    let mounted = claims.filter(|claim| is_mounted(&task.service_spec, &claim.volume));
-    let uses = mounted.map(|claim| VolumeUse {
-        mount: &MOUNT,
-        volume: claim.volume.clone(),
-        slot: Some(claim.slot),
-        is_per_slot: true,
-        is_sole: true,
-        waits: !is_given_up(view, claim.node),
-        is_external: false,
-    });
-    uses.collect()
+
+    view.claims_with_prefix(&prefix)
+        .filter(|claim| is_mounted(&task.service_spec, &claim.volume))
+        .map(|claim| VolumeUse {
+            mount: &MOUNT,
+            volume: claim.volume.clone(),
+            slot: Some(claim.slot),
+            is_per_slot: true,
+            is_sole: true,
+            waits: !is_given_up(view, claim.node),
+            is_external: false,
+        })
+        .collect()
 }
 
 /// The nodes that a task prefers after it has given up an image volume. They exclude the nodes with
 /// a copy from before an earlier failover, which would take the task back in time.
-pub(crate) fn refuges(view: &State, one: &VolumeUse<'_>) -> Vec<NodeId> {
-    if !one.is_image() || one.waits {
+pub(crate) fn failover_nodes(view: &State, used: &VolumeUse<'_>) -> Vec<NodeId> {
+    if !used.is_image() || used.waits {
         return Vec::new();
     }
-    let copies = holders(view, &one.volume);
+
+    let copies = holders(view, &used.volume);
     if copies.iter().all(|node| view.is_node_lost(*node)) {
         return Vec::new();
     }
-    let nodes = view.nodes().iter().map(|node| node.id);
-    nodes.filter(|node| !copies.contains(node)).collect()
+    view.nodes().iter().map(|node| node.id).filter(|node| !copies.contains(node)).collect()
 }
 
 /// The steps that claim the image volumes which a task's node has reported, by volume name.
@@ -123,22 +131,26 @@ pub(crate) fn first_claims(
     entropy: &mut dyn Entropy,
 ) -> Vec<(String, Step)> {
     // A job may complete before its node reports the volume.
-    let is_user = task.is_runnable() || had_container(task);
-    let Some((prefix, node)) = prefix_of(task).zip(task.node_id).filter(|_| is_user) else {
+    if !task.is_runnable() && !had_container(task) {
+        return Vec::new();
+    }
+    let (Some(prefix), Some(node)) = (prefix_of(task), task.node_id) else {
         return Vec::new();
     };
-    let is_new = |name: &&String| {
-        is_mounted(&task.service_spec, name) && view.claims_of(name).next().is_none()
-    };
-    let step = |name: &String| {
+
+    let mut steps = Vec::new();
+    for name in reported_volumes(view, node, &prefix) {
+        if !is_mounted(&task.service_spec, name) || view.claims_of(name).next().is_some() {
+            continue;
+        }
+
         let claim = Claim {
             pinned: true,
             created: true,
-            ..Claim::new(ClaimId::random(entropy), name, 1, node)
+            ..Claim::new(ClaimId::random(entropy), name, FIRST_COPY, node)
         };
         let create = Action::Create(claim.into());
-        (name.clone(), Step::guarded(Guard::task(task), create))
-    };
-    let new = reported(view, node, &prefix).filter(is_new);
-    new.map(step).collect()
+        steps.push((name.clone(), Step::guarded(Guard::task(task), create)));
+    }
+    steps
 }

@@ -12,7 +12,7 @@ use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::assignment::mounts;
-use crate::copies::surplus_claims;
+use crate::copies::{FIRST_COPY, surplus_claims};
 use crate::image::{self, may_have_claims};
 use crate::mounts::{VolumeUse, has_claims, uses};
 
@@ -22,6 +22,7 @@ const TASKS_PER_PLAN_MAX: usize = 5_000;
 /// Updates claims from what nodes report about their tasks.
 #[derive(Debug, Default)]
 pub struct ClaimKeeper {
+    /// The tasks that the next plan looks at.
     tasks: BTreeSet<TaskId>,
     /// Services whose number of replicas, and with it the claims of their tasks, may have changed.
     services: BTreeSet<ServiceId>,
@@ -37,7 +38,7 @@ impl ClaimKeeper {
     /// Creates the stage with all objects marked for reconciliation.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
-            nodes: view.inventories().iter().map(|i| i.id).collect(),
+            nodes: view.inventories().iter().map(|inventory| inventory.id).collect(),
             is_all_stale: true,
             ..Self::default()
         }
@@ -47,60 +48,53 @@ impl ClaimKeeper {
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) => {
-                let placed = diff.new.iter().filter(|task| is_of_interest(task));
+                let placed = diff.new.iter().filter(|task| may_hold_claims(task));
                 self.tasks.extend(placed.map(|task| task.id));
             }
             Change::Service(diff) => {
-                let stateful = diff.new.iter().filter(|s| has_claims(&s.spec));
+                let stateful = diff.new.iter().filter(|service| has_claims(&service.spec));
                 self.services.extend(stateful.map(|service| service.id));
             }
             Change::Cluster(diff) => {
                 let level = diff.old.as_ref().map(|old| old.feature_level);
                 self.is_all_stale |= level != Some(diff.latest().feature_level);
             }
-            Change::Inventory(diff) => _ = self.reporters.insert(diff.latest().id),
-            Change::Node(diff) if diff.new.is_none() => _ = self.nodes.insert(diff.latest().id),
+            Change::Inventory(diff) => {
+                self.reporters.insert(diff.latest().id);
+            }
+            Change::Node(diff) if diff.new.is_none() => {
+                self.nodes.insert(diff.latest().id);
+            }
             _ => {}
         }
     }
 
     /// Plans the claim changes for the marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
-        self.expand(view);
+        self.mark_affected_tasks(view);
+
         let mut plan = Plan::default();
         for node in std::mem::take(&mut self.nodes) {
             if view.inventories().contains(node) && !view.nodes().contains(node) {
                 plan.push(Step::unguarded(Action::Remove(Key::Inventory(node))));
             }
         }
-        let mut changed = BTreeSet::new();
+
+        let mut changed_claims = BTreeSet::new();
         // A step may be dropped, so a task stays marked until it needs no step.
         let mut unsettled = Vec::new();
         let due = std::iter::from_fn(|| self.tasks.pop_first()).take(TASKS_PER_PLAN_MAX);
         for task in due.filter_map(|id| view.tasks().get(id)) {
-            for one in uses(view, task) {
-                for claim in surplus_claims(view, task, &one.volume) {
-                    unsettled.push(task.id);
-                    if changed.insert((claim.volume.clone(), Some(claim.slot))) {
-                        let release = Action::Remove(Key::Claim(claim.id));
-                        plan.push(Step::guarded(Guard::claim(claim), release));
-                    }
-                }
-                let Some(step) = step_for(view, task, &one, entropy) else {
-                    continue;
-                };
+            for ClaimStep { volume, slot, step } in steps_for_task(view, task, entropy) {
                 unsettled.push(task.id);
-                if changed.insert((one.volume, one.slot)) {
-                    plan.push(step);
-                }
-            }
-            for (volume, step) in image::first_claims(view, task, entropy) {
-                unsettled.push(task.id);
-                if changed.insert((volume, Some(1))) {
+
+                // Several tasks may use a claim, but a plan changes it only once.
+                if changed_claims.insert((volume, slot)) {
                     plan.push(step);
                 }
             }
         }
+
         if !self.tasks.is_empty() {
             plan.wake(now);
         }
@@ -108,60 +102,99 @@ impl ClaimKeeper {
         plan
     }
 
-    /// Marks the tasks of the marked services.
-    fn expand(&mut self, view: &State) {
+    /// Marks the tasks of the marked services and nodes.
+    fn mark_affected_tasks(&mut self, view: &State) {
         let services = std::mem::take(&mut self.services);
-        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = if std::mem::take(&mut self.is_all_stale)
-        {
-            Box::new(view.tasks().iter())
+        if std::mem::take(&mut self.is_all_stale) {
+            self.mark_tasks(view.tasks().iter());
         } else {
-            Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id)))
-        };
-        let tasks = tasks.filter(|task| is_of_interest(task));
-        self.tasks.extend(tasks.map(|task| task.id));
-        for node in std::mem::take(&mut self.reporters) {
-            let there = view.tasks().on_node(node);
-            let keepers = there.filter(|task| types::image_volume::are_kept(&task.service_spec));
-            self.tasks.extend(keepers.map(|task| task.id));
+            self.mark_tasks(services.iter().flat_map(|id| view.tasks().of_service(*id)));
         }
+
+        for node in std::mem::take(&mut self.reporters) {
+            let with_image_volumes = view
+                .tasks()
+                .on_node(node)
+                .filter(|task| types::image_volume::are_kept(&task.service_spec));
+            self.tasks.extend(with_image_volumes.map(|task| task.id));
+        }
+    }
+
+    fn mark_tasks<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+        self.tasks.extend(tasks.filter(|task| may_hold_claims(task)).map(|task| task.id));
     }
 }
 
-fn is_of_interest(task: &Task) -> bool {
+fn may_hold_claims(task: &Task) -> bool {
     may_have_claims(&task.service_spec) && task.node_id.is_some()
 }
 
+/// A step, and the claim that it creates, changes or releases.
+struct ClaimStep {
+    volume: String,
+    slot: u64,
+    step: Step,
+}
+
+fn steps_for_task(view: &State, task: &Task, entropy: &mut dyn Entropy) -> Vec<ClaimStep> {
+    let mut steps = Vec::new();
+    for used in uses(view, task) {
+        for claim in surplus_claims(view, task, &used.volume) {
+            let volume = claim.volume.clone();
+            steps.push(ClaimStep { volume, slot: claim.slot, step: release_step(claim) });
+        }
+
+        if let Some(slot) = used.slot
+            && let Some(step) = reconcile_claim(view, task, &used, slot, entropy)
+        {
+            steps.push(ClaimStep { volume: used.volume, slot, step });
+        }
+    }
+
+    for (volume, step) in image::first_claims(view, task, entropy) {
+        steps.push(ClaimStep { volume, slot: FIRST_COPY, step });
+    }
+    steps
+}
+
+fn release_step(claim: &Claim) -> Step {
+    Step::guarded(Guard::claim(claim), Action::Remove(Key::Claim(claim.id)))
+}
+
 /// Returns the step that reconciles a claim with a task's status, if one is needed.
-fn step_for(
+fn reconcile_claim(
     view: &State,
     task: &Task,
-    one: &VolumeUse<'_>,
+    used: &VolumeUse<'_>,
+    slot: u64,
     entropy: &mut dyn Entropy,
 ) -> Option<Step> {
-    let (slot, node) = (one.slot?, task.node_id?);
+    let node = task.node_id?;
     let is_in_use = task.is_active() && task.is_runnable();
-    let Some(claim) = one.claim(view) else {
+    let Some(claim) = used.claim(view) else {
         return is_in_use.then(|| {
             let claim = Claim {
-                pinned: one.waits,
+                pinned: used.waits,
                 created: had_container(task),
-                ..Claim::new(ClaimId::random(entropy), &one.volume, slot, node)
+                ..Claim::new(ClaimId::random(entropy), &used.volume, slot, node)
             };
             Step::guarded(Guard::task(task), Action::Create(claim.into()))
         });
     };
+
     // Ignore a task that ended before the claim last changed. The claim may have been pinned or
     // moved since then.
     let is_current = task.is_active() || task.meta.version > claim.meta.version;
     if claim.node != node || !is_current {
         return None;
     }
+
     if is_abandoned(view, task, claim) {
-        let release = Action::Remove(Key::Claim(claim.id));
-        return Some(Step::guarded(Guard::claim(claim), release));
+        return Some(release_step(claim));
     }
+
     let next = Claim {
-        pinned: claim.pinned || (one.waits && is_in_use),
+        pinned: claim.pinned || (used.waits && is_in_use),
         created: claim.created || had_container(task),
         ..Claim::clone(claim)
     };
@@ -179,14 +212,13 @@ pub(crate) fn had_container(task: &Task) -> bool {
 /// node that is silent may have written data, so its claims stay.
 fn is_abandoned(view: &State, task: &Task, claim: &Claim) -> bool {
     let never_ran = matches!(task.status.state, TaskState::Rejected | TaskState::Shutdown);
-    let mut there = view.tasks().on_node(claim.node);
-    never_ran
-        && !had_container(task)
-        && !claim.created
-        && claim.left_on.is_empty()
-        && !there.any(|other| {
-            let may_have_written = other.is_active()
-                || (other.meta.version > claim.meta.version && had_container(other));
-            may_have_written && mounts(view, other, claim)
-        })
+    if !never_ran || had_container(task) || claim.created || !claim.left_on.is_empty() {
+        return false;
+    }
+
+    !view.tasks().on_node(claim.node).any(|other| {
+        let may_have_written =
+            other.is_active() || (other.meta.version > claim.meta.version && had_container(other));
+        may_have_written && mounts(view, other, claim)
+    })
 }

@@ -32,7 +32,7 @@ mod tests;
 
 pub use assignment::claim_step;
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
-pub use copies::{is_single_copy, separate_copies};
+pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
 pub use fence::{blocks_successor, must_exist, pinned_volume};
 pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, next_generation, obstacle,

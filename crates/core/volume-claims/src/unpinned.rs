@@ -11,16 +11,20 @@ use crate::keeper::had_container;
 
 /// The writable mounts of host paths for which the user has chosen no placement, with their paths.
 pub fn unpinned_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &str)> {
-    let container = spec.task.container().filter(|_| !spec.mode.is_global());
-    let mounts = container.into_iter().flat_map(|c| &c.mounts);
-    let written = mounts.filter(|mount| !mount.readonly && !mount.has_chosen_placement());
-    written.filter_map(|mount| {
-        let path = match mount.kind {
-            MountKind::Bind => mount.source.as_str(),
-            _ => mount.host_path()?,
-        };
-        (path.starts_with('/') && !host_path::is_system(path)).then_some((mount, path))
-    })
+    // The tasks of a global service never change their nodes.
+    let container = if spec.mode.is_global() { None } else { spec.task.container() };
+
+    container
+        .into_iter()
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| !mount.readonly && !mount.has_chosen_placement())
+        .filter_map(|mount| {
+            let path = match mount.kind {
+                MountKind::Bind => mount.source.as_str(),
+                _ => mount.host_path()?,
+            };
+            (path.starts_with('/') && !host_path::is_system(path)).then_some((mount, path))
+        })
 }
 
 /// The host paths that the tasks of a spec write to, and leave behind when they fail over.
@@ -35,10 +39,13 @@ pub(crate) fn last_node(view: &State, task: &Task) -> Option<NodeId> {
     if unpinned_paths(spec).next().is_none() && !types::shared_network::is_owner(spec) {
         return None;
     }
-    let earlier = view.tasks().of_slot(task.service_id?, task.slot);
-    let ran = earlier.filter(|other| other.id != task.id && had_container(other));
-    let last = ran.max_by_key(|other| (other.meta.created_at, other.meta.version));
-    last?.node_id
+
+    let predecessor = view
+        .tasks()
+        .of_slot(task.service_id?, task.slot)
+        .filter(|other| other.id != task.id && had_container(other))
+        .max_by_key(|other| (other.meta.created_at, other.meta.version))?;
+    predecessor.node_id
 }
 
 /// The nodes on which tasks have written to the host path of this volume name without a claim.
@@ -47,11 +54,14 @@ pub fn earlier_writers(view: &State, volume: &str) -> BTreeSet<NodeId> {
     if !host_path::is_derived_name(volume) {
         return BTreeSet::new();
     }
-    let wrote = |task: &Task| {
-        let mut paths = unpinned_paths(&task.service_spec);
-        paths.any(|path| host_path::volume_name(path) == volume) && had_container(task)
-    };
-    let nodes = view.tasks().iter().filter(|task| wrote(task));
-    let nodes = nodes.filter_map(|task| task.node_id);
-    nodes.filter(|node| view.nodes().contains(*node)).collect()
+
+    view.tasks()
+        .iter()
+        .filter(|task| {
+            unpinned_paths(&task.service_spec).any(|path| host_path::volume_name(path) == volume)
+                && had_container(task)
+        })
+        .filter_map(|task| task.node_id)
+        .filter(|node| view.nodes().contains(*node))
+        .collect()
 }

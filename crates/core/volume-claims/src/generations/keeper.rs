@@ -23,12 +23,15 @@ const CLAIMS_PER_PLAN_MAX: usize = 5_000;
 /// Keeps claims on the current copies of their volumes.
 #[derive(Debug, Default)]
 pub struct GenerationKeeper {
+    /// The claims that the next plan looks at.
     claims: BTreeSet<ClaimId>,
     /// Volume names and slots whose records have changed.
     copies: BTreeSet<(String, u64)>,
     /// Claims whose decision was to wait.
     waiting: BTreeSet<ClaimId>,
+    /// Whether something has changed that the waiting claims may be waiting for.
     is_waiting_stale: bool,
+    /// Whether every claim must be looked at.
     is_all_stale: bool,
 }
 
@@ -49,17 +52,25 @@ impl GenerationKeeper {
     /// Marks the claims that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
-            Change::Claim(diff) => _ = self.claims.insert(diff.latest().id),
+            Change::Claim(diff) => {
+                self.claims.insert(diff.latest().id);
+            }
             Change::Inventory(diff) => {
-                let old = diff.old.as_ref().map(|old| &old.generations.records);
-                let new = diff.new.iter().flat_map(|new| &new.generations.records);
-                let changed = new.filter(|(key, new)| old.and_then(|o| o.get(*key)) != Some(*new));
-                self.copies.extend(changed.map(|(key, _)| key.clone()));
+                let old_records = diff.old.as_ref().map(|old| &old.generations.records);
+                for (key, record) in diff.new.iter().flat_map(|new| &new.generations.records) {
+                    if old_records.and_then(|records| records.get(key)) != Some(record) {
+                        self.copies.insert(key.clone());
+                    }
+                }
                 self.is_waiting_stale = true;
             }
             Change::Cluster(diff) => {
-                let facts = |c: &types::Cluster| (c.feature_level, c.recoveries, c.volume_policy);
-                self.is_all_stale |= diff.old.as_deref().map(facts) != Some(facts(diff.latest()));
+                let new = diff.latest();
+                self.is_all_stale |= diff.old.as_ref().is_none_or(|old| {
+                    old.feature_level != new.feature_level
+                        || old.recoveries != new.recoveries
+                        || old.volume_policy != new.volume_policy
+                });
             }
             Change::Node(_) => self.is_waiting_stale = true,
             _ => {}
@@ -68,24 +79,28 @@ impl GenerationKeeper {
 
     /// Plans the changes of the marked claims.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
-        self.expand(view);
+        self.mark_affected_claims(view);
         let mut plan = Plan::default();
         if view.feature_level() < COPY_GENERATIONS {
             self.claims.clear();
         }
+
         // A step may be dropped, so a claim stays marked until it needs no step.
         let mut unsettled = Vec::new();
         let due = std::iter::from_fn(|| self.claims.pop_first()).take(CLAIMS_PER_PLAN_MAX);
         for claim in due.filter_map(|id| view.claims().get(id)) {
             match decide(view, claim) {
                 Decision::Settled => {}
-                Decision::Wait => _ = self.waiting.insert(claim.id),
+                Decision::Wait => {
+                    self.waiting.insert(claim.id);
+                }
                 Decision::Update(next) => {
                     unsettled.push(claim.id);
-                    plan.push(step(view, claim, next));
+                    plan.push(update_step(view, claim, next));
                 }
             }
         }
+
         if !self.claims.is_empty() {
             plan.wake(now);
         }
@@ -94,31 +109,47 @@ impl GenerationKeeper {
     }
 
     /// Turns all other marks into marks of claims.
-    fn expand(&mut self, view: &State) {
+    fn mark_affected_claims(&mut self, view: &State) {
         if std::mem::take(&mut self.is_waiting_stale) {
             self.claims.append(&mut self.waiting);
         }
         if std::mem::take(&mut self.is_all_stale) {
-            self.claims.extend(view.claims().iter().map(|c| c.id));
+            self.claims.extend(view.claims().iter().map(|claim| claim.id));
         }
         for (volume, slot) in std::mem::take(&mut self.copies) {
-            self.claims.extend(view.claim(&volume, slot).map(|c| c.id));
+            self.claims.extend(view.claim(&volume, slot).map(|claim| claim.id));
         }
     }
 }
 
 fn decide(view: &State, claim: &Claim) -> Decision {
-    let with = |generation| Decision::Update(Claim { generation, ..claim.clone() });
-    match newer_copy(view, claim) {
-        Some(newer) if may_follow(view, claim, newer) => Decision::Update(follow(claim, newer)),
-        Some(_) if is_protected(view, claim) => Decision::Wait,
+    if let Some(newer) = newer_copy(view, claim) {
+        if may_follow(view, claim, newer) {
+            return Decision::Update(moved_to_newer_copy(claim, newer));
+        }
+        if is_protected(view, claim) {
+            return Decision::Wait;
+        }
+
         // Its tasks may start on any copy, so this is a failover.
-        Some(_) => with(next_generation(view, claim, Data::Other)),
-        None if claim.generation.epoch == view.epoch() => Decision::Settled,
-        None if awaited_node(view, claim).is_some() => Decision::Wait,
-        None if claim.generation.number == 0 => with(next_generation(view, claim, Data::Same)),
-        None => with(Generation { epoch: view.epoch(), ..claim.generation.clone() }),
+        let generation = next_generation(view, claim, Data::Other);
+        return Decision::Update(Claim { generation, ..claim.clone() });
     }
+
+    if claim.generation.epoch == view.epoch() {
+        return Decision::Settled;
+    }
+    if awaited_node(view, claim).is_some() {
+        return Decision::Wait;
+    }
+
+    // No newer copy can exist, so the claim gets its first generation, or is confirmed.
+    let generation = if claim.generation.number == 0 {
+        next_generation(view, claim, Data::Same)
+    } else {
+        Generation { epoch: view.epoch(), ..claim.generation.clone() }
+    };
+    Decision::Update(Claim { generation, ..claim.clone() })
 }
 
 /// Whether a claim can go to a newer copy without an operator.
@@ -126,21 +157,24 @@ fn may_follow(view: &State, claim: &Claim, newer: NewerCopy<'_>) -> bool {
     if newer.node == claim.node {
         return true;
     }
+
     // Tasks may have written to a confirmed copy, and then each copy has data that the other lacks.
-    let own = record_on(view, claim, claim.node);
+    let claimed_record = record_on(view, claim, claim.node);
     let was_held_back = claim.generation.epoch != view.epoch()
-        || own.is_some_and(|record| is_superseded_by(claim, record));
-    let is_gone = view.inventories().get(newer.node).is_some_and(|inventory| {
+        || claimed_record.is_some_and(|record| is_superseded_by(claim, record));
+
+    let is_newer_copy_gone = view.inventories().get(newer.node).is_some_and(|inventory| {
         !is_stale(view, inventory)
             && !inventory.contains(&claim.volume)
             && record_on(view, claim, newer.node).is_none()
     });
-    was_held_back && view.nodes().contains(newer.node) && !is_gone
+
+    was_held_back && view.nodes().contains(newer.node) && !is_newer_copy_gone
 }
 
 /// Returns the claim that the cluster state has lost. It keeps its epoch, because another node may
 /// report a generation that is newer still.
-fn follow(claim: &Claim, NewerCopy { node, record }: NewerCopy<'_>) -> Claim {
+fn moved_to_newer_copy(claim: &Claim, NewerCopy { node, record }: NewerCopy<'_>) -> Claim {
     let mut next = claim.clone();
     next.created |= node != claim.node;
     next.node = node;
@@ -151,21 +185,25 @@ fn follow(claim: &Claim, NewerCopy { node, record }: NewerCopy<'_>) -> Claim {
 }
 
 /// The tasks that use the claimed copy, or are about to.
-fn users<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = &'a Task> {
-    let there = view.tasks().on_node(claim.node).map(|task| &**task);
-    there.filter(|task| task.is_active() && task.is_runnable() && mounts(view, task, claim))
+fn active_users<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = &'a Task> {
+    view.tasks()
+        .on_node(claim.node)
+        .map(|task| &**task)
+        .filter(|task| task.is_active() && task.is_runnable() && mounts(view, task, claim))
 }
 
 /// Updates a claim, and evicts the tasks on the copy that it leaves.
-fn step(view: &State, claim: &Claim, next: Claim) -> Step {
-    let evicted = (next.node != claim.node).then(|| users(view, claim));
+fn update_step(view: &State, claim: &Claim, next: Claim) -> Step {
+    let changes_node = next.node != claim.node;
     let mut step = Step::unguarded(Action::Update(next.into()));
-    for task in evicted.into_iter().flatten() {
-        // An eviction does not count against the restart policy.
-        let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
-        step.guards.push(Guard::task(task));
-        step.actions.push(Action::Evict { task: id, cause });
-        step.actions.push(Action::Desire { task: id, state });
+
+    if changes_node {
+        for task in active_users(view, claim) {
+            // An eviction does not count against the restart policy.
+            step.guards.push(Guard::task(task));
+            step.actions.push(Action::Evict { task: task.id, cause: Eviction::NodeUnfit });
+            step.actions.push(Action::Desire { task: task.id, state: TaskState::Shutdown });
+        }
     }
     step
 }
