@@ -1,4 +1,7 @@
 //! Turns the next version of a mirror into one step, together with its claims and tasks.
+//!
+//! The other modules only decide what the mirror becomes. [`update_step`] adds the consequences, so
+//! that a failover changes the primary, moves the claims and evicts the old tasks in one commit.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +9,7 @@ use cluster_state::{Action, Guard, State, Step};
 use types::mirror::{MemberStage, Mirror, MirrorPhase};
 use types::task::Eviction;
 use types::{Claim, ClaimId, Entropy, NodeId, Task, TaskState, Timestamp};
-use volume_claims::{Data, next_generation};
+use volume_claims::{Data, FIRST_COPY, next_generation};
 
 use crate::copies::all_reports;
 
@@ -22,51 +25,60 @@ pub(crate) fn next_term(mirror: &Mirror, now: Timestamp) -> u64 {
 }
 
 /// The active tasks on a node that use the single copy of a volume.
-pub(crate) fn users<'a>(
+pub(crate) fn active_users<'a>(
     view: &'a State,
     node: NodeId,
     volume: &'a str,
 ) -> impl Iterator<Item = &'a Task> {
-    let there = view.tasks().on_node(node).map(|task| &**task);
-    there.filter(move |task| {
-        let is_it =
-            |one: &volume_claims::VolumeUse<'_>| one.volume == volume && one.slot == Some(1);
-        task.is_active() && volume_claims::uses(view, task).iter().any(is_it)
-    })
+    let uses_volume = move |task: &Task| {
+        volume_claims::uses(view, task)
+            .iter()
+            .any(|used| used.volume == volume && used.slot == Some(FIRST_COPY))
+    };
+
+    view.tasks()
+        .on_node(node)
+        .map(|task| &**task)
+        .filter(move |task| task.is_active() && uses_volume(task))
 }
 
 /// Gives the next version of a mirror its term and its times.
-pub(crate) fn stamped(old: &Mirror, mut next: Mirror, now: Timestamp) -> Mirror {
+pub(crate) fn with_term_and_times(old: &Mirror, mut next: Mirror, now: Timestamp) -> Mirror {
     if next.spec != old.spec {
         next.spec.term = next_term(&next, now).max(next.spec.reset_term);
     }
     if next.spec.phase != old.spec.phase {
         next.since = now;
     }
-    next.degraded_at = match next.spec.phase.is_degraded() {
-        false => Timestamp::ZERO,
-        true if next.degraded_at.is_set() => next.degraded_at,
-        true => now,
-    };
+
+    if !next.spec.phase.is_degraded() {
+        next.degraded_at = Timestamp::ZERO;
+    } else if !next.degraded_at.is_set() {
+        next.degraded_at = now;
+    }
+
     next
 }
 
 /// Returns the step that stores `next`, moves the claims to its primary, and evicts the tasks that
 /// must not run. It has no actions if all of that is already so.
-pub(crate) fn step(
+pub(crate) fn update_step(
     view: &State,
-    (old, next): (&Mirror, Mirror),
+    old: &Mirror,
+    next: Mirror,
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Step {
-    let next = stamped(old, next, now);
+    let next = with_term_and_times(old, next, now);
     let mut step = Step::default();
+
     if next.spec.phase != MirrorPhase::Deleting {
-        let volumes = next.spec.volumes.iter();
-        let claims = volumes.filter_map(|(name, m)| claim(view, &next, (name, m.stage), entropy));
-        step.actions.extend(claims);
-        evict(view, &next, &mut step);
+        for (volume, member) in &next.spec.volumes {
+            step.actions.extend(pin_to_primary(view, &next, volume, member.stage, entropy));
+        }
+        add_evictions(view, &next, &mut step);
     }
+
     // Updating the mirror guards the step against an operator's change.
     if next != *old || !step.actions.is_empty() {
         step.actions.push(Action::Update(next.into()));
@@ -75,57 +87,84 @@ pub(crate) fn step(
 }
 
 /// Returns the action that makes a volume's claim name the node that has its data.
-fn claim(
+fn pin_to_primary(
     view: &State,
     mirror: &Mirror,
-    (volume, stage): (&str, MemberStage),
+    volume: &str,
+    stage: MemberStage,
     entropy: &mut dyn Entropy,
 ) -> Option<Action> {
     let node = mirror.spec.primary;
-    let Some(known) = view.claim(volume, 1) else {
-        // A new volume gets its claim late, so that a failed creation pins it to no node.
-        let exists = view.inventories().get(node).is_some_and(|i| i.contains(volume));
-        let created = stage.is_replicated() || exists;
-        let is_due = stage == MemberStage::Importing || (created && stage != MemberStage::Removing);
-        let new = || Claim {
-            pinned: true,
-            created,
-            ..Claim::new(ClaimId::random(entropy), volume, 1, node)
-        };
-        return is_due.then(new).map(|claim| Action::Create(claim.into()));
+    let Some(claim) = view.claim(volume, FIRST_COPY) else {
+        return create_claim(view, node, volume, stage, entropy);
     };
-    let mut next = Claim { node, pinned: true, created: true, ..Claim::clone(known) };
+    let mut next = Claim { node, pinned: true, created: true, ..Claim::clone(claim) };
+
     // The mirror has proved where the current copy is, so no other node needs to confirm that.
-    if known.node != node || volume_claims::obstacle(view, known).is_some() {
-        next.generation = next_generation(view, known, Data::Same);
+    if claim.node != node || volume_claims::obstacle(view, claim).is_some() {
+        next.generation = next_generation(view, claim, Data::Same);
     }
-    (stage.is_replicated() && next != **known).then(|| Action::Update(next.into()))
+
+    (stage.is_replicated() && next != **claim).then(|| Action::Update(next.into()))
+}
+
+/// Claims a new volume. That happens late, so that a failed creation pins it to no node.
+fn create_claim(
+    view: &State,
+    node: NodeId,
+    volume: &str,
+    stage: MemberStage,
+    entropy: &mut dyn Entropy,
+) -> Option<Action> {
+    let is_on_node =
+        view.inventories().get(node).is_some_and(|inventory| inventory.contains(volume));
+    let created = stage.is_replicated() || is_on_node;
+    let is_due = stage == MemberStage::Importing || (created && stage != MemberStage::Removing);
+    if !is_due {
+        return None;
+    }
+
+    let id = ClaimId::random(entropy);
+    let claim = Claim { pinned: true, created, ..Claim::new(id, volume, FIRST_COPY, node) };
+    Some(Action::Create(claim.into()))
 }
 
 /// Evicts the tasks on former primaries, and those whose volumes are about to be copied or moved.
-fn evict(view: &State, mirror: &Mirror, step: &mut Step) {
-    let (spec, mut evicted) = (&mirror.spec, BTreeMap::new());
+fn add_evictions(view: &State, mirror: &Mirror, step: &mut Step) {
+    let spec = &mirror.spec;
+
+    // A task may use several of the volumes, but is evicted once.
+    let mut evicted = BTreeMap::new();
     for (volume, member) in &spec.volumes {
-        let must_stop = match member.stage {
+        let must_stop_on_primary = match member.stage {
             MemberStage::Joining => spec.phase == MirrorPhase::Paired,
             MemberStage::Active => spec.phase == MirrorPhase::Switching,
             MemberStage::Importing | MemberStage::Leaving | MemberStage::Exporting => true,
             MemberStage::Exported | MemberStage::Removing => false,
         };
-        let claimed = view.claim(volume, 1).map(|claim| claim.node);
-        let former = claimed.into_iter().chain(spec.standby);
-        let former = former.filter(|node| *node != spec.primary && member.stage.is_replicated());
-        for node in former.chain(must_stop.then_some(spec.primary)) {
-            let running = users(view, node, volume).filter(|task| task.is_runnable());
+
+        let mut nodes = Vec::new();
+        if member.stage.is_replicated() {
+            let claimed_node = view.claim(volume, FIRST_COPY).map(|claim| claim.node);
+            nodes.extend(
+                claimed_node.into_iter().chain(spec.standby).filter(|node| *node != spec.primary),
+            );
+        }
+        if must_stop_on_primary {
+            nodes.push(spec.primary);
+        }
+
+        for node in nodes {
+            let running = active_users(view, node, volume).filter(|task| task.is_runnable());
             evicted.extend(running.map(|task| (task.id, task)));
         }
     }
+
     for (id, task) in evicted {
         // An eviction does not count against the restart policy.
-        let (cause, state) = (Eviction::NodeUnfit, TaskState::Shutdown);
         step.guards.push(Guard::task(task));
-        step.actions.push(Action::Evict { task: id, cause });
-        step.actions.push(Action::Desire { task: id, state });
+        step.actions.push(Action::Evict { task: id, cause: Eviction::NodeUnfit });
+        step.actions.push(Action::Desire { task: id, state: TaskState::Shutdown });
     }
 }
 

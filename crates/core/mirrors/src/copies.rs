@@ -13,13 +13,13 @@ pub(crate) struct Copies<'a> {
 
 impl<'a> Copies<'a> {
     pub(crate) fn of(view: &'a State, mirror: &Mirror) -> Self {
-        let current = |node: NodeId| {
-            let copy = view.mirror_copy(mirror.id, node);
-            copy.filter(|copy| copy.spec.term == mirror.spec.term)
+        let current_report = |node: NodeId| {
+            view.mirror_copy(mirror.id, node).filter(|copy| copy.spec.term == mirror.spec.term)
         };
+
         Self {
-            primary: current(mirror.spec.primary),
-            standby: mirror.spec.standby.and_then(current),
+            primary: current_report(mirror.spec.primary),
+            standby: mirror.spec.standby.and_then(current_report),
         }
     }
 
@@ -34,6 +34,6 @@ pub(crate) fn all_reports<'a>(
     view: &'a State,
     mirror: &Mirror,
 ) -> impl Iterator<Item = &'a CopyReport> + use<'a> {
-    let (id, inventories) = (mirror.id, view.inventories().iter());
-    inventories.filter_map(move |inventory| inventory.mirrors.copies.get(&id))
+    let id = mirror.id;
+    view.inventories().iter().filter_map(move |inventory| inventory.mirrors.copies.get(&id))
 }

@@ -1,4 +1,4 @@
-//! What the specs of services ask for.
+//! Collects what the mounts of all services ask for: which volumes to replicate, and at what size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use cluster_state::State;
 use types::mirror::Replication;
 use types::naming::STACK_LABEL;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskId};
+use volume_claims::FIRST_COPY;
 
 /// Maximum number of replicas of one service whose volumes are considered.
 const SLOTS_MAX: u64 = 1_000;
@@ -17,8 +18,8 @@ pub(crate) struct Demand {
     pub(crate) replication: Replication,
     /// Whether a task needs the volume. Without one, no empty volume is created.
     pub(crate) is_needed: bool,
-    /// The other volumes that its mounts name.
-    pub(crate) with: BTreeSet<String>,
+    /// The other volumes that its mounts want in the same mirror.
+    pub(crate) companions: BTreeSet<String>,
     /// The stacks of the services that mount it.
     pub(crate) stacks: BTreeSet<Option<String>>,
 }
@@ -40,28 +41,31 @@ pub(crate) fn has_demand(spec: &ServiceSpec) -> bool {
     volume_claims::named_volumes(spec).any(|mount| mount.replication().is_some())
 }
 
-pub(crate) fn all(view: &State) -> Demands {
+/// Returns the demand for each volume whose mounts say anything about replication.
+pub(crate) fn collect(view: &State) -> Demands {
     let mut demands = Demands::new();
-    for service in view.services().iter().filter(|s| has_demand(&s.spec)) {
-        let mut tasks = view.tasks().of_service(service.id);
-        let is_needed = tasks.any(|task| task.is_runnable());
+    for service in view.services().iter().filter(|service| has_demand(&service.spec)) {
+        let is_needed = view.tasks().of_service(service.id).any(|task| task.is_runnable());
         let stack = service.spec.annotations.labels.get(STACK_LABEL);
-        for task in placeholders(service) {
-            for one in volume_claims::uses(view, &task) {
-                let Some(replication) = one.mount.replication().filter(|_| one.slot == Some(1))
-                else {
+
+        for task in placeholder_tasks(service) {
+            for used in volume_claims::uses(view, &task) {
+                if used.slot != Some(FIRST_COPY) {
+                    continue;
+                }
+                let Some(replication) = used.mount.replication() else {
                     continue;
                 };
-                let demand = demands.entry(one.volume).or_insert_with(|| Demand {
+
+                let demand = demands.entry(used.volume).or_insert_with(|| Demand {
                     replication,
                     is_needed,
-                    with: BTreeSet::new(),
+                    companions: BTreeSet::new(),
                     stacks: BTreeSet::new(),
                 });
                 demand.replication = demand.replication.max(replication);
                 demand.is_needed |= is_needed;
-                let with = one.mount.replicated_with();
-                demand.with.extend(with.map(str::to_owned));
+                demand.companions.extend(used.mount.replicated_with().map(str::to_owned));
                 demand.stacks.insert(stack.cloned());
             }
         }
@@ -70,13 +74,14 @@ pub(crate) fn all(view: &State) -> Demands {
 }
 
 /// Builds a task for each slot that can have volumes of its own.
-fn placeholders(service: &Service) -> impl Iterator<Item = Task> {
+fn placeholder_tasks(service: &Service) -> impl Iterator<Item = Task> {
     let has_templates =
-        volume_claims::named_volumes(&service.spec).any(|m| m.source.contains("{{"));
+        volume_claims::named_volumes(&service.spec).any(|mount| mount.source.contains("{{"));
     let slots = match service.spec.mode {
         ServiceMode::Replicated { replicas } if has_templates => replicas.clamp(1, SLOTS_MAX),
         _ => 1,
     };
+
     (1..=slots).map(|slot| Task {
         service_id: Some(service.id),
         slot,

@@ -1,4 +1,9 @@
 //! The stage that creates mirrors, advances them, and deletes them.
+//!
+//! Each plan changes a mirror in at most one way: it confirms the mirror after a recovery
+//! ([`recovery`]), changes its phase ([`phases`]), or advances its volumes ([`members`]). Only when
+//! no mirror has changed does another volume get one ([`creation`]), so that two creations never
+//! choose from the same free space.
 
 use std::time::Duration;
 
@@ -8,7 +13,7 @@ use types::level::REPLICATED_VOLUMES;
 use types::mirror::{Mirror, MirrorPhase};
 use types::{Entropy, Timestamp};
 
-use crate::creation::{self, Target};
+use crate::creation::{self, Join, Target};
 use crate::demand::{self, Demands, has_demand};
 use crate::timer::Timer;
 use crate::{commit, members, phases, recovery};
@@ -49,28 +54,33 @@ impl MirrorKeeper {
     /// Plans the next step of each mirror, or else gives one volume its mirror.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
-        let is_due = self.wake_at.is_some_and(|at| at <= now);
-        if (std::mem::take(&mut self.is_stale) || is_due)
-            && view.feature_level() >= REPLICATED_VOLUMES
-        {
-            let (demands, mut timer) = (demand::all(view), Timer::new(now));
-            for mirror in view.mirrors().iter() {
-                let step = reconcile(view, mirror, &demands, &mut timer, entropy);
-                plan.steps.extend(step);
-            }
-            if plan.steps.is_empty() {
-                plan.steps.extend(add(view, &demands, &mut timer, entropy));
-            }
-            self.is_in_use = !view.mirrors().is_empty() || !demands.is_empty();
-            // A step may be dropped, so reconcile again until the plan is empty.
-            self.is_stale = !plan.steps.is_empty();
-            self.wake_at = timer.wake_at;
+        let is_due = self.wake_at.is_some_and(|wake_at| wake_at <= now);
+        let was_stale = std::mem::take(&mut self.is_stale);
+        if !(was_stale || is_due) || view.feature_level() < REPLICATED_VOLUMES {
+            plan.wake_at = self.wake_at;
+            return plan;
         }
+
+        let demands = demand::collect(view);
+        let mut timer = Timer::new(now);
+        for mirror in view.mirrors().iter() {
+            plan.steps.extend(reconcile(view, mirror, &demands, &mut timer, entropy));
+        }
+        if plan.steps.is_empty() {
+            plan.steps.extend(adopt_or_assign(view, &demands, &mut timer, entropy));
+        }
+
+        self.is_in_use = !view.mirrors().is_empty() || !demands.is_empty();
+        // A step may be dropped, so reconcile again until the plan is empty.
+        self.is_stale = !plan.steps.is_empty();
+        self.wake_at = timer.wake_at;
+
         plan.wake_at = self.wake_at;
         plan
     }
 }
 
+/// Returns the next step of an existing mirror.
 fn reconcile(
     view: &State,
     mirror: &Mirror,
@@ -81,49 +91,54 @@ fn reconcile(
     if mirror.epoch != view.epoch() {
         return recovery::confirm(view, mirror, timer.now).map(Step::unguarded);
     }
+
     if mirror.spec.phase == MirrorPhase::Deleting {
-        let mut members = mirror.spec.standby.into_iter().chain([mirror.spec.primary]);
-        let is_awaited = members.any(|id| view.is_node_lost(id) && view.nodes().contains(id));
-        let is_gone = !is_awaited
+        let mut nodes = mirror.spec.standby.into_iter().chain([mirror.spec.primary]);
+        let is_node_away = nodes.any(|id| view.is_node_lost(id) && view.nodes().contains(id));
+        let is_gone = !is_node_away
             && commit::is_unreported(view, mirror)
             && timer.has_passed(mirror.since, DELETED_TTL);
         return is_gone.then(|| Step::unguarded(Action::Remove(Key::Mirror(mirror.id))));
     }
+
     let next = phases::advance(view, mirror, timer)
         .or_else(|| members::advance(view, mirror, demands))
         .unwrap_or_else(|| mirror.clone());
-    let step = commit::step(view, (mirror, next), timer.now, entropy);
+    let step = commit::update_step(view, mirror, next, timer.now, entropy);
     (!step.actions.is_empty()).then_some(step)
 }
 
 /// Adopts a mirror that the cluster state has lost, or finds one for a volume that has none.
-fn add(
+fn adopt_or_assign(
     view: &State,
     demands: &Demands,
     timer: &mut Timer,
     entropy: &mut dyn Entropy,
 ) -> Option<Step> {
-    let (now, create) =
-        (timer.now, |mirror: Mirror| Step::unguarded(Action::Create(mirror.into())));
+    let now = timer.now;
     if let Some(adopted) = recovery::adopt(view, now, entropy) {
-        return Some(create(adopted));
+        return Some(Step::unguarded(Action::Create(adopted.into())));
     }
+
     let waiting = demands.iter().filter(|(name, demand)| {
         demand.is_needed && demand.size().is_some() && view.mirror_of(name).is_none()
     });
     for (name, _) in waiting {
-        match creation::target(view, demands, name) {
-            Ok((Target::New { index, nodes }, volumes)) => {
+        match creation::choose_target(view, demands, name) {
+            Ok(Join { target: Target::New { index, nodes }, volumes }) => {
                 let spec = creation::first_spec(index, nodes, volumes);
-                let mut mirror = creation::mirror(MirrorId::random(entropy), spec, now, entropy);
+                let mut mirror =
+                    creation::new_mirror(MirrorId::random(entropy), spec, now, entropy);
                 mirror.epoch = view.epoch();
-                return Some(create(mirror));
+                return Some(Step::unguarded(Action::Create(mirror.into())));
             }
-            Ok((Target::Existing(mirror), volumes)) if mirror.epoch == view.epoch() => {
+            Ok(Join { target: Target::Existing(mirror), volumes })
+                if mirror.epoch == view.epoch() =>
+            {
                 let mut next = Mirror::clone(mirror);
                 next.spec.volumes.extend(volumes);
                 members::resize(&mut next);
-                return Some(commit::step(view, (mirror, next), now, entropy));
+                return Some(commit::update_step(view, mirror, next, now, entropy));
             }
             _ => timer.check_again(SEARCH_PERIOD),
         }

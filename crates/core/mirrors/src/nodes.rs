@@ -2,27 +2,36 @@
 
 use cluster_state::{Action, State};
 use types::mirror::{Mirror, MirrorPhase, NodeReport, Order};
-use types::{Inventory, NodeId};
+use types::{Inventory, NodeId, SecretBytes};
 
 use crate::copies::Copies;
 
-/// Returns the orders for a node. Pass a committed state, because nodes act on them for good.
+/// Returns the orders for a node. Pass a committed state, because nodes cannot undo an order.
 pub fn orders(view: &State, node: NodeId) -> Vec<Order> {
-    let confirmed = view.mirrors().iter().filter(|m| m.epoch == view.epoch());
-    let order = |mirror: &std::sync::Arc<Mirror>| {
-        let spec = &mirror.spec;
-        let is_member = spec.involves(node) && spec.phase != MirrorPhase::Deleting;
-        let is_addressed = is_member || view.mirror_copy(mirror.id, node).is_some();
-        is_addressed.then(|| Order {
-            id: mirror.id,
-            spec: spec.clone(),
-            secret: Some(mirror.secret.clone()).filter(|_| is_member).unwrap_or_default(),
-            is_obsolete: !is_member && needs_no_other_copy(view, mirror),
-        })
-    };
-    confirmed.filter_map(order).collect()
+    view.mirrors()
+        .iter()
+        .filter(|mirror| mirror.epoch == view.epoch())
+        .filter_map(|mirror| order_for(view, mirror, node))
+        .collect()
 }
 
+/// Returns the order for a node that belongs to the mirror, or that still has a copy of it.
+fn order_for(view: &State, mirror: &Mirror, node: NodeId) -> Option<Order> {
+    let spec = &mirror.spec;
+    let is_in_pair = spec.involves(node) && spec.phase != MirrorPhase::Deleting;
+    if !is_in_pair && view.mirror_copy(mirror.id, node).is_none() {
+        return None;
+    }
+
+    Some(Order {
+        id: mirror.id,
+        spec: spec.clone(),
+        secret: if is_in_pair { mirror.secret.clone() } else { SecretBytes::default() },
+        is_obsolete: !is_in_pair && needs_no_other_copy(view, mirror),
+    })
+}
+
+/// Whether the copies on former nodes of the mirror can be deleted without risk.
 fn needs_no_other_copy(view: &State, mirror: &Mirror) -> bool {
     match mirror.spec.phase {
         MirrorPhase::Deleting => true,
@@ -35,9 +44,11 @@ fn needs_no_other_copy(view: &State, mirror: &Mirror) -> bool {
 /// the node has no inventory yet.
 pub fn report(view: &State, node: NodeId, mut report: NodeReport) -> Option<Action> {
     report.epoch = view.epoch();
-    let known = view.inventories().get(node)?;
-    (known.mirrors != report).then(|| {
-        let next = Inventory { mirrors: report, ..Inventory::clone(known) };
-        Action::Update(next.into())
-    })
+    let inventory = view.inventories().get(node)?;
+    if inventory.mirrors == report {
+        return None;
+    }
+
+    let next = Inventory { mirrors: report, ..Inventory::clone(inventory) };
+    Some(Action::Update(next.into()))
 }

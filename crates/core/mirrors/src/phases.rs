@@ -1,14 +1,30 @@
 //! The transitions between the phases of a mirror.
+//!
+//! The keeper calls [`advance`], which decides from the reports of the primary and the standby.
+//! These are the main paths:
+//!
+//! ```text
+//! creation    Creating ─> Paired
+//! switchover  Paired ─> Switching ─> Paired
+//! failure     Paired ─> Fencing ─> Alone
+//! repair      Alone ─> Syncing ─> Confirming ─> Paired
+//! disconnect  Paired, Syncing or Confirming ─> Isolating ─> Alone
+//! ```
+//!
+//! Only in `Alone` may a primary acknowledge writes that its peer lacks. Only in `Syncing` does a
+//! node get the *resync permit*, which lets DRBD overwrite its copy once. Timeouts decide when the
+//! leader acts, and never whether that is safe. `design/replicated-volumes.md` lists every
+//! transition.
 
 use std::time::Duration;
 
 use cluster_state::State;
-use types::mirror::{CopyReport, Device, DiskState, MemberStage, Mirror, MirrorPhase};
+use types::mirror::{CopyReport, DiskState, MemberStage, Mirror, MirrorPhase};
 use types::{Availability, NodeId, NodeState};
 
 use crate::commit::next_term;
 use crate::copies::Copies;
-use crate::placement::{choose, failover_obstacle, group_of, rejects_copy};
+use crate::placement::{choose_node, failover_obstacle, group_of, rejects_copy};
 use crate::timer::Timer;
 
 /// How long a creation or a switchover may take.
@@ -45,30 +61,34 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(30);
 pub(crate) fn advance(view: &State, mirror: &Mirror, timer: &mut Timer) -> Option<Mirror> {
     let copies = Copies::of(view, mirror);
     let mut decision = Decision { view, mirror, copies, timer };
+
     match mirror.spec.phase {
-        MirrorPhase::Creating => decision.creating(),
-        MirrorPhase::Paired => decision.failure().or_else(|| decision.maintenance()),
-        MirrorPhase::Switching => decision.switching(),
-        MirrorPhase::Fencing => decision.fencing(),
-        MirrorPhase::Isolating => decision.isolating(),
-        MirrorPhase::Alone => decision.alone(),
-        MirrorPhase::Syncing => decision.syncing(),
-        MirrorPhase::Confirming => decision.confirming(),
+        MirrorPhase::Creating => decision.leave_creating(),
+        MirrorPhase::Paired => decision.fence_on_failure().or_else(|| decision.maintain_pair()),
+        MirrorPhase::Switching => decision.leave_switching(),
+        MirrorPhase::Fencing => decision.leave_fencing(),
+        MirrorPhase::Isolating => decision.leave_isolating(),
+        MirrorPhase::Alone => decision.advance_alone(),
+        MirrorPhase::Syncing => decision.advance_syncing(),
+        MirrorPhase::Confirming => decision.leave_confirming(),
         MirrorPhase::Deleting => None,
     }
 }
 
-fn disk(copy: &CopyReport) -> DiskState {
+fn disk_state(copy: &CopyReport) -> DiskState {
     copy.device.map_or(DiskState::Diskless, |device| device.disk)
 }
 
-/// Whether the primary's copy is current after a resync permit has let it connect. DRBD's word is
-/// not enough then, because it calls any copy current that meets a peer without a disk.
+/// Whether the primary's copy is current after a resync permit has let it connect. The disk state
+/// is not enough then, because DRBD calls any copy current that meets a peer without a disk.
 fn is_proven(primary: &CopyReport) -> bool {
-    let is_ahead = |d: Device| matches!(d.peer_disk, DiskState::Inconsistent | DiskState::Outdated);
-    primary.is_up_to_date() && (primary.is_primary() || primary.device.is_some_and(is_ahead))
+    let is_peer_behind = primary.device.is_some_and(|device| {
+        matches!(device.peer_disk, DiskState::Inconsistent | DiskState::Outdated)
+    });
+    primary.is_up_to_date() && (primary.is_primary() || is_peer_behind)
 }
 
+/// The inputs of one decision. Its methods return the next mirror, or `None` to leave it as it is.
 struct Decision<'a> {
     view: &'a State,
     mirror: &'a Mirror,
@@ -76,17 +96,19 @@ struct Decision<'a> {
     timer: &'a mut Timer,
 }
 
-impl Decision<'_> {
+impl<'a> Decision<'a> {
     fn enter(&self, phase: MirrorPhase) -> Mirror {
         let mut next = self.mirror.clone();
-        (next.spec.phase, next.spec.is_forced) = (phase, false);
+        next.spec.phase = phase;
+        next.spec.is_forced = false;
         next
     }
 
-    /// Enters a phase with the roles exchanged.
-    fn exchange(&self, phase: MirrorPhase) -> Option<Mirror> {
+    fn enter_with_swapped_roles(&self, phase: MirrorPhase) -> Option<Mirror> {
         let mut next = self.enter(phase);
-        next.spec.primary = next.spec.standby.replace(next.spec.primary)?;
+        next.spec.primary = self.mirror.spec.standby?;
+        next.spec.standby = Some(self.mirror.spec.primary);
+
         // The copy of the former primary is kept, so that only the changes are sent to it.
         next.spec.reset_term = 0;
         next.destination = None;
@@ -98,106 +120,136 @@ impl Decision<'_> {
     }
 
     fn is_standby_lost(&self) -> bool {
-        (self.mirror.spec.standby).is_none_or(|node| self.view.is_node_lost(node))
+        self.mirror.spec.standby.is_none_or(|node| self.view.is_node_lost(node))
     }
 
+    /// The primary's report of this term, unless its node is down.
+    fn live_primary(&self) -> Option<&'a CopyReport> {
+        if self.is_primary_lost() { None } else { self.copies.primary }
+    }
+
+    /// Whether the current phase began at least this long ago.
     fn has_lasted(&mut self, time: Duration) -> bool {
         self.timer.has_passed(self.mirror.since, time)
     }
 
-    fn creating(&mut self) -> Option<Mirror> {
+    fn leave_creating(&mut self) -> Option<Mirror> {
         // Nothing repairs copies that a fault has separated, because there is no resync permit.
         let Copies { primary, standby } = self.copies;
-        let is_stale =
-            |c: &CopyReport| matches!(disk(c), DiskState::Consistent | DiskState::Outdated);
-        let is_spoiled = primary.into_iter().chain(standby).any(is_stale)
+        let has_stale_copy = primary
+            .into_iter()
+            .chain(standby)
+            .any(|copy| matches!(disk_state(copy), DiskState::Consistent | DiskState::Outdated));
+        let is_spoiled = has_stale_copy
             || primary.is_some_and(|copy| copy.is_up_to_date() && !copy.is_in_sync());
         let timeout = if is_spoiled { CREATION_DELAY } else { STEP_TIMEOUT };
+
         if self.is_primary_lost() || self.is_standby_lost() || self.has_lasted(timeout) {
             return Some(self.enter(MirrorPhase::Deleting));
         }
-        let is_ready = |copy: &CopyReport| copy.is_mounted && copy.is_in_sync();
-        primary.is_some_and(is_ready).then(|| self.enter(MirrorPhase::Paired))
+
+        let is_ready = primary.is_some_and(|copy| copy.is_mounted && copy.is_in_sync());
+        is_ready.then(|| self.enter(MirrorPhase::Paired))
     }
 
     /// Leaves `Paired` if the pair cannot continue.
-    fn failure(&mut self) -> Option<Mirror> {
-        let primary = self.copies.primary.filter(|_| !self.is_primary_lost());
-        let is_due = match primary {
+    fn fence_on_failure(&mut self) -> Option<Mirror> {
+        let must_fence = match self.live_primary() {
             Some(copy) if copy.is_up_to_date() => !copy.is_in_sync(),
             // A primary without a disk serves from the standby's, until that can take over. But a
             // conversion prevents a failover, and may wait for a growth, which needs both disks.
             Some(copy) => {
                 let mut members = self.mirror.spec.volumes.values();
                 let is_settled = members.all(|member| member.stage == MemberStage::Active);
-                !(copy.is_primary() && copy.is_connected() && is_settled) || self.may_fail_over()
+                let can_serve = copy.is_primary() && copy.is_connected() && is_settled;
+                !can_serve || self.may_fail_over()
             }
             None => self.is_primary_lost() && self.may_fail_over() && self.is_primary_gone(),
         };
-        is_due.then(|| self.enter(MirrorPhase::Fencing))
+
+        must_fence.then(|| self.enter(MirrorPhase::Fencing))
     }
 
     /// The standby's last report, in any term. It only decides whether fencing is worth trying.
-    fn last_of_standby(&self) -> Option<&CopyReport> {
+    fn last_standby_report(&self) -> Option<&CopyReport> {
         self.view.mirror_copy(self.mirror.id, self.mirror.spec.standby?)
     }
 
     fn may_fail_over(&self) -> bool {
-        self.last_of_standby().is_some_and(CopyReport::is_up_to_date)
+        self.last_standby_report().is_some_and(CopyReport::is_up_to_date)
             && failover_obstacle(self.view, self.mirror).is_none()
     }
 
     /// Whether a primary that is down is worth replacing. One that the standby still reaches has
     /// only lost the managers, or its daemon.
     fn is_primary_gone(&mut self) -> bool {
-        let node = self.view.nodes().get(self.mirror.spec.primary);
-        let is_reached = self.last_of_standby().is_some_and(CopyReport::is_connected);
-        node.filter(|_| is_reached).is_none_or(|node| {
-            let down_since = node.meta.updated_at;
-            self.timer.has_passed(down_since, CONNECTED_ABSENCE_MAX)
-        })
+        let Some(node) = self.view.nodes().get(self.mirror.spec.primary) else {
+            return true;
+        };
+        if !self.last_standby_report().is_some_and(CopyReport::is_connected) {
+            return true;
+        }
+
+        let down_since = node.meta.updated_at;
+        self.timer.has_passed(down_since, CONNECTED_ABSENCE_MAX)
     }
 
     /// Moves and compares a healthy pair.
-    fn maintenance(&mut self) -> Option<Mirror> {
-        let primary = self.copies.primary.filter(|copy| copy.is_in_sync());
-        let primary = primary.filter(|_| !self.is_primary_lost())?;
+    fn maintain_pair(&mut self) -> Option<Mirror> {
+        let primary = self.live_primary().filter(|copy| copy.is_in_sync())?;
         if self.mirror.spec.is_verifying
-            && let Some(differing) = primary.differing_bytes
+            && let Some(differing_bytes) = primary.differing_bytes
         {
-            // DRBD sends the blocks that differ when the nodes connect again.
-            let mut next = self.enter(match differing {
-                0 => MirrorPhase::Paired,
-                _ => MirrorPhase::Isolating,
-            });
-            next.spec.is_verifying = false;
-            (next.verified_at, next.differing_bytes) = (self.timer.now, differing);
-            return Some(next);
+            return Some(self.finish_verification(differing_bytes));
         }
-        self.relocation(primary).or_else(|| {
-            let is_due = self.timer.has_passed(self.mirror.verified_at, VERIFY_PERIOD);
-            let mut next = self.mirror.clone();
-            next.spec.is_verifying = true;
-            (is_due && !self.mirror.spec.is_verifying).then_some(next)
-        })
+
+        self.relocate(primary).or_else(|| self.start_periodic_verification())
+    }
+
+    fn start_periodic_verification(&mut self) -> Option<Mirror> {
+        let is_due = self.timer.has_passed(self.mirror.verified_at, VERIFY_PERIOD);
+        if !is_due || self.mirror.spec.is_verifying {
+            return None;
+        }
+
+        let mut next = self.mirror.clone();
+        next.spec.is_verifying = true;
+        Some(next)
+    }
+
+    fn finish_verification(&self, differing_bytes: u64) -> Mirror {
+        // DRBD sends the blocks that differ when the nodes connect again.
+        let phase = if differing_bytes == 0 { MirrorPhase::Paired } else { MirrorPhase::Isolating };
+
+        let mut next = self.enter(phase);
+        next.spec.is_verifying = false;
+        next.verified_at = self.timer.now;
+        next.differing_bytes = differing_bytes;
+        next
     }
 
     /// Takes the next step of a drain or a move.
-    fn relocation(&self, primary: &CopyReport) -> Option<Mirror> {
-        let (spec, destination) = (&self.mirror.spec, self.mirror.destination);
+    fn relocate(&self, primary: &CopyReport) -> Option<Mirror> {
+        let spec = &self.mirror.spec;
+        let destination = self.mirror.destination;
+
         if self.wanted_standby().is_some() {
             // Right after a switchover, a disconnection would interrupt the promotion.
             return primary.is_mounted.then(|| self.enter(MirrorPhase::Isolating));
         }
+
         let node = self.view.nodes().get(spec.primary)?;
         if destination.is_none() && node.spec.availability != Availability::Drain {
             return None;
         }
+
+        // If the standby cannot take over, a move is canceled, and a drain waits.
         let is_standby_unwanted = destination.is_some_and(|node| spec.standby != Some(node));
         if is_standby_unwanted || failover_obstacle(self.view, self.mirror).is_some() {
-            let mut canceled = self.mirror.clone();
-            return canceled.destination.take().map(|_| canceled);
+            let canceled = Mirror { destination: None, ..self.mirror.clone() };
+            return destination.is_some().then_some(canceled);
         }
+
         let is_settled = spec.volumes.iter().all(|(name, member)| {
             member.stage == MemberStage::Active && !crate::members::is_in_operation(self.view, name)
         });
@@ -207,19 +259,26 @@ impl Decision<'_> {
     /// Returns a node without a copy that should become the standby: the destination of a move, or
     /// one that relieves a drained standby.
     fn wanted_standby(&self) -> Option<NodeId> {
-        let (view, spec) = (self.view, &self.mirror.spec);
-        if let Some(id) = self.mirror.destination.filter(|id| !spec.involves(*id)) {
-            let why =
-                rejects_copy(view, &group_of(view, self.mirror), view.nodes().get(id)?, spec.size);
-            return why.is_none().then_some(id);
+        let view = self.view;
+        let spec = &self.mirror.spec;
+
+        if let Some(id) = self.mirror.destination
+            && !spec.involves(id)
+        {
+            let group = group_of(view, self.mirror);
+            let rejection = rejects_copy(view, &group, view.nodes().get(id)?, spec.size);
+            return rejection.is_none().then_some(id);
         }
-        let standby = view.nodes().get(spec.standby?);
-        let drained = standby.filter(|node| node.spec.availability == Availability::Drain)?;
+
+        let standby = view.nodes().get(spec.standby?)?;
+        if standby.spec.availability != Availability::Drain {
+            return None;
+        }
         let group = group_of(view, self.mirror);
-        choose(view, &group, spec.size, &[spec.primary, drained.id]).ok()
+        choose_node(view, &group, spec.size, &[spec.primary, standby.id]).ok()
     }
 
-    fn switching(&mut self) -> Option<Mirror> {
+    fn leave_switching(&mut self) -> Option<Mirror> {
         let has_failed = self.is_primary_lost()
             || self.is_standby_lost()
             || self.copies.primary.is_some_and(|copy| !copy.is_in_sync())
@@ -230,111 +289,133 @@ impl Decision<'_> {
             next.destination = None;
             return Some(next);
         }
-        self.copies.primary.filter(|copy| !copy.is_primary())?;
-        self.exchange(MirrorPhase::Paired)
+
+        let has_stepped_down = self.copies.primary.is_some_and(|copy| !copy.is_primary());
+        if !has_stepped_down {
+            return None;
+        }
+        self.enter_with_swapped_roles(MirrorPhase::Paired)
     }
 
     /// Whether the primary still fails to unmount some time after its tasks have ended, because
     /// another program uses a volume.
     fn is_held_open(&mut self) -> bool {
-        let (view, spec) = (self.view, &self.mirror.spec);
-        let is_refused = |copy: &CopyReport| copy.is_mounted && !copy.error.is_empty();
-        if !self.copies.primary.is_some_and(is_refused) {
+        let view = self.view;
+        let spec = &self.mirror.spec;
+        let has_unmount_failed =
+            self.copies.primary.is_some_and(|copy| copy.is_mounted && !copy.error.is_empty());
+        if !has_unmount_failed {
             return false;
         }
+
         let mut ended_at = self.mirror.since;
         for task in view.tasks().on_node(spec.primary) {
             let uses = volume_claims::uses(view, task);
-            if uses.iter().any(|one| spec.volumes.contains_key(&one.volume)) {
+            if uses.iter().any(|used| spec.volumes.contains_key(&used.volume)) {
                 if task.is_active() {
                     return false;
                 }
                 ended_at = ended_at.max(task.status.applied_at);
             }
         }
+
         self.timer.has_passed(ended_at, UNMOUNT_PATIENCE)
     }
 
-    fn fencing(&mut self) -> Option<Mirror> {
-        let Copies { primary, standby } = self.copies;
-        let primary = primary.filter(|_| !self.is_primary_lost());
+    fn leave_fencing(&mut self) -> Option<Mirror> {
+        let primary = self.live_primary();
+        let standby = self.copies.standby;
+
+        // The primary is preferred, because its tasks then keep running.
         if primary.is_some_and(CopyReport::is_current_and_isolated) {
             return Some(self.enter(MirrorPhase::Alone));
         }
+
         let is_primary_behind = primary.is_some_and(|copy| !copy.is_up_to_date());
-        let is_free = failover_obstacle(self.view, self.mirror).is_none();
-        if standby.is_some_and(CopyReport::is_current_and_isolated) && is_free {
+        let can_fail_over = failover_obstacle(self.view, self.mirror).is_none();
+        if standby.is_some_and(CopyReport::is_current_and_isolated) && can_fail_over {
             let is_due =
                 is_primary_behind || self.is_primary_lost() || self.has_lasted(FENCING_PATIENCE);
-            return self.exchange(MirrorPhase::Alone).filter(|_| is_due);
+            return if is_due { self.enter_with_swapped_roles(MirrorPhase::Alone) } else { None };
         }
+
         // Only DRBD can tell which copy is newer. Nothing fails over from then on, so both nodes
         // must be there.
-        let is_standby_out = standby.is_some_and(|copy| !is_free || !copy.is_up_to_date());
-        let has_disk = primary.is_some_and(|copy| disk(copy) != DiskState::Diskless);
-        (is_primary_behind && has_disk && is_standby_out && !self.is_standby_lost())
-            .then(|| self.enter(MirrorPhase::Syncing))
+        let is_standby_unfit = standby.is_some_and(|copy| !can_fail_over || !copy.is_up_to_date());
+        let has_disk = primary.is_some_and(|copy| disk_state(copy) != DiskState::Diskless);
+        let needs_handshake = is_primary_behind && has_disk && is_standby_unfit;
+        (needs_handshake && !self.is_standby_lost()).then(|| self.enter(MirrorPhase::Syncing))
     }
 
-    fn isolating(&self) -> Option<Mirror> {
-        match self.copies.primary? {
-            copy if !is_proven(copy) => Some(self.enter(MirrorPhase::Syncing)),
-            copy => (copy.is_current_and_isolated()).then(|| self.enter(MirrorPhase::Alone)),
+    fn leave_isolating(&self) -> Option<Mirror> {
+        let primary = self.copies.primary?;
+        if !is_proven(primary) {
+            return Some(self.enter(MirrorPhase::Syncing));
         }
+
+        primary.is_current_and_isolated().then(|| self.enter(MirrorPhase::Alone))
     }
 
-    fn alone(&mut self) -> Option<Mirror> {
-        let is_running = |c: &CopyReport| c.is_primary() && c.is_up_to_date() && !c.is_frozen();
-        if !self.copies.primary.is_some_and(is_running) || self.is_primary_lost() {
+    /// Once the primary serves, replaces the standby or reconnects to it.
+    fn advance_alone(&mut self) -> Option<Mirror> {
+        let primary = self.live_primary()?;
+        if !primary.is_primary() || !primary.is_up_to_date() || primary.is_frozen() {
             return None;
         }
-        if let Some(node) = self.replacement() {
+
+        if let Some(node) = self.replacement_standby() {
             let mut next = self.mirror.clone();
             next.spec.standby = Some(node);
             next.spec.reset_term = next_term(self.mirror, self.timer.now);
             next.degraded_at = self.timer.now;
             return Some(next);
         }
+
         let node = self.view.nodes().get(self.mirror.spec.standby?)?;
-        let has_yielded = self.copies.standby.is_some_and(|copy| !copy.is_primary());
-        let is_ready = node.status.state == NodeState::Ready && has_yielded;
+        let has_stepped_down = self.copies.standby.is_some_and(|copy| !copy.is_primary());
+        let is_ready = node.status.state == NodeState::Ready && has_stepped_down;
         (is_ready && self.has_lasted(RECONNECT_DELAY)).then(|| self.enter(MirrorPhase::Syncing))
     }
 
     /// Returns a node that should replace a standby which is not connected.
-    fn replacement(&mut self) -> Option<NodeId> {
+    fn replacement_standby(&mut self) -> Option<NodeId> {
         if let Some(node) = self.wanted_standby() {
             return Some(node);
         }
+
         let spec = &self.mirror.spec;
         let standby = spec.standby.filter(|id| self.view.nodes().contains(*id));
         let degraded_at = self.mirror.degraded_at;
         if standby.is_some() && !self.timer.has_passed(degraded_at, STANDBY_ABSENCE_MAX) {
             return None;
         }
+
         self.timer.check_again(SEARCH_PERIOD);
         let excluded: Vec<_> = standby.into_iter().chain([spec.primary]).collect();
         let group = group_of(self.view, self.mirror);
-        choose(self.view, &group, spec.size, &excluded).ok()
+        choose_node(self.view, &group, spec.size, &excluded).ok()
     }
 
-    fn syncing(&mut self) -> Option<Mirror> {
-        let Copies { primary, standby } = self.copies;
-        let primary = primary.filter(|_| !self.is_primary_lost())?;
+    fn advance_syncing(&mut self) -> Option<Mirror> {
+        let primary = self.live_primary()?;
+        let standby = self.copies.standby;
+
         let is_in_sync = standby.is_some_and(|copy| copy.is_in_sync() && !copy.may_resync);
         if is_in_sync && primary.is_up_to_date() {
             return Some(self.enter(MirrorPhase::Confirming));
         }
         if !is_proven(primary) {
-            return self.renewal();
+            return self.renew_resync_permit();
         }
+
         let has_failed = primary.is_frozen()
             || standby.is_some_and(|copy| !copy.may_resync && !copy.is_connected());
-        let is_absent =
-            !primary.is_connected() && (self.is_standby_lost() || self.replacement().is_some());
-        if has_failed || is_absent {
+        let is_standby_absent = !primary.is_connected()
+            && (self.is_standby_lost() || self.replacement_standby().is_some());
+        if has_failed || is_standby_absent {
             return Some(self.enter(MirrorPhase::Isolating));
         }
+
         // The time of a long resync does not count as an absence of the standby.
         let degraded_at = self.mirror.degraded_at;
         if primary.is_connected() && self.timer.has_passed(degraded_at, STANDBY_ABSENCE_MAX / 4) {
@@ -342,34 +423,47 @@ impl Decision<'_> {
             next.degraded_at = self.timer.now;
             return Some(next);
         }
+
+        // DRBD refuses to connect unrelated copies, so the standby starts over with an empty one.
         let spec = &self.mirror.spec;
         let is_unrelated = primary.is_primary() && standby.is_some_and(|copy| copy.is_refused);
-        (is_unrelated && spec.reset_term != spec.term).then(|| {
+        if is_unrelated && spec.reset_term != spec.term {
             let mut next = self.mirror.clone();
             next.spec.reset_term = next_term(self.mirror, self.timer.now);
-            next
-        })
+            return Some(next);
+        }
+
+        None
     }
 
     /// Begins a new term of `Syncing` if a copy needs another resync permit to connect.
-    fn renewal(&mut self) -> Option<Mirror> {
-        let is_stuck = |c: &CopyReport| !c.is_up_to_date() && !c.may_resync && !c.is_connected();
-        let mut copies = self.copies.primary.into_iter().chain(self.copies.standby);
-        (copies.any(is_stuck) && self.has_lasted(RECONNECT_DELAY)).then(|| {
-            let mut next = self.mirror.clone();
-            (next.spec.term, next.since) = (next.spec.term + 1, self.timer.now);
-            next
-        })
+    fn renew_resync_permit(&mut self) -> Option<Mirror> {
+        let Copies { primary, standby } = self.copies;
+        let needs_permit = primary
+            .into_iter()
+            .chain(standby)
+            .any(|copy| !copy.is_up_to_date() && !copy.may_resync && !copy.is_connected());
+        if !needs_permit || !self.has_lasted(RECONNECT_DELAY) {
+            return None;
+        }
+
+        let mut next = self.mirror.clone();
+        next.spec.term += 1;
+        next.since = self.timer.now;
+        Some(next)
     }
 
-    fn confirming(&mut self) -> Option<Mirror> {
+    fn leave_confirming(&mut self) -> Option<Mirror> {
         let primary = self.copies.primary?;
         if primary.is_in_sync() {
             return Some(self.enter(MirrorPhase::Paired));
         }
+
         // A resync ends on the standby first.
-        let may_follow = primary.is_connected() && !primary.is_frozen();
-        (!may_follow || self.has_lasted(CONFIRMING_PATIENCE))
-            .then(|| self.enter(MirrorPhase::Isolating))
+        let may_catch_up = primary.is_connected() && !primary.is_frozen();
+        if may_catch_up && !self.has_lasted(CONFIRMING_PATIENCE) {
+            return None;
+        }
+        Some(self.enter(MirrorPhase::Isolating))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::mirror::{MemberStage, Mirror, MirrorPhase};
 use types::{Availability, Node, NodeId};
-use volume_claims::Group;
+use volume_claims::{FIRST_COPY, Group};
 
 use crate::Refusal;
 
@@ -20,22 +20,26 @@ pub(crate) fn group_of(view: &State, mirror: &Mirror) -> Group {
 /// Why a node cannot allocate `size` more bytes for a copy.
 pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
     let Some(report) = view.mirror_report(node) else {
-        let why = "it has not reported on its disks, which takes a moment after a join, and needs \
+        let reason = "it has not reported on its disks, which takes a moment after a join, and needs \
                    swarmd 0.4.0 or later with a Docker Engine";
-        return Some(why.to_owned());
+        return Some(reason.to_owned());
     };
     if !report.unsupported.is_empty() {
         return Some(report.unsupported.clone());
     }
-    let own = view
+
+    // Space that the node has yet to allocate for its other mirrors is not free.
+    let promised: u64 = view
         .mirrors()
         .iter()
-        .filter(|mirror| mirror.spec.involves(node) && mirror.spec.phase != MirrorPhase::Deleting);
-    let promised = own.map(|mirror| {
-        let allocated = report.copies.get(&mirror.id).map_or(0, |copy| copy.size);
-        mirror.spec.size.saturating_sub(allocated)
-    });
-    let free = report.free_bytes.saturating_sub(promised.sum());
+        .filter(|mirror| mirror.spec.involves(node) && mirror.spec.phase != MirrorPhase::Deleting)
+        .map(|mirror| {
+            let allocated = report.copies.get(&mirror.id).map_or(0, |copy| copy.size);
+            mirror.spec.size.saturating_sub(allocated)
+        })
+        .sum();
+    let free = report.free_bytes.saturating_sub(promised);
+
     (free < size).then(|| format!("it has {} MiB free, and needs {} MiB", free >> 20, size >> 20))
 }
 
@@ -44,9 +48,9 @@ fn rejects_tasks(group: &Group, node: &Node) -> Option<String> {
     if node.spec.availability != Availability::Active {
         return Some(format!("its availability is {}", node.spec.availability.name()));
     }
+
     let rejection = scheduler::groups::rejection_on(group, node)?;
-    let (service, why) = (rejection.service, rejection.filter.reason(1));
-    Some(format!("it cannot run service {service}: {why}"))
+    Some(format!("it cannot run service {}: {}", rejection.service, rejection.filter.reason(1)))
 }
 
 /// Why a node cannot take a new copy of this size, and later the tasks.
@@ -54,37 +58,42 @@ pub(crate) fn rejects_copy(view: &State, group: &Group, node: &Node, size: u64) 
     if node.status.state != types::NodeState::Ready {
         return Some(format!("it is {}", node.status.state.name()));
     }
-    let is_full = || !scheduler::groups::has_room(view, group, node);
-    rejects_tasks(group, node)
-        .or_else(|| lacks_space(view, node.id, size))
-        .or_else(|| is_full().then(|| "it has no room for the tasks".to_owned()))
+    if let Some(reason) = rejects_tasks(group, node).or_else(|| lacks_space(view, node.id, size)) {
+        return Some(reason);
+    }
+    if !scheduler::groups::has_room(view, group, node) {
+        return Some("it has no room for the tasks".to_owned());
+    }
+    None
 }
 
 /// Returns the best node for a new copy: that with the fewest copies, and then the fewest tasks.
 ///
 /// # Errors
 /// With the reasons of some nodes, if none of them fits.
-pub(crate) fn choose(
+pub(crate) fn choose_node(
     view: &State,
     group: &Group,
     size: u64,
     excluded: &[NodeId],
 ) -> Result<NodeId, String> {
-    let others = view.nodes().iter().filter(|n| !excluded.contains(&n.id));
-    let mut ranked: Vec<_> = others.collect();
+    let mut ranked: Vec<_> =
+        view.nodes().iter().filter(|node| !excluded.contains(&node.id)).collect();
     ranked.sort_by_cached_key(|node| {
-        let copies = view.mirrors().iter().filter(|m| m.spec.involves(node.id));
-        let tasks = view.tasks().on_node(node.id).filter(|t| t.is_runnable());
+        let copies = view.mirrors().iter().filter(|mirror| mirror.spec.involves(node.id));
+        let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable());
         // Nodes that take no tasks come last, so that a refusal names the others.
         (!node.accepts_tasks(), copies.count(), tasks.count())
     });
+
     let mut reasons = Vec::new();
     for node in ranked {
         match rejects_copy(view, group, node, size) {
             None => return Ok(node.id),
-            Some(why) => reasons.push(format!("node {}: {why}", view.node_name(node.id))),
+            Some(reason) => reasons.push(format!("node {}: {reason}", view.node_name(node.id))),
         }
     }
+
     reasons.truncate(NAMED_MAX);
     Err(if reasons.is_empty() { "there is no other node".to_owned() } else { reasons.join("; ") })
 }
@@ -98,27 +107,33 @@ pub fn choose_pair(view: &State, group: &Group, size: u64) -> Result<[NodeId; 2]
     let hint = "let two nodes meet the requirements of replicated volumes; `swarmctl doctor` \
                 checks them";
     let refusal = |cause: String| Refusal::new(cause, hint);
-    let primary = match home(view, group)? {
+
+    let primary = match node_with_data(view, group)? {
         Some(node) => {
-            let is_lost = view.is_node_lost(node).then(|| "it is down".to_owned());
-            if let Some(why) = is_lost.or_else(|| lacks_space(view, node, size)) {
+            let obstacle = if view.is_node_lost(node) {
+                Some("it is down".to_owned())
+            } else {
+                lacks_space(view, node, size)
+            };
+            if let Some(reason) = obstacle {
                 let name = view.node_name(node);
                 return Err(refusal(format!(
-                    "node {name} has the data, but cannot replicate it: {why}"
+                    "node {name} has the data, but cannot replicate it: {reason}"
                 )));
             }
             node
         }
-        None => choose(view, group, size, &[])
-            .map_err(|why| refusal(format!("no node can hold a copy ({why})")))?,
+        None => choose_node(view, group, size, &[])
+            .map_err(|reason| refusal(format!("no node can hold a copy ({reason})")))?,
     };
-    let standby = choose(view, group, size, &[primary])
-        .map_err(|why| refusal(format!("no second node can hold a copy ({why})")))?;
+
+    let standby = choose_node(view, group, size, &[primary])
+        .map_err(|reason| refusal(format!("no second node can hold a copy ({reason})")))?;
     Ok([primary, standby])
 }
 
 /// Returns the node that has data of the group.
-pub(crate) fn home(view: &State, group: &Group) -> Result<Option<NodeId>, Refusal> {
+pub(crate) fn node_with_data(view: &State, group: &Group) -> Result<Option<NodeId>, Refusal> {
     match group.home(view, &|_| true) {
         Ok(home) => Ok(home.and_then(|home| home.nodes.first().copied())),
         Err(conflict) => {
@@ -128,18 +143,27 @@ pub(crate) fn home(view: &State, group: &Group) -> Result<Option<NodeId>, Refusa
 }
 
 /// Returns a volume that the tasks need, and that only the primary has.
-fn local_volume(view: &State, mirror: &Mirror, group: &Group) -> Option<String> {
+fn find_unreplicated_volume(view: &State, mirror: &Mirror, group: &Group) -> Option<String> {
     let volumes = &mirror.spec.volumes;
-    let needed = group.claims.iter().map(|(name, slot)| (name, *slot));
-    let all: BTreeSet<_> = needed.chain(volumes.keys().map(|name| (name, 1))).collect();
-    let is_local = |(name, slot): &(&String, u64)| {
-        let stage = volumes.get(*name).map(|member| member.stage);
-        let follows = matches!(stage, Some(MemberStage::Active | MemberStage::Leaving));
+    let needed: BTreeSet<_> = group
+        .claims
+        .iter()
+        .map(|(name, slot)| (name, *slot))
+        .chain(volumes.keys().map(|name| (name, FIRST_COPY)))
+        .collect();
+
+    for (name, slot) in needed {
+        let stage = volumes.get(name).map(|member| member.stage);
+        if matches!(stage, Some(MemberStage::Active | MemberStage::Leaving)) {
+            continue;
+        }
+
         // After the loss of the primary, an operator may have restored it on the standby.
-        let is_away = |node| Some(node) != mirror.spec.standby;
-        !follows && view.claim(name, *slot).is_some_and(|c| is_away(c.node))
-    };
-    all.into_iter().find(is_local).map(|(name, _)| name.clone())
+        if view.claim(name, slot).is_some_and(|claim| Some(claim.node) != mirror.spec.standby) {
+            return Some(name.clone());
+        }
+    }
+    None
 }
 
 /// Why the standby must not become the primary, even if its copy is current. A lack of resources
@@ -149,16 +173,19 @@ pub fn failover_obstacle(view: &State, mirror: &Mirror) -> Option<Refusal> {
     let Some(standby) = id.and_then(|id| view.nodes().get(id)) else {
         return Some(Refusal::new("the standby is down", "bring that node back"));
     };
+
     let group = group_of(view, mirror);
-    if let Some(volume) = local_volume(view, mirror, &group) {
+    if let Some(volume) = find_unreplicated_volume(view, mirror, &group) {
         return Some(Refusal::new(
             format!("its tasks also need volume {volume:?}, which is not replicated with it"),
             "replicate that volume too, or mount a tmpfs in its place",
         ));
     }
-    let (why, name) = (rejects_tasks(&group, standby)?, view.node_name(standby.id));
+
+    let reason = rejects_tasks(&group, standby)?;
+    let name = view.node_name(standby.id);
     Some(Refusal::new(
-        format!("the standby on node {name} cannot take over, because {why}"),
+        format!("the standby on node {name} cannot take over, because {reason}"),
         "let that node run the tasks, or move the volume to another node",
     ))
 }

@@ -1,4 +1,4 @@
-//! What operators ask of a mirror.
+//! Checks an operator's request to promote, verify or remove a volume, and turns it into a step.
 
 use cluster_state::{Action, State, Step};
 use types::mirror::{CopyReport, DiskState, MemberStage, Mirror, MirrorPhase};
@@ -9,9 +9,8 @@ use crate::{Refusal, commit, members};
 
 type Result<T> = std::result::Result<T, Refusal>;
 
-fn find<'a>(view: &'a State, volume: &str) -> Result<&'a Mirror> {
-    let found = view.mirror_of(volume).map(|mirror| &**mirror);
-    found.ok_or_else(|| {
+fn find_mirror<'a>(view: &'a State, volume: &str) -> Result<&'a Mirror> {
+    view.mirror_of(volume).map(|mirror| &**mirror).ok_or_else(|| {
         let cause = format!("there is no replicated volume {volume:?}");
         Refusal::new(cause, "check its name, or set x-replicated for it")
     })
@@ -27,8 +26,10 @@ fn require_pair(view: &State, mirror: &Mirror) -> Result<()> {
     if is_paired(view, mirror) {
         return Ok(());
     }
-    let wait = || Refusal::new("its copies are being prepared", "try again in a moment");
-    Err(crate::status(view, mirror).problem.unwrap_or_else(wait))
+
+    let problem = crate::status(view, mirror).problem;
+    Err(problem
+        .unwrap_or_else(|| Refusal::new("its copies are being prepared", "try again in a moment")))
 }
 
 /// Returns the step that makes a node the primary of a volume; without a node, the standby. A
@@ -43,16 +44,17 @@ pub fn promote(
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Result<Step> {
-    let mirror = find(view, volume)?;
+    let mirror = find_mirror(view, volume)?;
     let node = node
         .or(mirror.spec.standby)
         .ok_or_else(|| Refusal::new(format!("volume {volume:?} has no standby"), "name a node"))?;
+
     let next = if is_forced && !is_serving(view, mirror) {
-        forced(view, mirror, node)?
+        force_promotion(view, mirror, node)?
     } else {
-        planned(view, mirror, node)?
+        request_switchover(view, mirror, node)?
     };
-    Ok(commit::step(view, (mirror, next), now, entropy))
+    Ok(commit::update_step(view, mirror, next, now, entropy))
 }
 
 fn is_serving(view: &State, mirror: &Mirror) -> bool {
@@ -62,59 +64,79 @@ fn is_serving(view: &State, mirror: &Mirror) -> bool {
         && primary.is_some_and(|copy| copy.is_primary() && copy.is_up_to_date())
 }
 
-fn planned(view: &State, mirror: &Mirror, node: NodeId) -> Result<Mirror> {
+/// Records the destination, to which the keeper then moves the primary without losing a write.
+fn request_switchover(view: &State, mirror: &Mirror, node: NodeId) -> Result<Mirror> {
     require_pair(view, mirror)?;
     let name = view.node_name(node);
     if node == mirror.spec.primary {
         let cause = format!("node {name} is already the primary");
         return Err(Refusal::new(cause, "select another node"));
     }
+
     // This also finds the volumes that could not follow to any other node.
-    let mut next = mirror.clone();
-    next.spec.standby = Some(node);
-    if let Some(refusal) = failover_obstacle(view, &next) {
+    let mut with_new_standby = mirror.clone();
+    with_new_standby.spec.standby = Some(node);
+    if let Some(refusal) = failover_obstacle(view, &with_new_standby) {
         return Err(refusal);
     }
-    let new = view.nodes().get(node).filter(|_| !mirror.spec.involves(node));
-    let group = group_of(view, mirror);
-    if let Some(why) = new.and_then(|new| rejects_copy(view, &group, new, mirror.spec.size)) {
-        let cause = format!("node {name} cannot hold a copy: {why}");
+
+    if !mirror.spec.involves(node)
+        && let Some(new_node) = view.nodes().get(node)
+        && let Some(reason) =
+            rejects_copy(view, &group_of(view, mirror), new_node, mirror.spec.size)
+    {
+        let cause = format!("node {name} cannot hold a copy: {reason}");
         return Err(Refusal::new(cause, "select another node"));
     }
+
     Ok(Mirror { destination: Some(node), ..mirror.clone() })
 }
 
-/// Whether a copy holds a whole file system. A copy that is not attached may.
+/// Whether a copy may hold a whole file system. That is assumed of a copy that is not attached.
 pub(crate) fn is_usable(copy: &CopyReport) -> bool {
     let is_broken = |disk| matches!(disk, DiskState::Inconsistent | DiskState::Diskless);
     copy.size > 0 && !copy.device.is_some_and(|device| is_broken(device.disk))
 }
 
-fn forced(view: &State, mirror: &Mirror, node: NodeId) -> Result<Mirror> {
-    let copy = view.mirror_copy(mirror.id, node);
-    let copy = copy.filter(|copy| is_usable(copy) && !view.is_node_lost(node));
-    if copy.is_none() || mirror.spec.phase == MirrorPhase::Creating {
+/// Lets a node continue alone at once. Writes that only the other copy has are lost.
+fn force_promotion(view: &State, mirror: &Mirror, node: NodeId) -> Result<Mirror> {
+    let has_usable_copy =
+        view.mirror_copy(mirror.id, node).is_some_and(is_usable) && !view.is_node_lost(node);
+    if !has_usable_copy || mirror.spec.phase == MirrorPhase::Creating {
         return Err(Refusal::new(
             format!("node {} has no usable copy", view.node_name(node)),
             "select another node, or restore the volume from a backup",
         ));
     }
+
     let mut next = mirror.clone();
     let spec = &mut next.spec;
     if spec.primary != node {
         spec.standby = Some(std::mem::replace(&mut spec.primary, node));
+
         // Only the former primary has the exported copy.
-        let exported = spec.volumes.values_mut();
-        let exported = exported.filter(|member| member.stage == MemberStage::Exported);
-        exported.for_each(|member| member.stage = MemberStage::Leaving);
+        for member in spec.volumes.values_mut() {
+            if member.stage == MemberStage::Exported {
+                member.stage = MemberStage::Leaving;
+            }
+        }
     }
+
     // The nodes may have stored terms that the cluster state has forgotten.
-    let pair = spec.standby.into_iter().chain([node]);
-    let reported = pair.filter_map(|node| view.mirror_copy(mirror.id, node));
-    let terms = reported.map(|copy| copy.spec.term.min(commit::REPORTED_TERM_MAX));
-    spec.term = terms.fold(spec.term, u64::max).saturating_add(1);
-    (spec.phase, spec.is_forced, spec.reset_term) = (MirrorPhase::Alone, true, 0);
-    (next.epoch, next.destination) = (view.epoch(), None);
+    let highest_term = spec
+        .standby
+        .into_iter()
+        .chain([node])
+        .filter_map(|node| view.mirror_copy(mirror.id, node))
+        .map(|copy| copy.spec.term.min(commit::REPORTED_TERM_MAX))
+        .fold(spec.term, u64::max);
+    spec.term = highest_term.saturating_add(1);
+
+    spec.phase = MirrorPhase::Alone;
+    spec.is_forced = true;
+    spec.reset_term = 0;
+    next.epoch = view.epoch();
+    next.destination = None;
     Ok(next)
 }
 
@@ -128,11 +150,12 @@ pub fn verify(
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Result<Step> {
-    let mirror = find(view, volume)?;
+    let mirror = find_mirror(view, volume)?;
     require_pair(view, mirror)?;
+
     let mut next = mirror.clone();
     next.spec.is_verifying = true;
-    Ok(commit::step(view, (mirror, next), now, entropy))
+    Ok(commit::update_step(view, mirror, next, now, entropy))
 }
 
 /// Returns the step that deletes a volume from both copies. The caller releases its claim.
@@ -140,16 +163,17 @@ pub fn verify(
 /// # Errors
 /// If a node has a copy that the cluster has not confirmed since a recovery.
 pub fn remove_volume(view: &State, volume: &str, now: Timestamp) -> Result<Step> {
-    let mirror = find(view, volume)?;
-    let mut available = view.nodes().iter().filter(|n| !view.is_node_lost(n.id));
+    let mirror = find_mirror(view, volume)?;
+    let mut live_nodes = view.nodes().iter().filter(|node| !view.is_node_lost(node.id));
     if mirror.epoch != view.epoch()
-        && available.any(|node| view.mirror_copy(mirror.id, node.id).is_some_and(is_usable))
+        && live_nodes.any(|node| view.mirror_copy(mirror.id, node.id).is_some_and(is_usable))
     {
         return Err(Refusal::new(
             "the cluster was recovered, and the nodes have not confirmed the volume yet",
             "bring both of its nodes back, or force the promotion of one first",
         ));
     }
+
     let mut next = mirror.clone();
     let volumes = &mut next.spec.volumes;
     // Nobody would report the deletion from a primary that is down.
@@ -159,9 +183,10 @@ pub fn remove_volume(view: &State, volume: &str, now: Timestamp) -> Result<Step>
         member.stage = MemberStage::Removing;
     }
     members::resize(&mut next);
+
     // A new term for an unconfirmed spec would hide the newer ones that nodes may have.
     if mirror.epoch == view.epoch() || next.spec.phase == MirrorPhase::Deleting {
-        next = commit::stamped(mirror, next, now);
+        next = commit::with_term_and_times(mirror, next, now);
     }
     Ok(Step::unguarded(Action::Update(next.into())))
 }

@@ -1,11 +1,11 @@
-//! What operators are told about a mirror.
+//! Describes a mirror to operators: its state, its most important problem, and the remedy.
 
 use cluster_state::State;
 use types::NodeId;
 use types::mirror::{CopyReport, DiskState, LinkState, Mirror, MirrorPhase};
 
 use crate::Refusal;
-use crate::placement::{choose, failover_obstacle, group_of, standby_has_room};
+use crate::placement::{choose_node, failover_obstacle, group_of, standby_has_room};
 use crate::requests::is_usable;
 
 /// The state of a mirror in a user's terms.
@@ -23,35 +23,49 @@ pub struct Status {
 
 /// Describes a mirror.
 pub fn status(view: &State, mirror: &Mirror) -> Status {
-    let spec = &mirror.spec;
-    let primary = last_report(view, mirror, Some(spec.primary));
-    let device = primary.and_then(|copy| copy.device);
-    let is_working = |link| matches!(link, LinkState::Resyncing | LinkState::Verifying);
-    let percent = device.filter(|d| is_working(d.link)).map(|d| d.percent);
-    let (state, problem) = match (unavailability(view, mirror), spec.phase) {
-        (_, MirrorPhase::Creating | MirrorPhase::Deleting) if mirror.epoch == view.epoch() => {
-            ("creating", None)
-        }
-        (Some(problem), _) => ("unavailable", Some(problem)),
-        (_, MirrorPhase::Switching) => ("switching", None),
-        (_, MirrorPhase::Paired) => match lasting_detachment(view, mirror) {
-            Some(problem) => ("degraded", Some(problem)),
-            None => ("replicated", risk(view, mirror)),
-        },
-        (_, MirrorPhase::Syncing | MirrorPhase::Confirming)
-            if primary.is_some_and(CopyReport::is_connected) =>
-        {
-            let cause = "it has one current copy until the standby is rebuilt";
-            let hint = "keep the primary's node running until then";
-            ("syncing", Some(Refusal::new(cause, hint)))
-        }
-        _ => ("degraded", Some(degradation(view, mirror))),
-    };
+    let primary = last_report(view, mirror, Some(mirror.spec.primary));
+    let percent = primary
+        .and_then(|copy| copy.device)
+        .filter(|device| matches!(device.link, LinkState::Resyncing | LinkState::Verifying))
+        .map(|device| device.percent);
+    let (state, problem) = state_and_problem(view, mirror, primary);
+
     Status {
         state,
         percent,
         can_fail_over: state == "replicated" && problem.is_none(),
-        problem: failure(view, mirror, problem).or_else(|| differences(mirror)),
+        problem: with_node_error(view, mirror, problem).or_else(|| explain_differences(mirror)),
+    }
+}
+
+fn state_and_problem(
+    view: &State,
+    mirror: &Mirror,
+    primary: Option<&CopyReport>,
+) -> (&'static str, Option<Refusal>) {
+    let phase = mirror.spec.phase;
+    if matches!(phase, MirrorPhase::Creating | MirrorPhase::Deleting)
+        && mirror.epoch == view.epoch()
+    {
+        return ("creating", None);
+    }
+    if let Some(problem) = explain_unavailable(view, mirror) {
+        return ("unavailable", Some(problem));
+    }
+
+    let is_connected = primary.is_some_and(CopyReport::is_connected);
+    match phase {
+        MirrorPhase::Switching => ("switching", None),
+        MirrorPhase::Paired => match explain_failed_disk(view, mirror) {
+            Some(problem) => ("degraded", Some(problem)),
+            None => ("replicated", explain_no_failover(view, mirror)),
+        },
+        MirrorPhase::Syncing | MirrorPhase::Confirming if is_connected => {
+            let cause = "it has one current copy until the standby is rebuilt";
+            let hint = "keep the primary's node running until then";
+            ("syncing", Some(Refusal::new(cause, hint)))
+        }
+        _ => ("degraded", Some(explain_degraded(view, mirror))),
     }
 }
 
@@ -65,14 +79,17 @@ fn last_report<'a>(
 }
 
 /// Why no task can use the volume.
-fn unavailability(view: &State, mirror: &Mirror) -> Option<Refusal> {
-    let (spec, name) = (&mirror.spec, view.node_name(mirror.spec.primary));
+fn explain_unavailable(view: &State, mirror: &Mirror) -> Option<Refusal> {
+    let spec = &mirror.spec;
+    let name = view.node_name(spec.primary);
     let primary = last_report(view, mirror, Some(spec.primary));
+
     let cause = if mirror.epoch != view.epoch() {
         "the cluster was recovered, and its nodes have not confirmed which copy is current".into()
     } else if view.is_node_lost(spec.primary) {
         let standby = last_report(view, mirror, spec.standby);
-        let is_current = !spec.phase.is_degraded() && standby.is_some_and(|c| c.is_up_to_date());
+        let is_current =
+            !spec.phase.is_degraded() && standby.is_some_and(|copy| copy.is_up_to_date());
         match failover_obstacle(view, mirror) {
             None if is_current => {
                 let cause = format!("node {name} is down, and the standby is taking over");
@@ -88,13 +105,18 @@ fn unavailability(view: &State, mirror: &Mirror) -> Option<Refusal> {
     } else {
         return None;
     };
-    Some(Refusal::new(cause, remedy(view, mirror)))
+
+    Some(Refusal::new(cause, recovery_hint(view, mirror)))
 }
 
-fn remedy(view: &State, mirror: &Mirror) -> String {
-    let nodes = [mirror.spec.primary].into_iter().chain(mirror.spec.standby);
-    let mut nodes = nodes.chain(view.nodes().iter().map(|node| node.id));
-    let usable = nodes.find(|node| last_report(view, mirror, Some(*node)).is_some_and(is_usable));
+fn recovery_hint(view: &State, mirror: &Mirror) -> String {
+    // The pair is preferred, but a former standby may still have a copy.
+    let usable = [mirror.spec.primary]
+        .into_iter()
+        .chain(mirror.spec.standby)
+        .chain(view.nodes().iter().map(|node| node.id))
+        .find(|node| last_report(view, mirror, Some(*node)).is_some_and(is_usable));
+
     match usable.zip(mirror.spec.volumes.keys().next()) {
         Some((node, volume)) => format!(
             "bring both of its nodes back; to continue on the copy of node {}, which may lack the \
@@ -107,12 +129,13 @@ fn remedy(view: &State, mirror: &Mirror) -> String {
 
 /// Why a primary whose disk has failed keeps serving from the standby's. The mirror stays paired
 /// meanwhile, although it has one copy.
-fn lasting_detachment(view: &State, mirror: &Mirror) -> Option<Refusal> {
+fn explain_failed_disk(view: &State, mirror: &Mirror) -> Option<Refusal> {
     let primary = mirror.spec.primary;
     let device = last_report(view, mirror, Some(primary))?.device?;
     if device.disk != DiskState::Diskless {
         return None;
     }
+
     let Refusal { cause, hint } = failover_obstacle(view, mirror)?;
     let name = view.node_name(primary);
     let cause = format!(
@@ -123,40 +146,47 @@ fn lasting_detachment(view: &State, mirror: &Mirror) -> Option<Refusal> {
 }
 
 /// Why a paired volume would not fail over.
-fn risk(view: &State, mirror: &Mirror) -> Option<Refusal> {
-    let is_full = || !standby_has_room(view, mirror);
-    let full = || {
-        let hint = "free resources on that node, or lower the reservations of the tasks";
-        Refusal::new("the standby's node has no room for its tasks", hint)
+fn explain_no_failover(view: &State, mirror: &Mirror) -> Option<Refusal> {
+    let obstacle = match failover_obstacle(view, mirror) {
+        Some(obstacle) => obstacle,
+        None if standby_has_room(view, mirror) => return None,
+        None => Refusal::new(
+            "the standby's node has no room for its tasks",
+            "free resources on that node, or lower the reservations of the tasks",
+        ),
     };
-    let mut found = failover_obstacle(view, mirror).or_else(|| is_full().then(full))?;
-    found.cause = format!("it cannot fail over: {}", found.cause);
-    Some(found)
+
+    Some(Refusal::new(format!("it cannot fail over: {}", obstacle.cause), obstacle.hint))
 }
 
 /// Why the volume has one copy.
-fn degradation(view: &State, mirror: &Mirror) -> Refusal {
+fn explain_degraded(view: &State, mirror: &Mirror) -> Refusal {
     let spec = &mirror.spec;
-    let why = match spec.standby.filter(|id| view.nodes().contains(*id)) {
+    let reason = match spec.standby.filter(|id| view.nodes().contains(*id)) {
         Some(id) if view.is_node_lost(id) => format!("node {} is down", view.node_name(id)),
         Some(id) => format!("node {} is not connected", view.node_name(id)),
         None => "its standby was removed".to_owned(),
     };
+
     let excluded: Vec<_> = spec.standby.into_iter().chain([spec.primary]).collect();
-    let hint = match choose(view, &group_of(view, mirror), spec.size, &excluded) {
+    let hint = match choose_node(view, &group_of(view, mirror), spec.size, &excluded) {
         Ok(_) => "bring that node back; after ten minutes, another node replaces it".to_owned(),
-        Err(why) => format!("bring that node back, or add one; no other can hold a copy ({why})"),
+        Err(reason) => {
+            format!("bring that node back, or add one; no other can hold a copy ({reason})")
+        }
     };
-    Refusal::new(format!("it has one current copy, because {why}"), hint)
+
+    Refusal::new(format!("it has one current copy, because {reason}"), hint)
 }
 
 /// Adds the error of a node's last step to a problem.
-fn failure(view: &State, mirror: &Mirror, problem: Option<Refusal>) -> Option<Refusal> {
+fn with_node_error(view: &State, mirror: &Mirror, problem: Option<Refusal>) -> Option<Refusal> {
     let mut nodes = [mirror.spec.primary].into_iter().chain(mirror.spec.standby);
     let error = nodes.find_map(|node| {
-        let copy = last_report(view, mirror, Some(node)).filter(|c| !c.error.is_empty())?;
+        let copy = last_report(view, mirror, Some(node)).filter(|copy| !copy.error.is_empty())?;
         Some(format!("node {} reports: {}", view.node_name(node), copy.error))
     });
+
     match (problem, error) {
         (Some(problem), Some(error)) => {
             Some(Refusal { cause: format!("{}; {error}", problem.cause), ..problem })
@@ -166,16 +196,18 @@ fn failure(view: &State, mirror: &Mirror, problem: Option<Refusal>) -> Option<Re
     }
 }
 
-fn differences(mirror: &Mirror) -> Option<Refusal> {
+fn explain_differences(mirror: &Mirror) -> Option<Refusal> {
     let volume = mirror.spec.volumes.keys().next()?;
-    (mirror.differing_bytes > 0).then(|| {
-        let kibibytes = mirror.differing_bytes.div_ceil(1 << 10);
-        Refusal::new(
-            format!("its copies differed in {kibibytes} KiB, which were copied from the primary"),
-            format!(
-                "check the disks of both nodes and your data, and then run \
+    if mirror.differing_bytes == 0 {
+        return None;
+    }
+
+    let kibibytes = mirror.differing_bytes.div_ceil(1 << 10);
+    Some(Refusal::new(
+        format!("its copies differed in {kibibytes} KiB, which were copied from the primary"),
+        format!(
+            "check the disks of both nodes and your data, and then run \
                  `swarmctl volume replication verify {volume}`"
-            ),
-        )
-    })
+        ),
+    ))
 }

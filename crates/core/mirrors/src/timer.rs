@@ -18,11 +18,11 @@ impl Timer {
 
     /// Whether `wait` has passed since `start`. If not, the stage wakes up when it has.
     pub(crate) fn has_passed(&mut self, start: Timestamp, wait: Duration) -> bool {
-        let at = start.plus(wait);
-        if at > self.now {
-            self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
+        let deadline = start.plus(wait);
+        if deadline > self.now {
+            self.wake_at = Some(self.wake_at.map_or(deadline, |earliest| earliest.min(deadline)));
         }
-        at <= self.now
+        deadline <= self.now
     }
 
     /// Wakes the stage up after `wait`, for a condition whose changes it does not observe.
