@@ -1,4 +1,9 @@
 //! The steps that change the state of DRBD. None of them waits for I/O on the mirror.
+//!
+//! [`control`] compares the device with the leader's order, and corrects one thing per call. It
+//! first gives up what the node must not have: a connection, the primary role, or the device. It
+//! then attaches and connects, and last does what the node's role asks for in the current phase.
+//! `design/replicated-volumes.md` explains the two permits.
 
 use types::NodeId;
 use types::mirror::{Device, DiskState, LinkState, MirrorPhase, Order};
@@ -45,36 +50,41 @@ pub enum Control {
 }
 
 /// Returns the next control step, if there is one.
-pub fn control(order: &Order, node: NodeId, seen: &Observed) -> Option<Control> {
-    let duty = Duty::new(order, node, seen);
-    let Some(device) = seen.device else {
-        let has_copy = duty.is_member && seen.record.size > 0;
-        return (has_copy && !seen.is_busy).then_some(Control::Attach);
+pub fn control(order: &Order, node: NodeId, observed: &Observed) -> Option<Control> {
+    let duty = Duty::new(order, node, observed);
+    let Some(device) = observed.device else {
+        let has_copy = duty.is_member && observed.record.size > 0;
+        return (has_copy && !observed.is_busy).then_some(Control::Attach);
     };
+
+    // Give up what the order does not allow.
     let is_deposed = device.is_primary && !duty.is_primary;
-    let wants_link = !is_deposed && may_link(&duty, device, seen);
+    let wants_link = !is_deposed && may_connect(&duty, device, observed);
     if !wants_link && device.link != LinkState::StandAlone {
         return Some(Control::Disconnect);
     }
     if is_deposed {
-        return depose(device, seen);
+        return step_down(device, observed);
     }
     if !duty.is_member {
         return Some(Control::Down);
     }
+
+    // Attach the copy, and connect to the peer.
     if device.link == LinkState::StandAlone {
         if device.disk == DiskState::Diskless && !device.is_primary {
             return Some(Control::Attach);
         }
         if wants_link {
-            let discards_changes = seen.has_resync_permit && !duty.is_primary;
+            let discards_changes = observed.has_resync_permit && !duty.is_primary;
             return Some(Control::Connect { discards_changes });
         }
     }
+
     if duty.is_primary {
-        lead(&duty, device, seen)
+        next_primary_step(&duty, device, observed)
     } else {
-        (seen.has_resync_permit && device.is_in_sync()).then_some(Control::RevokeResync)
+        (observed.has_resync_permit && device.is_in_sync()).then_some(Control::RevokeResync)
     }
 }
 
@@ -83,45 +93,49 @@ pub fn control(order: &Order, node: NodeId, seen: &Observed) -> Option<Control> 
 /// DRBD can call a stale copy current when it connects: to a peer without a disk, or to a frozen
 /// primary, which then completes the writes that the copy lacks. So such a copy connects only with
 /// the resync permit, which the leader knows to be gone before it relies on the copy.
-fn may_link(duty: &Duty<'_>, device: Device, seen: &Observed) -> bool {
-    let is_fit = match device.disk {
+fn may_connect(duty: &Duty<'_>, device: Device, observed: &Observed) -> bool {
+    let is_disk_safe = match device.disk {
         DiskState::UpToDate => true,
         DiskState::Diskless => device.is_primary,
         DiskState::Inconsistent if duty.spec.phase == MirrorPhase::Creating => true,
-        _ => seen.has_resync_permit || device.is_connected(),
+        _ => observed.has_resync_permit || device.is_connected(),
     };
-    is_fit && duty.is_member && duty.spec.phase.is_connected()
+
+    is_disk_safe && duty.is_member && duty.spec.phase.is_connected()
 }
 
 /// Takes the primary role from a node that has lost it in the cluster, or has lost its disk.
-fn depose(device: Device, seen: &Observed) -> Option<Control> {
-    if !seen.term.are_users_killed {
+fn step_down(device: Device, observed: &Observed) -> Option<Control> {
+    if !observed.term.are_users_killed {
         Some(Control::KillUsers)
     } else if device.is_frozen {
         Some(Control::Unfreeze)
     } else {
-        (!seen.is_mounted && !seen.is_busy).then_some(Control::Demote)
+        (!observed.is_mounted && !observed.is_busy).then_some(Control::Demote)
     }
 }
 
-fn lead(duty: &Duty<'_>, device: Device, seen: &Observed) -> Option<Control> {
+fn next_primary_step(duty: &Duty<'_>, device: Device, observed: &Observed) -> Option<Control> {
     let spec = duty.spec;
-    let is_new =
-        (device.disk, device.peer_disk) == (DiskState::Inconsistent, DiskState::Inconsistent);
+    let are_copies_new =
+        device.disk == DiskState::Inconsistent && device.peer_disk == DiskState::Inconsistent;
+
     match spec.phase {
-        MirrorPhase::Alone if !seen.has_write_permit => Some(Control::PermitWrites),
-        MirrorPhase::Creating if is_new && device.link == LinkState::Connected => {
+        MirrorPhase::Alone if !observed.has_write_permit => Some(Control::PermitWrites),
+        MirrorPhase::Creating if are_copies_new && device.link == LinkState::Connected => {
             Some(Control::Initialize)
         }
         MirrorPhase::Switching => {
-            let is_idle = !seen.is_mounted && !seen.is_busy;
+            let is_idle = !observed.is_mounted && !observed.is_busy;
             (device.is_primary && is_idle).then_some(Control::Demote)
         }
-        _ if !device.is_primary => {
-            may_promote(duty, device).then_some(Control::Promote { is_forced: spec.is_forced })
+        MirrorPhase::Paired if device.is_primary && device.is_in_sync() => {
+            verify_or_resize(duty, observed)
         }
-        MirrorPhase::Paired if device.is_in_sync() => maintain(duty, seen),
-        _ => None,
+        _ => {
+            let should_promote = !device.is_primary && may_promote(duty, device);
+            should_promote.then_some(Control::Promote { is_forced: spec.is_forced })
+        }
     }
 }
 
@@ -136,9 +150,9 @@ fn may_promote(duty: &Duty<'_>, device: Device) -> bool {
     }
 }
 
-fn maintain(duty: &Duty<'_>, seen: &Observed) -> Option<Control> {
+fn verify_or_resize(duty: &Duty<'_>, observed: &Observed) -> Option<Control> {
     if duty.spec.is_verifying {
-        return (!seen.term.is_verify_started).then_some(Control::Verify);
+        return (!observed.term.is_verify_started).then_some(Control::Verify);
     }
-    (seen.device_size < duty.spec.usable_size).then_some(Control::Resize)
+    (observed.device_size < duty.spec.usable_size).then_some(Control::Resize)
 }

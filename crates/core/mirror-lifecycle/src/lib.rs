@@ -16,6 +16,8 @@
 //!    [`Control::KillUsers`] until the volume is bound again.
 //! 6. It adds to [`Record::finished`] only in the term in which the work began.
 //! 7. DRBD freezes a primary that has lost both its disk and its peer (`on-no-data-accessible`).
+//!
+//! `design/replicated-volumes.md` defines the terms, and explains why these rules suffice.
 
 mod control;
 #[cfg(test)]
@@ -115,30 +117,35 @@ pub fn admit(stored: Option<&MirrorSpec>, order: &Order, node: NodeId) -> Admiss
 }
 
 /// Whether nothing is left of an obsolete copy, so that the node can delete its spec and record.
-pub fn is_gone(order: &Order, seen: &Observed) -> bool {
+pub fn is_gone(order: &Order, observed: &Observed) -> bool {
     order.is_obsolete
-        && seen.device.is_none()
-        && seen.record.size == 0
-        && seen.guarded.is_empty()
-        && !seen.is_busy
+        && observed.device.is_none()
+        && observed.record.size == 0
+        && observed.guarded.is_empty()
+        && !observed.is_busy
 }
 
 /// Builds the report about a copy. `error` is the cause of the last step's failure, if it failed.
-pub fn report(stored: &MirrorSpec, seen: &Observed, error: String) -> CopyReport {
-    let is_finished = |(name, member): &(&String, &types::mirror::Member)| match member.stage {
-        MemberStage::Active => seen.bound.contains(*name),
-        _ => seen.record.finished.contains(*name),
-    };
-    let finished = stored.volumes.iter().filter(is_finished);
+pub fn report(stored: &MirrorSpec, observed: &Observed, error: String) -> CopyReport {
+    let finished = stored
+        .volumes
+        .iter()
+        .filter(|(name, member)| match member.stage {
+            MemberStage::Active => observed.bound.contains(*name),
+            _ => observed.record.finished.contains(*name),
+        })
+        .map(|(name, _)| name.clone())
+        .collect();
+
     CopyReport {
         spec: stored.clone(),
-        size: seen.record.size,
-        device: seen.device,
-        may_resync: seen.has_resync_permit,
-        is_refused: seen.has_resync_permit && seen.term.connects > REFUSALS_MAX,
-        is_mounted: seen.is_mounted,
-        finished: finished.map(|(name, _)| name.clone()).collect(),
-        differing_bytes: seen.term.differing_bytes,
+        size: observed.record.size,
+        device: observed.device,
+        may_resync: observed.has_resync_permit,
+        is_refused: observed.has_resync_permit && observed.term.connects > REFUSALS_MAX,
+        is_mounted: observed.is_mounted,
+        finished,
+        differing_bytes: observed.term.differing_bytes,
         error,
     }
 }
@@ -148,11 +155,12 @@ impl Record {
     /// a term cannot tell whether tasks changed the data in between, so only `Exported` and
     /// `Removing`, which cannot be undone, are remembered across terms.
     pub fn advance(&mut self, old: &MirrorSpec, new: &MirrorSpec) {
-        let stage = |spec: &MirrorSpec, name: &str| spec.volumes.get(name).map(|m| m.stage);
+        let stage_in =
+            |spec: &MirrorSpec, name: &str| spec.volumes.get(name).map(|member| member.stage);
         self.finished.retain(|name| {
-            let now = stage(new, name);
-            now == stage(old, name)
-                && matches!(now, Some(MemberStage::Exported | MemberStage::Removing))
+            let new_stage = stage_in(new, name);
+            new_stage == stage_in(old, name)
+                && matches!(new_stage, Some(MemberStage::Exported | MemberStage::Removing))
         });
     }
 }
@@ -166,28 +174,32 @@ struct Duty<'a> {
     /// Whether the node is the primary or the standby, and keeps its copy.
     is_member: bool,
     /// Whether the node must delete its copy, for good or to start over.
-    discards: bool,
+    discards_copy: bool,
 }
 
 impl<'a> Duty<'a> {
-    fn new(order: &'a Order, node: NodeId, seen: &Observed) -> Self {
-        let (spec, record) = (&order.spec, &seen.record);
+    fn new(order: &'a Order, node: NodeId, observed: &Observed) -> Self {
+        let spec = &order.spec;
+        let record = &observed.record;
+
         let starts_over = spec.phase == MirrorPhase::Syncing
             && spec.standby == Some(node)
             && record.size > 0
             && record.created_term < spec.reset_term;
-        let discards = order.is_obsolete || starts_over;
+        let discards_copy = order.is_obsolete || starts_over;
+
         // Without its disk, a primary continues on the peer's only as long as they are paired.
-        let is_disabled = seen.device.is_some_and(|device| {
+        let has_no_data = observed.device.is_some_and(|device| {
             let has_peer =
                 spec.phase == MirrorPhase::Paired && device.peer_disk == DiskState::UpToDate;
             device.is_primary && device.disk == DiskState::Diskless && !has_peer
         });
+
         Self {
             spec,
-            is_primary: spec.primary == node && !discards && !is_disabled,
-            is_member: spec.involves(node) && !discards,
-            discards,
+            is_primary: spec.primary == node && !discards_copy && !has_no_data,
+            is_member: spec.involves(node) && !discards_copy,
+            discards_copy,
         }
     }
 

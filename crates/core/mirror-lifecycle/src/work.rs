@@ -1,4 +1,8 @@
 //! The steps that work on files and mounts. They may take long, or block while DRBD is frozen.
+//!
+//! On both nodes, the engine has an ordinary local volume for each replicated one. It is *guarded*:
+//! empty, and closed to tasks. The primary mounts the mirror's file system, and *binds* the
+//! volume's directory in it onto the local volume. See `design/replicated-volumes.md`.
 
 use types::NodeId;
 use types::mirror::{MemberStage, MirrorPhase, Order};
@@ -40,33 +44,49 @@ pub enum Work {
 }
 
 /// Returns the next step of work, if there is one and none is in flight.
-pub fn work(order: &Order, node: NodeId, seen: &Observed) -> Option<Work> {
-    let duty = Duty::new(order, node, seen);
-    if seen.is_busy {
+pub fn work(order: &Order, node: NodeId, observed: &Observed) -> Option<Work> {
+    let duty = Duty::new(order, node, observed);
+    if observed.is_busy {
         return None;
     }
-    if seen.is_mounted && !duty.serves() {
-        let is_frozen = seen.device.is_some_and(|device| device.is_frozen);
-        let is_awaited = duty.is_primary || seen.term.are_users_killed;
-        return (is_awaited && !is_frozen).then_some(Work::Unmount);
+
+    if observed.is_mounted && !duty.serves() {
+        let is_frozen = observed.device.is_some_and(|device| device.is_frozen);
+        // A deposed primary kills its containers first. In a switchover, the leader stops them.
+        let may_unmount = duty.is_primary || observed.term.are_users_killed;
+        return (may_unmount && !is_frozen).then_some(Work::Unmount);
     }
-    if duty.discards {
-        let guarded = seen.guarded.first().filter(|_| order.is_obsolete);
-        let destroy = (seen.record.size > 0).then_some(Work::Destroy);
-        let next = guarded.map(|name| Work::Unguard(name.clone())).or(destroy);
-        return next.filter(|_| seen.device.is_none());
+
+    if duty.discards_copy {
+        return next_discard_step(order, observed);
     }
     if !duty.is_member {
         return None;
     }
+
     // Guards and mounts come first, so that a full disk, which fails a growth, stops no task.
-    let steps = guard(&duty, seen).or_else(|| serve(&duty, seen));
-    steps.or_else(|| needs_space(&duty, seen).then_some(Work::Allocate))
+    next_guard_step(&duty, observed)
+        .or_else(|| next_primary_step(&duty, observed))
+        .or_else(|| needs_space(&duty, observed).then_some(Work::Allocate))
+}
+
+/// Deletes the copy once its device is gone. A standby that only starts over keeps its guards.
+fn next_discard_step(order: &Order, observed: &Observed) -> Option<Work> {
+    if observed.device.is_some() {
+        return None;
+    }
+
+    if order.is_obsolete
+        && let Some(name) = observed.guarded.first()
+    {
+        return Some(Work::Unguard(name.clone()));
+    }
+    (observed.record.size > 0).then_some(Work::Destroy)
 }
 
 /// Whether to allocate. A copy that has vanished is replaced only when the peer can fill it.
-fn needs_space(duty: &Duty<'_>, seen: &Observed) -> bool {
-    match (seen.record.size, duty.spec.phase) {
+fn needs_space(duty: &Duty<'_>, observed: &Observed) -> bool {
+    match (observed.record.size, duty.spec.phase) {
         (0, MirrorPhase::Creating) => true,
         (0, phase) => phase == MirrorPhase::Syncing && !duty.is_primary,
         (size, _) => size < duty.spec.size,
@@ -74,42 +94,51 @@ fn needs_space(duty: &Duty<'_>, seen: &Observed) -> bool {
 }
 
 /// Guards exactly the volumes whose data is in the mirror.
-fn guard(duty: &Duty<'_>, seen: &Observed) -> Option<Work> {
+fn next_guard_step(duty: &Duty<'_>, observed: &Observed) -> Option<Work> {
     let volumes = &duty.spec.volumes;
-    let release = |name: &String| match volumes.get(name).map(|member| member.stage) {
+    for (name, member) in volumes {
+        if member.stage.is_replicated() && !observed.guarded.contains(name) {
+            return Some(Work::Guard(name.clone()));
+        }
+    }
+
+    observed.guarded.iter().find_map(|name| match volumes.get(name).map(|member| member.stage) {
         Some(stage) if stage.is_replicated() => None,
         Some(MemberStage::Exported) if duty.is_primary => Some(Work::Install(name.clone())),
         _ => Some(Work::Unguard(name.clone())),
-    };
-    let mut replicated = volumes.iter().filter(|(_, m)| m.stage.is_replicated());
-    let open = replicated.find(|(name, _)| !seen.guarded.contains(*name));
-    let close = open.map(|(name, _)| Work::Guard(name.clone()));
-    close.or_else(|| seen.guarded.iter().find_map(release))
+    })
 }
 
 /// The work of the primary on the file system.
-fn serve(duty: &Duty<'_>, seen: &Observed) -> Option<Work> {
-    let device = seen.device.filter(|_| duty.serves())?;
-    if !device.is_primary || device.is_frozen {
+fn next_primary_step(duty: &Duty<'_>, observed: &Observed) -> Option<Work> {
+    let device = observed.device?;
+    if !duty.serves() || !device.is_primary || device.is_frozen {
         return None;
     }
-    let (spec, record) = (duty.spec, &seen.record);
+    let spec = duty.spec;
+    let record = &observed.record;
+
+    // Make the volumes available to tasks.
     if spec.phase == MirrorPhase::Creating && record.file_system_size == 0 {
         return Some(Work::Format);
     }
-    if !seen.is_mounted {
+    if !observed.is_mounted {
         return Some(Work::Mount);
     }
-    let mut replicated = spec.volumes.iter().filter(|(_, m)| m.stage.is_replicated());
-    if let Some((name, _)) = replicated.find(|(name, _)| !seen.bound.contains(*name)) {
-        return Some(Work::Bind(name.clone()));
+    for (name, member) in &spec.volumes {
+        if member.stage.is_replicated() && !observed.bound.contains(name) {
+            return Some(Work::Bind(name.clone()));
+        }
     }
-    if record.file_system_size < seen.device_size {
+
+    if record.file_system_size < observed.device_size {
         return Some(Work::GrowFileSystem);
     }
-    let has_all_space = seen.device_size >= spec.size;
-    let mut open = (spec.volumes.iter()).filter(|(name, _)| !record.finished.contains(*name));
-    open.find_map(|(name, member)| match member.stage {
+
+    // Convert the volumes that are joining or leaving.
+    let has_all_space = observed.device_size >= spec.size;
+    let mut unfinished = spec.volumes.iter().filter(|(name, _)| !record.finished.contains(*name));
+    unfinished.find_map(|(name, member)| match member.stage {
         MemberStage::Importing if has_all_space => Some(Work::Import(name.clone())),
         MemberStage::Exporting => Some(Work::Export(name.clone())),
         MemberStage::Exported | MemberStage::Removing => Some(Work::Delete(name.clone())),
