@@ -1,5 +1,12 @@
-//! Deletes stale connection tracking entries over netlink. The constants are from
-//! `linux/netfilter/nfnetlink_conntrack.h`.
+//! Deletes stale connection tracking entries over netlink.
+//!
+//! NAT picks a task for the first packet of a connection, and the kernel's entry then sends all
+//! later packets there, even after the task has gone. [`forget`] therefore deletes such UDP flows,
+//! and [`Attempts`] the TCP connections that were never answered.
+//!
+//! An entry is a tree of netlink attributes. It has two *tuples* of addresses and ports: the
+//! original one as the client sent it, and that of the reply, whose source is the task. Either
+//! identifies the entry. The constants are from `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,9 +47,18 @@ const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 
-/// The attributes with address and port of one end of a tuple.
-const SOURCE: (u16, u16) = (1, 2);
-const DESTINATION: (u16, u16) = (2, 3);
+/// The attributes that hold one end of a tuple.
+#[derive(Clone, Copy)]
+struct TupleEnd {
+    address: u16,
+    port: u16,
+}
+
+const SOURCE: TupleEnd = TupleEnd { address: 1, port: 2 };
+const DESTINATION: TupleEnd = TupleEnd { address: 2, port: 3 };
+
+/// The path to the TCP state of an entry.
+const TCP_STATE: [u16; 3] = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE];
 
 /// The offset from an IPv4 address attribute to its IPv6 counterpart.
 const IPV6_OFFSET: u16 = 2;
@@ -86,8 +102,9 @@ pub(crate) struct Flow {
 /// and the flow of a busy sender never expires. A failure is only logged, once.
 pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
     static WARNED: std::sync::Once = std::sync::Once::new();
-    let is_stale = |entry: &[u8]| flow(entry, UDP).is_some_and(|flow| is_stale(&flow));
-    if let Err(error) = delete(family, &only_protocol(UDP), is_stale, CTA_TUPLE_ORIG) {
+
+    let is_stale = |entry: &[u8]| parse_flow(entry, UDP).is_some_and(|flow| is_stale(&flow));
+    if let Err(error) = delete_stale(family, &only_protocol(UDP), is_stale, CTA_TUPLE_ORIG) {
         WARNED.call_once(|| {
             tracing::warn!(
                 %error,
@@ -110,11 +127,12 @@ pub(crate) struct Attempts {
 impl Attempts {
     /// Returns the stale attempts in the current namespace, if any. A failure is only logged, once.
     pub(crate) fn find(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Option<Self> {
-        let is_stale = |entry: &[u8]| attempt(entry).is_some_and(|flow| is_stale(&flow));
-        let socket = open().inspect_err(warn_about_attempts).ok()?;
-        let filter = only_unanswered();
-        let tuples = list(&socket, family, &filter, is_stale, CTA_TUPLE_REPLY);
-        let tuples = tuples.inspect_err(warn_about_attempts).ok()?;
+        let is_stale = |entry: &[u8]| parse_attempt(entry).is_some_and(|flow| is_stale(&flow));
+        let socket = open_socket().inspect_err(warn_about_attempts).ok()?;
+        let tuples = list_stale(&socket, family, &only_unanswered(), is_stale, CTA_TUPLE_REPLY)
+            .inspect_err(warn_about_attempts)
+            .ok()?;
+
         (!tuples.is_empty()).then_some(Self { socket, family, tuples })
     }
 
@@ -133,11 +151,11 @@ impl Attempts {
     fn delete_unanswered(&self) -> io::Result<()> {
         for tuple in &self.tuples {
             let mut is_unanswered = false;
-            call_on(&self.socket, (self.family, CT_GET), tuple, |entry| {
-                is_unanswered = attempt(entry).is_some();
+            call_for_entry(&self.socket, self.family, CT_GET, tuple, |entry| {
+                is_unanswered = parse_attempt(entry).is_some();
             })?;
             if is_unanswered {
-                call_on(&self.socket, (self.family, CT_DELETE), tuple, |_| {})?;
+                call_for_entry(&self.socket, self.family, CT_DELETE, tuple, |_| {})?;
             }
         }
         Ok(())
@@ -161,55 +179,56 @@ fn warn_about_attempts(error: &io::Error) {
 /// function deletes by the container's end instead.
 pub(crate) fn forget_closed(container: Ipv4Addr) -> io::Result<()> {
     let is_stale = |entry: &[u8]| is_closed_at(entry, container);
-    delete(Family::V4, &only_from(container), is_stale, CTA_TUPLE_REPLY)
+    delete_stale(Family::V4, &only_from(container), is_stale, CTA_TUPLE_REPLY)
 }
 
-/// Deletes the stale entries that match `filter`, identifying each by the tuple `by`.
-fn delete(
+/// Deletes the stale entries that match `filter`, identifying each by the tuple `tuple_kind`.
+fn delete_stale(
     family: Family,
     filter: &[u8],
     is_stale: impl Fn(&[u8]) -> bool,
-    by: u16,
+    tuple_kind: u16,
 ) -> io::Result<()> {
-    let socket = open()?;
-    for tuple in list(&socket, family, filter, is_stale, by)? {
-        call_on(&socket, (family, CT_DELETE), &tuple, |_| {})?;
+    let socket = open_socket()?;
+    for tuple in list_stale(&socket, family, filter, is_stale, tuple_kind)? {
+        call_for_entry(&socket, family, CT_DELETE, &tuple, |_| {})?;
     }
     Ok(())
 }
 
 /// Opens a socket, which stays in the current namespace whichever thread uses it.
-fn open() -> io::Result<Socket> {
+fn open_socket() -> io::Result<Socket> {
     let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
     socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(socket)
 }
 
-/// Returns the tuple `by` of each stale entry that matches `filter`.
-fn list(
+/// Returns the tuple `tuple_kind` of each stale entry that matches `filter`.
+fn list_stale(
     socket: &Socket,
     family: Family,
     filter: &[u8],
     is_stale: impl Fn(&[u8]) -> bool,
-    by: u16,
+    tuple_kind: u16,
 ) -> io::Result<Vec<Vec<u8>>> {
     let mut stale = Vec::new();
-    call(socket, (family, CT_GET, NLM_F_DUMP), filter, |entry| {
+    call(socket, family, CT_GET, NLM_F_DUMP, filter, |entry| {
         if is_stale(entry) {
-            stale.extend(find(entry, by).map(|tuple| nested(by, tuple)));
+            stale.extend(find(entry, tuple_kind).map(|tuple| nested(tuple_kind, tuple)));
         }
     })?;
     Ok(stale)
 }
 
 /// Sends a request about one entry, which may have disappeared since it was listed.
-fn call_on(
+fn call_for_entry(
     socket: &Socket,
-    (family, kind): (Family, u16),
+    family: Family,
+    kind: u16,
     tuple: &[u8],
-    each: impl FnMut(&[u8]),
+    on_entry: impl FnMut(&[u8]),
 ) -> io::Result<()> {
-    match call(socket, (family, kind, NLM_F_ACK), tuple, each) {
+    match call(socket, family, kind, NLM_F_ACK, tuple, on_entry) {
         Err(error) if error.raw_os_error() == Some(ENOENT) => Ok(()),
         result => result,
     }
@@ -236,26 +255,33 @@ fn only_protocol(number: u8) -> Vec<u8> {
 
 /// Builds a filter for the source address of replies.
 fn only_from(address: Ipv4Addr) -> Vec<u8> {
-    let source = nested(CTA_TUPLE_IP, &attribute(SOURCE.0, &address.octets()));
+    let source = nested(CTA_TUPLE_IP, &attribute(SOURCE.address, &address.octets()));
     let flags = attribute(CTA_FILTER_REPLY_FLAGS, &CTA_FILTER_F_IP_SRC.to_ne_bytes());
     [nested(CTA_TUPLE_REPLY, &source), nested(CTA_FILTER, &flags)].concat()
 }
 
-/// Sends a request, and calls `each` with the attributes of every entry in the response.
+/// Sends a request, and calls `on_entry` with the attributes of every entry in the response.
 fn call(
     mut socket: &Socket,
-    (family, kind, flags): (Family, u16, u16),
+    family: Family,
+    kind: u16,
+    flags: u16,
     attributes: &[u8],
-    mut each: impl FnMut(&[u8]),
+    mut on_entry: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let length = (HEADER_BYTES + NFGENMSG_BYTES + attributes.len()) as u32;
-    let (kind, flags) = (kind.to_ne_bytes(), (flags | NLM_F_REQUEST).to_ne_bytes());
-    let header = [&length.to_ne_bytes()[..], &kind, &flags, &[0; 8]].concat();
+    let flags = flags | NLM_F_REQUEST;
+    let sequence_and_port = [0; 8];
+    let header =
+        [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &sequence_and_port]
+            .concat();
     let family = match family {
         Family::V4 => NFPROTO_IPV4,
         Family::V6 => NFPROTO_IPV6,
     };
     socket.send(&[&header[..], &[family, 0, 0, 0], attributes].concat())?;
+
+    // The last message has an error code, which is 0 in an acknowledgement.
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let length = socket.read(&mut buffer)?;
@@ -266,21 +292,24 @@ fn call(
                     _ => Ok(()),
                 };
             }
-            each(body.get(NFGENMSG_BYTES..).unwrap_or_default());
+            on_entry(body.get(NFGENMSG_BYTES..).unwrap_or_default());
         }
     }
 }
 
+/// Splits a datagram into netlink messages, and returns the kind and the body of each.
 fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
-        let [a, b, c, d, e, f] = *bytes.first_chunk()?;
-        let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+        let length = u32::from_ne_bytes(*bytes.first_chunk()?) as usize;
+        let kind = u16::from_ne_bytes(*bytes.get(4..)?.first_chunk()?);
         let body = bytes.get(HEADER_BYTES..length)?;
+
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((u16::from_ne_bytes([e, f]), body))
+        Some((kind, body))
     })
 }
 
+/// Encodes an attribute: two bytes of length, two of kind, and the value, padded to four bytes.
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = (4 + value.len()) as u16;
     let mut bytes = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
@@ -292,56 +321,66 @@ fn nested(kind: u16, attributes: &[u8]) -> Vec<u8> {
     attribute(kind | NLA_F_NESTED, attributes)
 }
 
+/// Returns the value of the first attribute of this kind.
 fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
     loop {
-        let [a, b, c, d] = *attributes.first_chunk()?;
-        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let length = usize::from(u16::from_ne_bytes(*attributes.first_chunk()?));
+        let kind_and_flags = u16::from_ne_bytes(*attributes.get(2..)?.first_chunk()?);
         let value = attributes.get(4..length)?;
-        if u16::from_ne_bytes([c, d]) & NLA_TYPE_MASK == kind {
+        if kind_and_flags & NLA_TYPE_MASK == kind {
             return Some(value);
         }
+
         attributes = attributes.get(length.next_multiple_of(4)..)?;
     }
 }
 
+/// Returns the value at the end of a path of nested attributes.
+fn find_nested(entry: &[u8], path: [u16; 3]) -> Option<&[u8]> {
+    path.into_iter().try_fold(entry, find)
+}
+
+/// Whether an entry is a closed TCP connection whose server has this address.
 fn is_closed_at(entry: &[u8], address: Ipv4Addr) -> bool {
-    let at = |path: [u16; 3]| path.into_iter().try_fold(entry, find);
-    let state = at([CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]);
-    matches!(state, Some([TCP_TIME_WAIT | TCP_CLOSE]))
-        && at([CTA_TUPLE_REPLY, CTA_TUPLE_IP, SOURCE.0]) == Some(&address.octets())
+    matches!(find_nested(entry, TCP_STATE), Some([TCP_TIME_WAIT | TCP_CLOSE]))
+        && find_nested(entry, [CTA_TUPLE_REPLY, CTA_TUPLE_IP, SOURCE.address])
+            == Some(&address.octets())
 }
 
 /// Parses an entry, or returns `None` unless it is a translated SYN that has had no reply. The
 /// status alone would also match an established connection that conntrack has picked up midway.
-fn attempt(entry: &[u8]) -> Option<Flow> {
+fn parse_attempt(entry: &[u8]) -> Option<Flow> {
     let status = u32::from_be_bytes(*find(entry, CTA_STATUS)?.first_chunk()?);
-    let path = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE];
-    let state = path.into_iter().try_fold(entry, find);
     let is_unanswered = status & (IPS_DST_NAT | IPS_SEEN_REPLY) == IPS_DST_NAT
-        && matches!(state, Some([TCP_SYN_SENT]));
-    flow(entry, TCP).filter(|_| is_unanswered)
+        && matches!(find_nested(entry, TCP_STATE), Some([TCP_SYN_SENT]));
+
+    if is_unanswered { parse_flow(entry, TCP) } else { None }
 }
 
-/// Parses an entry, or returns `None` if its protocol is not `number`.
-fn flow(entry: &[u8], number: u8) -> Option<Flow> {
-    let end = |tuple, (address, port): (u16, u16)| {
-        let tuple = find(entry, tuple)?;
-        let protocol = find(tuple, CTA_TUPLE_PROTO)?;
-        let addresses = find(tuple, CTA_TUPLE_IP)?;
-        let address = match find(addresses, address) {
-            Some(ipv4) => IpAddr::from(*ipv4.first_chunk::<4>()?),
-            None => IpAddr::from(*find(addresses, address + IPV6_OFFSET)?.first_chunk::<16>()?),
-        };
-        let port = u16::from_be_bytes(*find(protocol, port)?.first_chunk()?);
-        let is_wanted = find(protocol, CTA_PROTO_NUM)? == [number];
-        is_wanted.then(|| SocketAddr::new(address, port))
-    };
+/// Parses an entry, or returns `None` if it has another protocol.
+fn parse_flow(entry: &[u8], protocol: u8) -> Option<Flow> {
     let mark = find(entry, CTA_MARK).and_then(<[u8]>::first_chunk);
     Some(Flow {
-        original: end(CTA_TUPLE_ORIG, DESTINATION)?,
-        target: end(CTA_TUPLE_REPLY, SOURCE)?,
+        original: parse_end(find(entry, CTA_TUPLE_ORIG)?, DESTINATION, protocol)?,
+        target: parse_end(find(entry, CTA_TUPLE_REPLY)?, SOURCE, protocol)?,
         mark: mark.map_or(0, |mark| u32::from_be_bytes(*mark)),
     })
+}
+
+/// Parses one end of a tuple, or returns `None` if it has another protocol.
+fn parse_end(tuple: &[u8], end: TupleEnd, protocol: u8) -> Option<SocketAddr> {
+    let transport = find(tuple, CTA_TUPLE_PROTO)?;
+    if find(transport, CTA_PROTO_NUM)? != [protocol] {
+        return None;
+    }
+    let port = u16::from_be_bytes(*find(transport, end.port)?.first_chunk()?);
+
+    let addresses = find(tuple, CTA_TUPLE_IP)?;
+    let address = match find(addresses, end.address) {
+        Some(ipv4) => IpAddr::from(*ipv4.first_chunk::<4>()?),
+        None => IpAddr::from(*find(addresses, end.address + IPV6_OFFSET)?.first_chunk::<16>()?),
+    };
+    Some(SocketAddr::new(address, port))
 }
 
 #[cfg(test)]
@@ -364,7 +403,7 @@ mod tests {
     }
 
     fn tcp_entry(of: &Flow, status: u32, state: u8) -> Vec<u8> {
-        let tuple = |kind, (address, port): (u16, u16), end: SocketAddr| {
+        let tuple = |kind, TupleEnd { address, port }, end: SocketAddr| {
             let address = match end.ip() {
                 IpAddr::V4(ip) => attribute(address, &ip.octets()),
                 IpAddr::V6(ip) => attribute(address + IPV6_OFFSET, &ip.octets()),
@@ -399,10 +438,10 @@ mod tests {
             let entry = |status: u32, state| tcp_entry(&sent, status | 0x188, state);
             for state in 0..10 {
                 let expected = (state == TCP_SYN_SENT).then_some(sent);
-                assert_eq!(attempt(&entry(IPS_DST_NAT, state)), expected);
-                assert_eq!(attempt(&entry(IPS_DST_NAT | IPS_SEEN_REPLY, state)), None);
-                assert_eq!(attempt(&entry(0, state)), None);
-                assert_eq!(flow(&entry(IPS_DST_NAT, state), UDP), None);
+                assert_eq!(parse_attempt(&entry(IPS_DST_NAT, state)), expected);
+                assert_eq!(parse_attempt(&entry(IPS_DST_NAT | IPS_SEEN_REPLY, state)), None);
+                assert_eq!(parse_attempt(&entry(0, state)), None);
+                assert_eq!(parse_flow(&entry(IPS_DST_NAT, state), UDP), None);
             }
         }
     }
@@ -420,8 +459,8 @@ mod tests {
         #[test]
         fn parsing_arbitrary_bytes_terminates(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
             prop_assert!(messages(&bytes).count() <= bytes.len() / HEADER_BYTES);
-            prop_assert_eq!(flow(&bytes, UDP), None);
-            prop_assert_eq!(attempt(&bytes), None);
+            prop_assert_eq!(parse_flow(&bytes, UDP), None);
+            prop_assert_eq!(parse_attempt(&bytes), None);
             prop_assert!(!is_closed_at(&bytes, Ipv4Addr::UNSPECIFIED));
         }
     }

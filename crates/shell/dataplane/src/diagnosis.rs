@@ -39,7 +39,7 @@ pub struct PathProbe {
     pub is_tunneled: bool,
     /// Whether a small packet was answered.
     pub small_passes: bool,
-    /// Whether a packet of [`Self::large_bytes`] was answered.
+    /// Whether a packet of [`Self::large_probe_bytes`] was answered.
     pub large_passes: bool,
     /// The largest packet that this node's link carries, at most 1,500 bytes.
     pub large_bytes: u16,
@@ -63,34 +63,39 @@ pub struct KernelSettings {
 impl KernelSettings {
     /// Reads the settings. `port` is the cluster's data path port.
     pub fn read(port: u16) -> Self {
-        let rp_filter = |device| setting::<u32>(&format!("ipv4/conf/{device}/rp_filter"));
-        let all = rp_filter("all").unwrap_or_default();
+        let rp_filter = |device| read_sysctl::<u32>(&format!("ipv4/conf/{device}/rp_filter"));
+        let global_rp_filter = rp_filter("all").unwrap_or_default();
         let sockets = ["/proc/net/udp", "/proc/net/udp6"].map(fs::read_to_string);
+
         Self {
-            forwards_ipv4: setting("ipv4/ip_forward") != Some(0_u8),
-            mesh_rp_filter: rp_filter(TUNNEL).map_or(0, |own| own.max(all)),
-            conntrack_count: setting("netfilter/nf_conntrack_count").unwrap_or_default(),
-            conntrack_max: setting("netfilter/nf_conntrack_max").unwrap_or_default(),
+            forwards_ipv4: read_sysctl("ipv4/ip_forward") != Some(0_u8),
+            mesh_rp_filter: rp_filter(TUNNEL)
+                .map_or(0, |of_device| of_device.max(global_rp_filter)),
+            conntrack_count: read_sysctl("netfilter/nf_conntrack_count").unwrap_or_default(),
+            conntrack_max: read_sysctl("netfilter/nf_conntrack_max").unwrap_or_default(),
             uses_port: sockets.iter().flatten().any(|table| is_bound(table, port)),
         }
     }
 }
 
-fn setting<T: std::str::FromStr>(name: &str) -> Option<T> {
+fn read_sysctl<T: std::str::FromStr>(name: &str) -> Option<T> {
     let text = fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?;
     text.trim().parse().ok()
 }
 
+/// Whether a table in the format of `/proc/net/udp` has a socket on this local port.
 fn is_bound(table: &str, port: u16) -> bool {
     let suffix = format!(":{port:04X}");
-    let local = |line: &'_ str| line.split_whitespace().nth(1).map(|a| a.ends_with(&suffix));
-    table.lines().any(|line| local(line) == Some(true))
+    table
+        .lines()
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .any(|local_address| local_address.ends_with(&suffix))
 }
 
 /// Probes these nodes at the same time, for at most six seconds. Those that cannot be probed are
 /// left out.
 pub async fn probe_paths(peers: &[IpAddr], port: u16) -> Vec<PathProbe> {
-    let tunnels = tunnels().await;
+    let tunnels = tunneled_peers().await;
     let probes = peers
         .iter()
         .map(|peer| probe_path(*peer, port, tunnels.contains_key(&inner_address(*peer))));
@@ -99,7 +104,7 @@ pub async fn probe_paths(peers: &[IpAddr], port: u16) -> Vec<PathProbe> {
 }
 
 /// Returns the peers of the probe segment.
-async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
+async fn tunneled_peers() -> BTreeMap<Ipv4Addr, IpAddr> {
     let show = || Tool::Bridge.run(&["fdb", "show", "dev", &device_of(VNI)]);
     let shown = namespace_of(VNI).within(show).await.unwrap_or_default();
     Forwarding::read(&shown, "").peers
@@ -109,30 +114,40 @@ async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
 /// own address and its address inside WireGuard.
 pub async fn probe_encrypted_paths(peers: &[(IpAddr, Ipv4Addr)]) -> Vec<PathProbe> {
     let probe = |&(peer, inner): &(IpAddr, Ipv4Addr)| async move {
-        let large_bytes = large_bytes(peer).await?;
-        let overhead = HEADER_BYTES + WIREGUARD_BYTES;
-        let work = move || measure(peer, ((inner, PORT).into(), true), large_bytes, overhead);
-        wireguard_namespace().within(work).await
+        let large_bytes = large_probe_bytes(peer).await?;
+        let route = ProbeRoute {
+            target: (inner, PORT).into(),
+            is_tunneled: true,
+            overhead_bytes: HEADER_BYTES + WIREGUARD_BYTES,
+        };
+        wireguard_namespace().within(move || measure(peer, route, large_bytes)).await
     };
+
     let probes: JoinSet<_> = peers.iter().map(probe).collect();
     probes.join_all().await.into_iter().flatten().collect()
 }
 
 /// The size of the large probe. Networks send more than Ethernet's MTU only if theirs is raised.
-async fn large_bytes(peer: IpAddr) -> Result<u16, CommandError> {
+async fn large_probe_bytes(peer: IpAddr) -> Result<u16, CommandError> {
     let link = on_own_thread(move || Ok(host::mtu_towards(peer))).await?;
     Ok(link.map_or(ETHERNET, |mtu| mtu.min(ETHERNET)))
 }
 
-/// Sends a small probe to `target`, and one that has `large_bytes` with its `overhead`.
-fn measure(
-    peer: IpAddr,
-    (target, is_tunneled): (SocketAddr, bool),
-    large_bytes: u16,
-    overhead: u16,
-) -> Result<PathProbe, CommandError> {
+/// How a probe reaches a peer.
+#[derive(Clone, Copy)]
+struct ProbeRoute {
+    target: SocketAddr,
+    is_tunneled: bool,
+    /// The size of all headers around the payload.
+    overhead_bytes: u16,
+}
+
+/// Sends a small probe, and one that has `large_bytes` with its headers.
+fn measure(peer: IpAddr, route: ProbeRoute, large_bytes: u16) -> Result<PathProbe, CommandError> {
+    let ProbeRoute { target, is_tunneled, overhead_bytes } = route;
     let small_passes = is_answered(target, 1)?;
-    let payload = large_bytes.saturating_sub(overhead);
+    let payload = large_bytes.saturating_sub(overhead_bytes);
+
     Ok(PathProbe {
         peer,
         is_tunneled,
@@ -143,15 +158,17 @@ fn measure(
 }
 
 async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
-    let large_bytes = large_bytes(peer).await?;
+    let large_bytes = large_probe_bytes(peer).await?;
     let vxlan_bytes = Family::of(peer).vxlan_bytes();
-    let (target, overhead) = if is_tunneled {
+    let (target, overhead_bytes) = if is_tunneled {
         ((inner_address(peer), PORT).into(), HEADER_BYTES + vxlan_bytes)
     } else {
         // Add the extra size of an IPv6 header, which equals the difference in VXLAN overhead.
         ((peer, port).into(), HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes())
     };
-    let work = move || measure(peer, (target, is_tunneled), large_bytes, overhead);
+
+    let route = ProbeRoute { target, is_tunneled, overhead_bytes };
+    let work = move || measure(peer, route, large_bytes);
     if is_tunneled { namespace_of(VNI).within(work).await } else { on_own_thread(work).await }
 }
 
@@ -162,13 +179,18 @@ fn is_answered(target: SocketAddr, payload_bytes: u16) -> io::Result<bool> {
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
     };
     socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+
     let payload = vec![0; payload_bytes.into()];
-    let attempt = |_| {
-        let sent = socket.connect(target).and_then(|()| socket.send(&payload));
-        let answer = sent.and_then(|_| socket.recv(&mut [0]));
-        answer.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-    };
-    Ok((0..ATTEMPTS).any(attempt))
+    for _ in 0..ATTEMPTS {
+        let answer = socket
+            .connect(target)
+            .and_then(|()| socket.send(&payload))
+            .and_then(|_| socket.recv(&mut [0]));
+        if answer.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[cfg(test)]

@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use self::message::{Verdict, servfail, verdict};
+use self::message::{Client, Verdict, servfail, verdict};
 use self::search::{EmptyAnswers, Search};
+use crate::host::DNS_PORT;
 use crate::segment::{DnsSockets, dns_sockets};
 
 /// The host's resolver configuration.
@@ -78,13 +79,13 @@ pub(crate) async fn serve(
         permits: Semaphore::new(FORWARDED_MAX),
         empty: Mutex::default(),
     });
+
     let served = async {
         let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
         let tcp = TcpListener::from_std(sockets.tcp)?;
-        tokio::try_join!(resolver.clone().serve_udp(udp), resolver.clone().serve_tcp(tcp),)
+        tokio::try_join!(resolver.clone().serve_udp(udp), resolver.clone().serve_tcp(tcp))
     };
-    let served: io::Result<((), ())> = served.await;
-    if let Err(error) = served {
+    if let Err(error) = served.await {
         tracing::error!(%error, "names are not resolved on a network");
     }
 }
@@ -97,11 +98,13 @@ impl Resolver {
                 // An earlier client has gone away.
                 continue;
             };
+
             let query = buffer[..length].to_vec();
             match self.verdict(&query, from, true) {
                 Verdict::Reply(reply) => send(&socket, &reply, from).await,
                 Verdict::Forward => {
-                    let (resolver, socket) = (self.clone(), socket.clone());
+                    let resolver = self.clone();
+                    let socket = socket.clone();
                     tokio::spawn(async move {
                         let Ok(_permit) = resolver.permits.try_acquire() else {
                             return;
@@ -125,6 +128,7 @@ impl Resolver {
                     continue;
                 }
             };
+
             let resolver = self.clone();
             tokio::spawn(async move {
                 let Ok(_permit) = resolver.permits.try_acquire() else {
@@ -138,30 +142,31 @@ impl Resolver {
 
     async fn serve_connection(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
         loop {
-            let query = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
+            let query = timeout(STREAM_IDLE_MAX, read_message(&mut stream)).await??;
             let reply = match self.verdict(&query, from, false) {
                 Verdict::Reply(reply) => reply,
                 Verdict::Forward => forward(&query, query_tcp).await,
             };
-            write(&mut stream, &reply).await?;
+            write_message(&mut stream, &reply).await?;
         }
     }
 
     fn verdict(&self, query: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
-        let client = match from.ip() {
-            IpAddr::V4(client) => client,
+        let address = match from.ip() {
+            IpAddr::V4(address) => address,
             IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
         };
         let desired = self.desired.borrow();
         let Some(attached) = desired.as_ref() else {
             return Verdict::Forward;
         };
+
         let search = Search {
             empty: &self.empty,
             now: Instant::now(),
             resolv_conf: || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default(),
         };
-        let client = (self.network, client);
+        let client = Client { network: self.network, address };
         verdict(query, attached, client, is_datagram, &search)
     }
 }
@@ -188,22 +193,23 @@ async fn forward<F: Future<Output = io::Result<Vec<u8>>>>(
 
 /// This node's own name servers.
 pub fn name_servers() -> Vec<IpAddr> {
-    servers(&std::fs::read_to_string(SERVERS_FILE).unwrap_or_default())
+    parse_name_servers(&std::fs::read_to_string(SERVERS_FILE).unwrap_or_default())
 }
 
-fn servers(text: &str) -> Vec<IpAddr> {
+fn parse_name_servers(text: &str) -> Vec<IpAddr> {
     let server = |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse().ok();
     text.lines().filter_map(server).collect()
 }
 
 async fn query_udp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
-    let any = match server {
+    let local_address = match server {
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
     };
-    let socket = UdpSocket::bind(any).await?;
-    socket.connect((server, 53)).await?;
+    let socket = UdpSocket::bind(local_address).await?;
+    socket.connect((server, DNS_PORT)).await?;
     socket.send(&query).await?;
+
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
@@ -216,18 +222,19 @@ async fn query_udp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
 }
 
 async fn query_tcp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect((server, 53)).await?;
-    write(&mut stream, &query).await?;
-    read(&mut stream).await
+    let mut stream = TcpStream::connect((server, DNS_PORT)).await?;
+    write_message(&mut stream, &query).await?;
+    read_message(&mut stream).await
 }
 
-async fn read(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+/// Reads a message from a TCP stream, where two bytes of length precede it.
+async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut message = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut message).await?;
     Ok(message)
 }
 
-async fn write(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     let mut bytes = length.to_be_bytes().to_vec();
     bytes.extend_from_slice(message);
@@ -242,7 +249,7 @@ mod tests {
     fn the_name_servers_of_the_node_are_read_from_its_file() {
         let text =
             "# made by hand\nsearch example.com\nnameserver 192.0.2.1\n nameserver fd00::1\n";
-        let found: Vec<_> = servers(text).iter().map(ToString::to_string).collect();
+        let found: Vec<_> = parse_name_servers(text).iter().map(ToString::to_string).collect();
         assert_eq!(found, ["192.0.2.1", "fd00::1"]);
     }
 }

@@ -22,7 +22,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 struct Balancing {
     serves: bool,
     /// Whether another task can serve this task's clients.
-    is_covered: bool,
+    has_substitute: bool,
 }
 
 /// Waits until a stopping task with the main process `pid` may get its signal. The drain time is
@@ -32,12 +32,16 @@ pub(crate) async fn wait(
     task: TaskId,
     pid: i32,
 ) {
-    let is_out = |desired: &Option<NodeNetworks>| balancing(desired, task).all(|s| !s.serves);
-    drop(timeout(UPDATE_TIMEOUT, desired.wait_for(is_out)).await);
-    let is_covered = balancing(&desired.borrow(), task).any(|s| s.is_covered);
-    if !is_covered {
+    let is_withdrawn =
+        |desired: &Option<NodeNetworks>| balancing_states(desired, task).all(|state| !state.serves);
+    drop(timeout(UPDATE_TIMEOUT, desired.wait_for(is_withdrawn)).await);
+
+    let has_substitute =
+        balancing_states(&desired.borrow(), task).any(|state| state.has_substitute);
+    if !has_substitute {
         return;
     }
+
     sleep(DRAIN_TIME).await;
     if is_in_mesh(&desired.borrow(), task) {
         mesh::forget_connections(pid).await;
@@ -50,33 +54,39 @@ pub(crate) fn is_in_mesh(desired: &Option<NodeNetworks>, task: TaskId) -> bool {
     mesh.is_some_and(|mesh| mesh.backends.contains_key(&task))
 }
 
-fn balancing(desired: &Option<NodeNetworks>, task: TaskId) -> impl Iterator<Item = Balancing> {
+fn balancing_states(
+    desired: &Option<NodeNetworks>,
+    task: TaskId,
+) -> impl Iterator<Item = Balancing> {
     desired.iter().flat_map(move |attached| {
-        let mesh = attached.mesh.as_ref().and_then(|mesh| in_mesh(mesh, task));
+        let mesh = attached.mesh.as_ref().and_then(|mesh| balancing_in_mesh(mesh, task));
         let networks = attached.networks.values();
-        networks.filter_map(move |directory| on_network(directory, task)).chain(mesh)
+        networks.filter_map(move |directory| balancing_on_network(directory, task)).chain(mesh)
     })
 }
 
-fn on_network(directory: &Directory, task: TaskId) -> Option<Balancing> {
+fn balancing_on_network(directory: &Directory, task: TaskId) -> Option<Balancing> {
     let entries = || directory.entries().values();
-    let own = entries().find(|entry| entry.task == task)?;
+    let stopping = entries().find(|entry| entry.task == task)?;
+
     Some(Balancing {
-        serves: own.serves,
-        is_covered: entries().any(|e| e.serves && e.task != task && e.service == own.service),
+        serves: stopping.serves,
+        has_substitute: entries()
+            .any(|other| other.serves && other.task != task && other.service == stopping.service),
     })
 }
 
-fn in_mesh(mesh: &Mesh, task: TaskId) -> Option<Balancing> {
-    let own = mesh.backends.get(&task)?;
-    let ports: BTreeSet<_> = ports_of(own).collect();
-    let mut others = mesh.backends.iter().filter(|(id, b)| b.serves && **id != task);
+fn balancing_in_mesh(mesh: &Mesh, task: TaskId) -> Option<Balancing> {
+    let stopping = mesh.backends.get(&task)?;
+    let ports: BTreeSet<_> = ports_of(stopping).collect();
+    let mut others = mesh.backends.iter().filter(|(id, other)| other.serves && **id != task);
+
     Some(Balancing {
-        serves: own.serves,
-        is_covered: others.any(|(_, other)| ports_of(other).any(|port| ports.contains(&port))),
+        serves: stopping.serves,
+        has_substitute: others.any(|(_, other)| ports_of(other).any(|port| ports.contains(&port))),
     })
 }
 
 fn ports_of(backend: &Backend) -> impl Iterator<Item = (Protocol, u32)> {
-    backend.ports().map(|p| (p.protocol, p.published_port))
+    backend.ports().map(|port| (port.protocol, port.published_port))
 }

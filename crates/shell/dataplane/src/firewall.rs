@@ -37,8 +37,8 @@ impl Firewall {
 /// Describes the problem if the engine's nftables backend drops mesh traffic. Any table can drop a
 /// packet, so the mesh's own rules cannot override it. Runs `nft`.
 pub(crate) fn blocked_mesh() -> Option<String> {
-    let table = Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]);
-    drops_mesh(&table.ok()?).then(|| {
+    let table = Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]).ok()?;
+    drops_mesh(&table).then(|| {
         format!(
             "the nftables firewall of the Docker Engine drops connections to published ports, so \
              tasks here get none; set \"bridge-accept-fwmark\": \"{}\" in daemon.json, and \
@@ -49,18 +49,31 @@ pub(crate) fn blocked_mesh() -> Option<String> {
 }
 
 fn drops_mesh(table: &str) -> bool {
-    let number = |word: &str| u32::from_str_radix(word.strip_prefix("0x")?, 16).ok();
-    let accepts_mark = |rule: &str| {
-        let mask = word_after(rule, "&").and_then(number).unwrap_or(u32::MAX);
-        let wanted = word_after(rule, "==").or_else(|| word_after(rule, "mark"));
-        // `nft` may show a mask of leading bits as a prefix length.
-        let prefix = wanted.and_then(|word| word.split_once('/'));
-        let ignored = prefix.and_then(|(_, bits)| u32::MAX.checked_shr(bits.parse().ok()?));
-        let wanted = prefix.map(|(value, _)| value).or(wanted).and_then(number);
-        rule.contains(" accept") && wanted == Some(MARK & mask & !ignored.unwrap_or(0))
+    let accepts_mesh = table.lines().any(|rule| {
+        rule.contains("meta mark") && rule.contains(" accept") && matches_mesh_mark(rule)
+    });
+    table.contains("UNPUBLISHED PORT DROP") && !accepts_mesh
+}
+
+/// Whether a rule matches the mesh's mark. `nft` shows such a test as `mark VALUE`, as
+/// `mark & MASK == VALUE`, or as `mark VALUE/BITS` if the mask consists of leading bits.
+fn matches_mesh_mark(rule: &str) -> bool {
+    let Some(mut value) = word_after(rule, "==").or_else(|| word_after(rule, "mark")) else {
+        return false;
     };
-    let mut marks = table.lines().filter(|rule| rule.contains("meta mark"));
-    table.contains("UNPUBLISHED PORT DROP") && !marks.any(accepts_mark)
+    let mut mask = word_after(rule, "&").and_then(parse_hex).unwrap_or(u32::MAX);
+
+    if let Some((prefix, bits)) = value.split_once('/') {
+        let ignored_bits = bits.parse().ok().and_then(|bits| u32::MAX.checked_shr(bits));
+        mask &= !ignored_bits.unwrap_or(0);
+        value = prefix;
+    }
+
+    parse_hex(value) == Some(MARK & mask)
+}
+
+fn parse_hex(word: &str) -> Option<u32> {
+    u32::from_str_radix(word.strip_prefix("0x")?, 16).ok()
 }
 
 #[cfg(test)]

@@ -23,10 +23,13 @@ const LISTEN: &str = "0A";
 /// State of a socket in `/proc/net/udp` that takes datagrams from anywhere.
 const UNCONNECTED: &str = "07";
 
+/// The columns of `/proc/net/route`.
+const ROUTE_DESTINATION: usize = 1;
+const ROUTE_MASK: usize = 7;
+
 /// Returns the word after `key` in the output of `ip`.
 pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let mut words = text.split_whitespace().skip_while(|word| *word != key);
-    words.nth(1)
+    text.split_whitespace().skip_while(|word| *word != key).nth(1)
 }
 
 /// Returns the host's addresses.
@@ -51,8 +54,8 @@ pub(crate) fn mtu_at(address: IpAddr) -> Option<u16> {
 
 /// The MTU of the link that leads to an address.
 pub(crate) fn mtu_towards(peer: IpAddr) -> Option<u16> {
-    let route = Tool::Ip.run(&["route", "get", &peer.to_string()]);
-    mtu_of(word_after(&route.ok()?, "dev")?)
+    let route = Tool::Ip.run(&["route", "get", &peer.to_string()]).ok()?;
+    mtu_of(word_after(&route, "dev")?)
 }
 
 /// The MTU of a link.
@@ -75,16 +78,21 @@ pub fn outbound_mtu() -> Option<u16> {
 
 /// Returns the interface of the first default route, which is the one with the lowest metric.
 fn default_interface(table: &str) -> Option<&str> {
-    let is_default = |line: &&str| line.split_whitespace().nth(7) == Some("00000000");
+    let is_default = |line: &&str| line.split_whitespace().nth(ROUTE_MASK) == Some("00000000");
     table.lines().find(is_default)?.split_whitespace().next()
 }
 
 /// The other end of a container's veth device, given what `ip link show` prints of the device and
 /// what `bridge link show` prints on the machine.
 pub(crate) fn bridge_port_of<'a>(link: &str, ports: &'a str) -> Option<&'a str> {
-    let (index, _) = link.split_once("@if")?.1.split_once(':')?;
-    let mut ports = ports.lines().filter_map(|line| line.split_once(": "));
-    let (_, rest) = ports.find(|(number, _)| *number == index)?;
+    // The device appears as `eth0@ifINDEX:`, and its other end as `INDEX: NAME@…`.
+    let (_, after_name) = link.split_once("@if")?;
+    let (index, _) = after_name.split_once(':')?;
+
+    let (_, rest) = ports
+        .lines()
+        .filter_map(|line| line.split_once(": "))
+        .find(|(number, _)| *number == index)?;
     rest.split(['@', ':', ' ']).next()
 }
 
@@ -95,39 +103,57 @@ pub fn routes() -> Vec<Subnet> {
 }
 
 fn routes_in(table: &str) -> Vec<Subnet> {
-    let route = |line: &str| {
-        let number = |n| u32::from_str_radix(line.split_whitespace().nth(n)?, 16).ok();
-        let base = Ipv4Addr::from(number(1)?.to_ne_bytes());
-        let prefix_len = u8::try_from(number(7)?.count_ones()).ok()?;
-        (prefix_len >= 8 && !base.is_link_local()).then_some((prefix_len, base))
-    };
-    let sorted: BTreeSet<_> = table.lines().filter_map(route).collect();
-    let subnet = |(prefix_len, base): (u8, Ipv4Addr)| Subnet::of(base.into(), prefix_len);
-    sorted.into_iter().filter_map(subnet).collect()
+    let sorted: BTreeSet<_> = table
+        .lines()
+        .filter_map(parse_route)
+        .filter(|(prefix_len, base)| *prefix_len >= 8 && !base.is_link_local())
+        .collect();
+    sorted
+        .into_iter()
+        .filter_map(|(prefix_len, base)| Subnet::of(base.into(), prefix_len))
+        .collect()
+}
+
+/// Returns the prefix length and the destination in a line of `/proc/net/route`.
+fn parse_route(line: &str) -> Option<(u8, Ipv4Addr)> {
+    let column = |index| u32::from_str_radix(line.split_whitespace().nth(index)?, 16).ok();
+    let base = Ipv4Addr::from(column(ROUTE_DESTINATION)?.to_ne_bytes());
+    let prefix_len = u8::try_from(column(ROUTE_MASK)?.count_ones()).ok()?;
+    Some((prefix_len, base))
 }
 
 /// The addresses and ports at which programs listen. An IPv6 address counts as any address.
 pub(crate) fn listening(protocol: Protocol) -> BTreeSet<(Ipv4Addr, u32)> {
     let name = protocol.name();
-    let files = [name.to_owned(), format!("{name}6")].map(|name| format!("/proc/net/{name}"));
-    let read = |file| {
-        let lines = BufReader::new(file).lines().skip(1).map_while(Result::ok);
-        // TCP listeners are listed first, so skip the many connections after them.
-        let found = lines.map(|line| listener(&line, protocol));
-        found.take_while(|one| one.is_some() || protocol != Protocol::Tcp)
-    };
-    let files = files.into_iter().flat_map(fs::File::open);
-    files.flat_map(read).flatten().collect()
+    let mut listeners = BTreeSet::new();
+    for path in [format!("/proc/net/{name}"), format!("/proc/net/{name}6")] {
+        let Ok(file) = fs::File::open(path) else { continue };
+
+        for line in BufReader::new(file).lines().skip(1).map_while(Result::ok) {
+            if let Some(listener) = parse_listener(&line, protocol) {
+                listeners.insert(listener);
+            } else if protocol == Protocol::Tcp {
+                // TCP listeners are listed first, so skip the many connections after them.
+                break;
+            }
+        }
+    }
+    listeners
 }
 
-fn listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
+fn parse_listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
     let words: Vec<_> = line.split_whitespace().collect();
     let [_, local, _, state, ..] = words[..] else {
         return None;
     };
-    let (address, port) = local.split_once(':')?;
-    let address = u32::from_str_radix(address, 16).ok().filter(|_| address.len() == 8);
-    let address = Ipv4Addr::from(address.unwrap_or(0).to_ne_bytes());
+
+    let (hex_address, port) = local.split_once(':')?;
+    let is_ipv4 = hex_address.len() == 8;
+    let address = match u32::from_str_radix(hex_address, 16) {
+        Ok(bits) if is_ipv4 => Ipv4Addr::from(bits.to_ne_bytes()),
+        _ => Ipv4Addr::UNSPECIFIED,
+    };
+
     let listens = match protocol {
         Protocol::Tcp => state == LISTEN,
         _ => state == UNCONNECTED,
@@ -151,9 +177,8 @@ pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
 
 /// Sets a sysctl below `net` in the current namespace.
 pub(crate) fn set_sysctl(setting: &str, value: &str) -> Result<(), CommandError> {
-    let written = fs::write(format!("/proc/sys/net/{setting}"), value);
-    let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
-    Ok(written.map_err(refused)?)
+    fs::write(format!("/proc/sys/net/{setting}"), value)
+        .map_err(|error| io::Error::other(format!("cannot set net/{setting}: {error}")).into())
 }
 
 #[cfg(test)]

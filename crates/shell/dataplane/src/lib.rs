@@ -26,6 +26,7 @@
 //! | `namespace` | runs commands, optionally in another network namespace |
 //!
 //! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.
+//! See `design/networks.md`.
 
 mod conntrack;
 mod diagnosis;

@@ -28,7 +28,7 @@ use types::NodeId;
 
 pub use self::address::mirror_address;
 pub(crate) use self::device::exists;
-use crate::namespace::{CommandError, on_own_thread};
+use crate::namespace::on_own_thread;
 use crate::problems::{Problems, Topic};
 
 /// How often the link is reconciled. Firewalls and network managers undo foreign settings.
@@ -43,7 +43,7 @@ type Routes = BTreeMap<NodeId, Ipv4Addr>;
 /// The nodes that the link connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Ends {
-    own: NodeId,
+    local_node: NodeId,
     peers: BTreeSet<NodeId>,
 }
 
@@ -56,8 +56,8 @@ pub(crate) struct MirrorLink {
 }
 
 impl MirrorLink {
-    pub(crate) fn set_peers(&self, own: NodeId, peers: BTreeSet<NodeId>) {
-        let ends = Some(Ends { own, peers });
+    pub(crate) fn set_peers(&self, local_node: NodeId, peers: BTreeSet<NodeId>) {
+        let ends = Some(Ends { local_node, peers });
         self.ends.send_if_modified(|known| std::mem::replace(known, ends.clone()) != ends);
     }
 
@@ -66,19 +66,28 @@ impl MirrorLink {
     }
 }
 
-/// Returns the ends, and the routes to the peers unless the managers have sent none.
-fn wanted(
+/// The desired state of the link.
+#[derive(Clone, PartialEq, Eq)]
+struct DesiredLink {
+    ends: Ends,
+    /// `None` if the managers have sent no WireGuard peers.
+    routes: Option<Routes>,
+}
+
+/// Combines the latest values of both channels, and marks them as seen.
+fn desired_link(
     ends: &mut watch::Receiver<Option<Ends>>,
     desired: &mut watch::Receiver<Option<NodeNetworks>>,
-) -> Option<(Ends, Option<Routes>)> {
+) -> Option<DesiredLink> {
     let attached = desired.borrow_and_update();
     let ends = ends.borrow_and_update().clone()?;
-    let encryption = attached.as_ref().and_then(|it| it.encryption.as_ref());
-    let routes = encryption.map(|known| {
-        let route = |node: &NodeId| Some((*node, known.peers.get(node)?.address));
+
+    let encryption = attached.as_ref().and_then(|attached| attached.encryption.as_ref());
+    let routes = encryption.map(|encryption| {
+        let route = |node: &NodeId| Some((*node, encryption.peers.get(node)?.address));
         ends.peers.iter().filter_map(route).collect()
     });
-    Some((ends, routes))
+    Some(DesiredLink { ends, routes })
 }
 
 /// Maintains the link until cancelled.
@@ -89,30 +98,35 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) {
     let mut ends = link.ends.subscribe();
-    let (mut device, mut is_removed) = (device::Device::default(), false);
+    let mut device = device::Device::default();
+    let mut is_removed = false;
     loop {
-        let applied = wanted(&mut ends, &mut desired);
+        let applied = desired_link(&mut ends, &mut desired);
         let result = match applied.clone() {
             None => Ok(()),
-            Some((ends, _)) if ends.peers.is_empty() => {
+            Some(DesiredLink { ends, .. }) if ends.peers.is_empty() => {
                 link.is_up.store(false, Ordering::Relaxed);
-                if !std::mem::replace(&mut is_removed, true) {
+                if !is_removed {
+                    is_removed = true;
                     remove().await;
                 }
                 Ok(())
             }
-            Some((ends, routes)) => {
+            Some(DesiredLink { ends, routes }) => {
                 is_removed = false;
                 let result = device.apply(ends, routes).await;
                 link.is_up.store(result.is_ok(), Ordering::Relaxed);
                 result.and(on_own_thread(host_firewall::open).await)
             }
         };
-        let pause = result.as_ref().map_or(RETRY_PAUSE, |()| CHECK_PERIOD);
-        let text = |error: CommandError| format!("cannot replicate volumes: {error}");
-        problems.set(Topic::MirrorLink, result.err().map(text));
+
+        let pause = if result.is_ok() { CHECK_PERIOD } else { RETRY_PAUSE };
+        let problem = result.err().map(|error| format!("cannot replicate volumes: {error}"));
+        problems.set(Topic::MirrorLink, problem);
+
+        // Wait for the next check, or for an update that concerns the link.
         let next_check = Instant::now() + pause;
-        while wanted(&mut ends, &mut desired) == applied {
+        while desired_link(&mut ends, &mut desired) == applied {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep_until(next_check) => break,

@@ -23,23 +23,28 @@ use crate::script::BRIDGE;
 
 /// The MTU of this node's link, which is read once for each address and after each check.
 #[derive(Debug, Default)]
-pub(crate) struct Link(Option<(IpAddr, Option<u16>)>);
+pub(crate) struct Link {
+    /// The address whose link was read, if `mtu` is up to date.
+    address: Option<IpAddr>,
+    mtu: Option<u16>,
+}
 
 impl Link {
     /// Returns the MTU, or `None` if it is unknown.
     pub(crate) async fn mtu(&mut self, attached: &NodeNetworks) -> Option<u16> {
-        let own = attached.host()?;
-        if self.0.is_none_or(|(address, _)| address != own) {
+        let address = attached.host()?;
+        if self.address != Some(address) {
             // An address that is not local belongs to NAT, which is behind the default route.
-            let read = move || Ok(host::mtu_at(own).or_else(host::outbound_mtu));
-            self.0 = Some((own, on_own_thread(read).await.ok()?));
+            let read = move || Ok(host::mtu_at(address).or_else(host::outbound_mtu));
+            self.mtu = on_own_thread(read).await.ok()?;
+            self.address = Some(address);
         }
-        self.0?.1
+        self.mtu
     }
 
     /// Makes the next [`Self::mtu`] read the link again.
-    pub(crate) fn check(&mut self) {
-        self.0 = None;
+    pub(crate) fn invalidate(&mut self) {
+        self.address = None;
     }
 }
 
@@ -74,11 +79,13 @@ pub(crate) fn fit(network: &Network, path_mtu: u16) -> Result<(), CommandError> 
             config.subnet, config.gateway
         ))?;
     }
+
     if network.dual_stack().is_some() {
         // Below the minimum of IPv6, the VXLAN packets are fragmented instead.
         let mtu = path_mtu.max(dual_stack::MTU_MIN);
         set_sysctl(&format!("ipv6/conf/{BRIDGE}/mtu"), &mtu.to_string())?;
     }
+
     let lowered = (path_mtu < network.mtu()).then_some(path_mtu);
     // Without nftables for bridges, `br_netfilter` passes all packets to the family `inet`.
     let install = |family| Tool::Nft.script(&rules(family, lowered));
@@ -88,16 +95,16 @@ pub(crate) fn fit(network: &Network, path_mtu: u16) -> Result<(), CommandError> 
 /// Returns the script that clamps the MSS to `mtu`, or removes the clamp.
 fn rules(table_family: &str, mtu: Option<u16>) -> String {
     let table = format!("table {table_family} swarmd_mtu");
-    let clamp = |mtu| {
-        format!(
+    let mut script = format!("{table}\ndelete {table}\n");
+    if let Some(mtu) = mtu {
+        script += &format!(
             "{table} {{ chain fitting {{ type filter hook prerouting priority -300; \
              meta protocol ip {} meta protocol ip6 {} }}; }}\n",
             clamp_mss(Family::V4, mtu),
             clamp_mss(Family::V6, mtu)
-        )
-    };
-    let clamp = mtu.map(clamp).unwrap_or_default();
-    format!("{table}\ndelete {table}\n{clamp}")
+        );
+    }
+    script
 }
 
 #[cfg(test)]

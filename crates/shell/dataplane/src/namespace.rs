@@ -94,6 +94,7 @@ impl Tool {
         if script.is_empty() {
             return Ok(());
         }
+
         let args: &[&str] = match self {
             Self::Ip | Self::Ip6 | Self::Bridge => &["-batch", "-"],
             _ => &["-f", "-"],
@@ -112,20 +113,26 @@ impl Tool {
     /// Runs the program with `input` on its standard input, and returns its standard output.
     pub(crate) fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
         let mut command = Command::new(self.name());
-        command.args((self == Self::Ip6).then_some("-6"));
-        command.args(args).stdin(Stdio::piped());
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let not_run =
-            |source| CommandError::NotRun { program: self.name(), package: self.package(), source };
-        let mut child = command.spawn().map_err(not_run)?;
+        if self == Self::Ip6 {
+            command.arg("-6");
+        }
+        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
+        let mut child = command.spawn().map_err(|source| CommandError::NotRun {
+            program: self.name(),
+            package: self.package(),
+            source,
+        })?;
         if let Some(mut stdin) = child.stdin.take() {
             // If the program has exited, its error output gives the reason.
             let _unread = stdin.write_all(input.as_bytes());
         }
+
         let output = child.wait_with_output()?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
+
         let stderr = String::from_utf8_lossy(&output.stderr);
         Err(CommandError::Failed {
             program: self.name(),
@@ -151,8 +158,7 @@ impl Namespace {
 
     /// Its name, if it has one.
     pub(crate) fn name(&self) -> &str {
-        let name = self.0.file_name().and_then(|name| name.to_str());
-        name.unwrap_or_default()
+        self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
     /// Whether the namespace exists.
@@ -190,8 +196,8 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     std::thread::Builder::new()
         .name("network".to_owned())
         .spawn(move || drop(done.send(work())))?;
-    let lost = |_| io::Error::other("the thread that did it failed by a bug");
-    result.await.map_err(lost)?
+
+    result.await.map_err(|_| io::Error::other("the thread that did it failed by a bug"))?
 }
 
 pub(crate) fn wireguard_namespace() -> Namespace {
@@ -202,6 +208,7 @@ pub(crate) fn wireguard_namespace() -> Namespace {
 /// VXLAN devices of encrypted networks would vanish with it.
 pub(crate) async fn ensure_wireguard_namespace() -> Result<Namespace, CommandError> {
     static CREATING: Mutex<()> = Mutex::new(());
+
     let provide = || {
         let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
         if !wireguard_namespace().exists() {

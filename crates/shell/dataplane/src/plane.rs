@@ -1,4 +1,16 @@
 //! Reconciles this node's kernel with the network state from the managers.
+//!
+//! A [`Plane`] takes two inputs through watch channels: the desired networks from the agent, and
+//! the running processes from the executor. Four background tasks follow them:
+//!
+//! - The [`Reconciler`] programs the networks, the IPv6 uplinks and the routing mesh. It publishes
+//!   what it has applied, which starting and stopping tasks wait for.
+//! - [`wireguard::run`] maintains the encrypted interface.
+//! - [`mirror_link::run`] maintains the link that replicates volumes.
+//! - [`probe_peers`] checks that the other nodes are reachable.
+//!
+//! A failure does not end a task. It is listed in [`Problems`], and retried. See
+//! `design/networks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -29,7 +41,7 @@ use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::problems::{self, Problems, Topic};
-use crate::process::{ProcessStage, Running};
+use crate::process::{Process, ProcessStage, Running};
 use crate::segment::{self, Segment};
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
@@ -85,8 +97,8 @@ impl LazyPlane {
 
     /// Names the nodes with which this one replicates volumes. An empty set removes the link to
     /// them. Until the first call, the link of an earlier process stays as it is.
-    pub fn set_mirror_peers(&self, own: NodeId, peers: BTreeSet<NodeId>) {
-        self.mirror_link.set_peers(own, peers);
+    pub fn set_mirror_peers(&self, local_node: NodeId, peers: BTreeSet<NodeId>) {
+        self.mirror_link.set_peers(local_node, peers);
     }
 
     /// Whether sockets can bind to this node's [`mirror_address`](crate::mirror_address). The peers
@@ -101,13 +113,16 @@ impl LazyPlane {
             return Some("overlay networks are unavailable; see the log of swarmd".to_owned());
         };
         if !family::has_ipv6() {
-            let why = "the kernel has no IPv6; remove ipv6.disable=1 from its command line";
-            return Some(why.to_owned());
+            let reason = "the kernel has no IPv6; remove ipv6.disable=1 from its command line";
+            return Some(reason.to_owned());
         }
+        if plane.wireguard.can_encrypt() {
+            return None;
+        }
+
         let missing = "WireGuard is unavailable; install wireguard-tools, and wireguard-go if the \
                        kernel has no WireGuard";
-        let why = || plane.problems.get(Topic::WireGuard);
-        (!plane.wireguard.can_encrypt()).then(|| why().unwrap_or_else(|| missing.to_owned()))
+        Some(plane.problems.get(Topic::WireGuard).unwrap_or_else(|| missing.to_owned()))
     }
 }
 
@@ -137,15 +152,20 @@ struct OpenNetwork {
 impl Plane {
     async fn start(mirror_link: Arc<MirrorLink>) -> Result<Self, CommandError> {
         check_machine().await?;
+
         let (desired, desired_rx) = watch::channel(None);
-        let (networks_tx, known) = watch::channel(AppliedNetworks::new());
+        let (networks_tx, applied_networks) = watch::channel(AppliedNetworks::new());
         let (version_tx, applied) = watch::channel(0);
         let (running, running_rx) = watch::channel(Running::new());
         let (processes_tx, applied_processes) = watch::channel(Running::new());
-        let (problems, stop) = (Problems::default(), CancellationToken::new());
+
+        let problems = Problems::default();
         let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
         problems.set(Topic::BlockedMesh, blocked.ok().flatten());
-        let (workers, wireguard) = (TaskTracker::new(), wireguard::Status::new().await);
+        let wireguard = wireguard::Status::new().await;
+
+        let stop = CancellationToken::new();
+        let workers = TaskTracker::new();
         let tunnel = workers.spawn(wireguard::run(
             desired_rx.clone(),
             wireguard.clone(),
@@ -159,18 +179,21 @@ impl Plane {
             stop.clone(),
         ));
         let prober = workers.spawn(probe_peers(desired_rx.clone(), problems.clone(), stop.clone()));
-        let reconciler = workers.spawn(reconcile(
-            desired_rx,
-            (running_rx, processes_tx),
-            (networks_tx, version_tx),
-            problems.clone(),
-            stop.clone(),
-        ));
+        let channels = Channels {
+            desired: desired_rx,
+            running: running_rx,
+            applied_networks: networks_tx,
+            applied_version: version_tx,
+            applied_processes: processes_tx,
+        };
+        let reconciler =
+            workers.spawn(Reconciler::new(channels, problems.clone()).run(stop.clone()));
         workers.close();
+
         Ok(Self {
             desired,
             applied,
-            ports: Ports::new(known),
+            ports: Ports::new(applied_networks),
             running,
             applied_processes,
             problems,
@@ -189,22 +212,25 @@ impl Plane {
     /// Adds the routes and network features of this node to its description. `sets_sysctls` says
     /// whether the runtime can set the sysctls of an interface.
     pub fn describe(&self, engine: &mut EngineDescription, sets_sysctls: bool) {
-        let routes = host::routes().into_iter().take(ROUTES_MAX);
-        let routes: Vec<_> = routes.map(|route| route.to_string()).collect();
+        let routes: Vec<_> =
+            host::routes().into_iter().take(ROUTES_MAX).map(|route| route.to_string()).collect();
         engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
         engine.labels.insert(PROBES_LABEL.into(), "1".into());
+
         engine.plugins.push(PluginDescription::overlay_networks());
         let blocks_mesh = self.problems.has(Topic::BlockedMesh);
-        let listed = [
+        let features = [
             (data_path::PLUGIN, self.wireguard.can_encrypt()),
             (SYSCTLS_PLUGIN, sets_sysctls),
             (dual_stack::PLUGIN, family::has_ipv6()),
             (port_scope::PLUGIN, true),
             (data_path::MESH_BLOCKED_PLUGIN, blocks_mesh),
         ];
-        let listed = listed.into_iter().filter(|(_, holds)| *holds);
-        let listed = listed.map(|(name, _)| data_path::network_plugin(name));
-        engine.plugins.extend(listed);
+        for (name, is_present) in features {
+            if is_present {
+                engine.plugins.push(data_path::network_plugin(name));
+            }
+        }
     }
 
     /// Subscribes to reports about the WireGuard interface. Returns `None` before the first one.
@@ -235,26 +261,35 @@ impl Plane {
     /// Records the process of a task, or `None` once it has exited.
     pub fn set_process(&self, task: TaskId, process: Option<(i32, ProcessStage)>) {
         self.running.send_if_modified(|running| {
-            let had = running.remove(&task);
-            let process = match (had, process) {
-                (Some(had), Some(now)) if had.0 == now.0 => Some(had.max(now)),
-                _ => process,
+            let previous = running.remove(&task);
+            let Some((pid, mut stage)) = process else {
+                return previous.is_some();
             };
-            running.extend(process.map(|process| (task, process)));
-            had != process
+
+            // The stage of a process never goes back.
+            if let Some(previous) = previous
+                && previous.pid == pid
+            {
+                stage = stage.max(previous.stage);
+            }
+
+            let current = Process { pid, stage };
+            running.insert(task, current);
+            previous != Some(current)
         });
     }
 
     /// Drains the connections of a stopping task, which takes a few seconds at most.
     pub async fn drain(&self, task: TaskId) {
-        let process = self.running.borrow().get(&task).copied();
-        if let Some((pid, _)) = process {
-            drain::wait(self.desired.subscribe(), task, pid).await;
-            self.running.send_modify(|running| {
-                running.entry(task).and_modify(|p| p.1 = ProcessStage::Stopping);
-            });
-            self.wait_for_mesh(task).await;
-        }
+        let Some(process) = self.running.borrow().get(&task).copied() else {
+            return;
+        };
+        drain::wait(self.desired.subscribe(), task, process.pid).await;
+
+        self.running.send_modify(|running| {
+            running.entry(task).and_modify(|process| process.stage = ProcessStage::Stopping);
+        });
+        self.wait_for_mesh(task).await;
     }
 
     /// Waits up to a few seconds until the local mesh rules reflect a task's stage.
@@ -265,7 +300,8 @@ impl Plane {
         if !drain::is_in_mesh(&self.desired.borrow(), task) {
             return;
         }
-        let is_current = |given: &Running| given.get(&task) == self.running.borrow().get(&task);
+
+        let is_current = |applied: &Running| applied.get(&task) == self.running.borrow().get(&task);
         let mut applied_processes = self.applied_processes.clone();
         let is_late = timeout(APPLY_TIMEOUT, applied_processes.wait_for(is_current)).await.is_err();
         if is_late {
@@ -282,12 +318,14 @@ impl Plane {
 
 /// Removes the networks that any daemon created on this machine. Idempotent.
 pub(crate) async fn remove_all() -> Result<(), CommandError> {
+    // Every removal is attempted, even if an earlier one has failed.
     let mesh = mesh::remove().await;
     let ports = segment::remove_stray_ports().await;
     let is_clean = segment::remove_others(&[]).await;
     mirror_link::remove().await;
     wireguard::remove_all().await;
     uplink::remove().await;
+
     mesh.and(ports)?;
     if is_clean {
         Ok(())
@@ -321,6 +359,7 @@ async fn load_modules() {
 fn dummy_network() -> NodeNetworks {
     let pid = std::process::id();
     let mut entropy = SeededEntropy::new(pid.into());
+
     let network = Arc::new(Network {
         id: NetworkId::random(&mut entropy),
         meta: Meta::default(),
@@ -340,6 +379,7 @@ fn dummy_network() -> NodeNetworks {
         }),
         pending_delete: false,
     });
+
     let entry = DirectoryEntry {
         node: NodeId::random(&mut entropy),
         host: Some(Ipv4Addr::LOCALHOST.into()),
@@ -357,6 +397,7 @@ fn dummy_network() -> NodeNetworks {
         answers_probes: false,
         endpoint: String::new(),
     };
+
     let mut attached = NodeNetworks::new(NodeId::random(&mut entropy));
     let id = network.id;
     attached.apply(NetworkUpdate::Joined { network, vxlan_port: VXLAN_PORT_DEFAULT });
@@ -368,70 +409,221 @@ fn dummy_network() -> NodeNetworks {
     attached
 }
 
-/// Runs the reconciliation loop until it is cancelled.
-async fn reconcile(
-    mut desired: watch::Receiver<Option<NodeNetworks>>,
-    (mut running_rx, processes_tx): (watch::Receiver<Running>, watch::Sender<Running>),
-    (networks_tx, version_tx): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
+/// The reconciler's ends of the channels to the [`Plane`].
+struct Channels {
+    desired: watch::Receiver<Option<NodeNetworks>>,
+    running: watch::Receiver<Running>,
+    applied_networks: watch::Sender<AppliedNetworks>,
+    applied_version: watch::Sender<u64>,
+    applied_processes: watch::Sender<Running>,
+}
+
+/// Programs the networks, the uplinks and the routing mesh, and remembers what it has applied.
+struct Reconciler {
+    networks: BTreeMap<NetworkId, OpenNetwork>,
+    gateway: Gateway,
+    uplinks: Uplinks,
+    link: Link,
+    firewall: Firewall,
+    /// Whether the obsolete networks of an earlier process are gone.
+    are_leftovers_removed: bool,
     problems: Problems,
-    stop: CancellationToken,
-) {
-    let mut open: BTreeMap<NetworkId, OpenNetwork> = BTreeMap::new();
-    let (mut gateway, mut firewall) = (Gateway::default(), Firewall::default());
-    let (mut uplinks, mut is_clean) = (Uplinks::default(), false);
-    let (mut checks, mut has_checked) = (interval(CHECK_PERIOD), false);
-    let mut link = Link::default();
-    loop {
-        let attached = desired.borrow_and_update().clone();
-        let mut is_done = true;
-        if let Some(attached) = attached {
-            if !is_clean {
-                let vnis = attached.networks.values().filter_map(|d| d.network.vni());
-                is_clean =
-                    segment::remove_others(&vnis.chain([probe::VNI]).collect::<Vec<_>>()).await;
-            }
-            let link_mtu = link.mtu(&attached).await;
-            let wanted = (&attached, link_mtu);
-            is_done = apply_networks(wanted, &mut open, &desired, &networks_tx, &problems).await;
-            let running = running_rx.borrow_and_update().clone();
-            let error = uplinks.apply(&attached, &running).await.err();
-            is_done &= error.is_none();
-            let text = error.map(|error| format!("tasks have no IPv6 uplink: {error}"));
-            problems.set(Topic::Uplinks, text);
-            let mesh = DesiredMesh::of(&attached, uplinks.tasks(), link_mtu);
-            let error = gateway.apply(mesh, &running).await.err();
-            is_done &= error.is_none();
+    channels: Channels,
+}
+
+impl Reconciler {
+    fn new(channels: Channels, problems: Problems) -> Self {
+        Self {
+            networks: BTreeMap::new(),
+            gateway: Gateway::default(),
+            uplinks: Uplinks::default(),
+            link: Link::default(),
+            firewall: Firewall::default(),
+            are_leftovers_removed: false,
+            problems,
+            channels,
+        }
+    }
+
+    /// Applies the desired state after every change, failure and check, until it is cancelled.
+    async fn run(mut self, stop: CancellationToken) {
+        let mut checks = interval(CHECK_PERIOD);
+        let mut has_just_checked = false;
+        loop {
+            let attached = self.channels.desired.borrow_and_update().clone();
+            let is_done = match attached {
+                Some(attached) => self.apply(&attached).await,
+                None => true,
+            };
+
             // Check a new device early, unless a check has just caused its setup. Otherwise a
             // recurring fault would trigger a check every two seconds.
-            if gateway.take_opened() && !has_checked {
+            if self.gateway.take_new_device() && !has_just_checked {
                 checks.reset_after(FIRST_CHECK_DELAY);
             }
-            let text = error.map(|error| format!("published ports are not up to date: {error}"));
-            problems.set(Topic::Mesh, text);
-            // Confirm the version even after an error, which is reported as a problem. Stopping
-            // tasks wait for this confirmation, and a longer wait would not help them.
-            let version = attached.version;
-            version_tx.send_if_modified(|last| std::mem::replace(last, version) != version);
-            processes_tx.send_replace(running);
-        }
-        has_checked = false;
-        let changed = tokio::select! {
-            () = stop.cancelled() => false,
-            changed = desired.changed() => changed.is_ok(),
-            changed = running_rx.changed() => changed.is_ok(),
-            () = sleep(RETRY_PAUSE), if !is_done || !is_clean => true,
-            _ = checks.tick() => {
-                has_checked = true;
-                gateway.check().await;
-                uplinks.check();
-                link.check();
-                firewall = check_host_conflicts(&desired, problems.clone(), firewall).await;
-                true
+            has_just_checked = false;
+
+            let should_continue = tokio::select! {
+                () = stop.cancelled() => false,
+                changed = self.channels.desired.changed() => changed.is_ok(),
+                changed = self.channels.running.changed() => changed.is_ok(),
+                () = sleep(RETRY_PAUSE), if !is_done || !self.are_leftovers_removed => true,
+                _ = checks.tick() => {
+                    has_just_checked = true;
+                    self.check().await;
+                    true
+                }
+            };
+            if !should_continue {
+                return;
             }
-        };
-        if !changed {
-            return;
         }
+    }
+
+    /// Makes one pass over everything, and returns whether no retry is needed.
+    async fn apply(&mut self, attached: &NodeNetworks) -> bool {
+        if !self.are_leftovers_removed {
+            let vnis: Vec<_> = attached
+                .networks
+                .values()
+                .filter_map(|directory| directory.network.vni())
+                .chain([probe::VNI])
+                .collect();
+            self.are_leftovers_removed = segment::remove_others(&vnis).await;
+        }
+
+        let link_mtu = self.link.mtu(attached).await;
+        let mut is_done = self.close_obsolete_networks(attached).await;
+        is_done &= self.apply_networks(attached, link_mtu).await;
+
+        let running = self.channels.running.borrow_and_update().clone();
+        let error = self.uplinks.apply(attached, &running).await.err();
+        is_done &= error.is_none();
+        let problem = error.map(|error| format!("tasks have no IPv6 uplink: {error}"));
+        self.problems.set(Topic::Uplinks, problem);
+
+        let mesh = DesiredMesh::of(attached, self.uplinks.tasks(), link_mtu);
+        let error = self.gateway.apply(mesh, &running).await.err();
+        is_done &= error.is_none();
+        let problem = error.map(|error| format!("published ports are not up to date: {error}"));
+        self.problems.set(Topic::Mesh, problem);
+
+        // Confirm the version even after an error, which is reported as a problem. Stopping tasks
+        // wait for this confirmation, and a longer wait would not help them.
+        let version = attached.version;
+        self.channels
+            .applied_version
+            .send_if_modified(|last| std::mem::replace(last, version) != version);
+        self.channels.applied_processes.send_replace(running);
+        is_done
+    }
+
+    /// Removes the networks that the node has left, and returns whether all of them are gone.
+    async fn close_obsolete_networks(&mut self, attached: &NodeNetworks) -> bool {
+        let obsolete: Vec<_> = self
+            .networks
+            .keys()
+            .filter(|id| !attached.networks.contains_key(id))
+            .copied()
+            .collect();
+
+        let mut is_done = true;
+        for id in obsolete {
+            let Some(network) = self.networks.remove(&id) else {
+                continue;
+            };
+
+            // Keep the segment until its last container has exited.
+            if network.segment.is_in_use().await {
+                self.networks.insert(id, network);
+                is_done = false;
+                continue;
+            }
+
+            self.channels.applied_networks.send_modify(|applied| {
+                applied.remove(&id);
+            });
+            drop(network.resolver);
+            network.segment.close().await;
+        }
+        is_done
+    }
+
+    /// Applies the changed networks, and returns whether all of them succeeded.
+    async fn apply_networks(&mut self, attached: &NodeNetworks, link_mtu: Option<u16>) -> bool {
+        let mut problem = None;
+        for (id, directory) in &attached.networks {
+            let underlay = attached.underlay(&directory.network);
+            let path_mtu = mtu::path_mtu(&directory.network, &underlay, link_mtu);
+
+            let has_same_directory = self
+                .channels
+                .applied_networks
+                .borrow()
+                .get(id)
+                .is_some_and(|applied| Arc::ptr_eq(applied, directory));
+            let has_same_path =
+                self.networks.get(id).is_some_and(|open| open.segment.uses(&underlay, path_mtu));
+            if has_same_directory && has_same_path {
+                continue;
+            }
+
+            if let Err(error) =
+                self.apply_network(attached.node, directory, &underlay, path_mtu).await
+            {
+                let name = &directory.network.spec.annotations.name;
+                problem = Some(format!("network {name} is not up to date: {error}"));
+                continue;
+            }
+
+            // Containers start once the network is published, so that waits until the peers know
+            // this node's WireGuard key.
+            let is_cut_off =
+                underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
+            if !is_cut_off {
+                self.channels.applied_networks.send_modify(|applied| {
+                    applied.insert(*id, directory.clone());
+                });
+            }
+        }
+
+        let is_done = problem.is_none();
+        self.problems.set(Topic::Networks, problem);
+        is_done
+    }
+
+    /// Updates a network, or opens it and starts its DNS server.
+    async fn apply_network(
+        &mut self,
+        node: NodeId,
+        directory: &Arc<Directory>,
+        underlay: &Underlay,
+        path_mtu: u16,
+    ) -> Result<(), CommandError> {
+        let id = directory.network.id;
+        if let Some(open) = self.networks.get_mut(&id) {
+            open.segment.apply(directory, node, underlay).await?;
+            return open.segment.fit(&directory.network, path_mtu).await;
+        }
+
+        let mut segment = Segment::open(directory).await?;
+        segment.apply(directory, node, underlay).await?;
+        segment.fit(&directory.network, path_mtu).await?;
+
+        let sockets = segment::dns_sockets(&directory.network).await?;
+        let server = tokio::spawn(dns::serve(sockets, id, self.channels.desired.clone()));
+        self.networks.insert(id, OpenNetwork { segment, resolver: AbortOnDropHandle::new(server) });
+        Ok(())
+    }
+
+    /// Looks for what other programs have changed, so that the next pass restores it.
+    async fn check(&mut self) {
+        self.gateway.check().await;
+        self.uplinks.invalidate();
+        self.link.invalidate();
+        self.firewall =
+            check_host_conflicts(&self.channels.desired, self.problems.clone(), self.firewall)
+                .await;
     }
 }
 
@@ -447,6 +639,7 @@ async fn check_host_conflicts(
             problems.set(Topic::Routes, problems::route_conflict(attached));
             problems.set(Topic::Ports, problems::port_conflict(attached));
         }
+
         let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
         problems.set(Topic::Firewall, firewall.check(has_mesh));
         problems.set(Topic::BlockedMesh, firewall::blocked_mesh());
@@ -464,90 +657,15 @@ async fn probe_peers(
     let mut prober = Prober::default();
     while stop.run_until_cancelled(sleep(PROBE_PAUSE)).await.is_some() {
         let peers = desired.borrow().as_ref().and_then(Peers::of);
-        let found = match peers {
+        let outcome = match peers {
             Some(peers) => prober.round(peers).await,
             None => Ok(None),
         };
-        let text = found.unwrap_or_else(|error| {
+
+        let problem = outcome.unwrap_or_else(|error| {
             prober = Prober::default();
             Some(format!("cannot probe the other nodes: {error}"))
         });
-        problems.set(Topic::Peers, text);
+        problems.set(Topic::Peers, problem);
     }
-}
-
-/// Applies the changed networks, and returns whether no retry is needed.
-async fn apply_networks(
-    (attached, link_mtu): (&NodeNetworks, Option<u16>),
-    open: &mut BTreeMap<NetworkId, OpenNetwork>,
-    desired: &watch::Receiver<Option<NodeNetworks>>,
-    networks_tx: &watch::Sender<AppliedNetworks>,
-    problems: &Problems,
-) -> bool {
-    let mut problem = None;
-    let mut is_done = true;
-    let left: Vec<_> =
-        open.keys().filter(|id| !attached.networks.contains_key(id)).copied().collect();
-    for id in left {
-        // Keep the segment until its last container has exited.
-        let Some(OpenNetwork { segment, resolver }) = open.remove(&id) else {
-            continue;
-        };
-        if segment.is_in_use().await {
-            open.insert(id, OpenNetwork { segment, resolver });
-            is_done = false;
-            continue;
-        }
-        networks_tx.send_modify(|known| drop(known.remove(&id)));
-        drop(resolver);
-        segment.close().await;
-    }
-    for (id, directory) in &attached.networks {
-        let underlay = attached.underlay(&directory.network);
-        let is_known =
-            networks_tx.borrow().get(id).is_some_and(|known| Arc::ptr_eq(known, directory));
-        let path_mtu = mtu::path_mtu(&directory.network, &underlay, link_mtu);
-        let is_current = |it: &OpenNetwork| it.segment.uses(&underlay, path_mtu);
-        if is_known && open.get(id).is_some_and(is_current) {
-            continue;
-        }
-        let is_cut_off =
-            underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
-        let path = (&underlay, path_mtu);
-        match apply_network(attached.node, directory, path, open, desired).await {
-            // Do not publish the network as applied yet, so that no container starts before the
-            // peers know this node's WireGuard key.
-            Ok(()) if is_cut_off => {}
-            Ok(()) => networks_tx.send_modify(|known| drop(known.insert(*id, directory.clone()))),
-            Err(error) => {
-                let name = &directory.network.spec.annotations.name;
-                problem = Some(format!("network {name} is not up to date: {error}"));
-                is_done = false;
-            }
-        }
-    }
-    problems.set(Topic::Networks, problem);
-    is_done
-}
-
-async fn apply_network(
-    node: NodeId,
-    directory: &Arc<Directory>,
-    (underlay, path_mtu): (&Underlay, u16),
-    open: &mut BTreeMap<NetworkId, OpenNetwork>,
-    desired: &watch::Receiver<Option<NodeNetworks>>,
-) -> Result<(), CommandError> {
-    let id = directory.network.id;
-    if let Some(open) = open.get_mut(&id) {
-        open.segment.apply(directory, node, underlay).await?;
-        return open.segment.fit(&directory.network, path_mtu).await;
-    }
-    let mut segment = Segment::open(directory).await?;
-    segment.apply(directory, node, underlay).await?;
-    segment.fit(&directory.network, path_mtu).await?;
-    let sockets = segment::dns_sockets(&directory.network).await?;
-    let resolver = tokio::spawn(dns::serve(sockets, id, desired.clone()));
-    let resolver = AbortOnDropHandle::new(resolver);
-    open.insert(id, OpenNetwork { segment, resolver });
-    Ok(())
 }

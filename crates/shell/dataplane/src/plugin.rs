@@ -199,6 +199,7 @@ impl DockerPlugin {
         let Ok(_socket) = bind(dir).await else {
             return Ok(());
         };
+
         let removed = plane::remove_all().await;
         unbind(dir);
         match removed {
@@ -208,13 +209,13 @@ impl DockerPlugin {
     }
 }
 
-fn socket(dir: &Path) -> PathBuf {
+fn socket_path(dir: &Path) -> PathBuf {
     dir.join(format!("{DRIVER}.sock"))
 }
 
 /// Removes the socket that [`bind`] made.
 fn unbind(dir: &Path) {
-    let _not_there = std::fs::remove_file(socket(dir));
+    let _not_there = std::fs::remove_file(socket_path(dir));
 }
 
 /// Returns whether another daemon serves the socket. If this process itself serves it, the driver
@@ -227,10 +228,12 @@ async fn is_taken(path: &Path) -> bool {
             // `WouldBlock` means a full backlog: a server exists, but is not accepting connections.
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
+
         let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
         if server != i32::try_from(std::process::id()).ok() {
             return !is_placeholder(stream).await;
         }
+
         if Instant::now() >= deadline {
             return true;
         }
@@ -255,10 +258,11 @@ async fn is_placeholder(mut stream: UnixStream) -> bool {
 /// # Errors
 /// If another process serves there, or the file system refuses.
 async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
-    let path = socket(dir);
+    let path = socket_path(dir);
     if is_taken(&path).await {
         return Err(BindError::Taken { path });
     }
+
     let make = || {
         std::fs::create_dir_all(dir)?;
         if std::fs::symlink_metadata(&path).is_ok_and(|found| found.file_type().is_socket()) {
@@ -278,6 +282,35 @@ struct Endpoint {
     is_attachment: bool,
 }
 
+/// Where an endpoint asks to be connected. An invalid ID counts as missing.
+struct EndpointRequest {
+    network: Option<NetworkId>,
+    task: Option<TaskId>,
+    cidr: String,
+    ipv6: Option<String>,
+}
+
+impl EndpointRequest {
+    /// Reads the options that the executor gives the endpoint of a task.
+    fn from_options(options: &Value) -> Self {
+        Self {
+            network: string_field(options, NETWORK_OPTION).parse().ok(),
+            task: string_field(options, TASK_OPTION).parse().ok(),
+            cidr: string_field(options, ADDRESS_OPTION).to_owned(),
+            ipv6: options[IPV6_ADDRESS_OPTION].as_str().map(str::to_owned),
+        }
+    }
+
+    fn from_grant(granted: GrantedAddress) -> Self {
+        Self {
+            network: Some(granted.network),
+            task: Some(granted.task),
+            cidr: granted.address,
+            ipv6: granted.ipv6_address,
+        }
+    }
+}
+
 /// The request handler.
 struct Driver {
     ports: Ports,
@@ -288,13 +321,16 @@ struct Driver {
 /// Serves the engine until the task is aborted.
 async fn serve(listener: UnixListener, ports: Ports, handler: Arc<dyn AttachmentHandler>) {
     let driver = Arc::new(Driver { ports, endpoints: Mutex::default(), handler });
+
     // Connections must end with this task. The engine keeps them open, and would otherwise call a
     // stale driver after the node joins another cluster.
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
-            Ok((stream, _)) => drop(connections.spawn(serve_connection(stream, driver.clone()))),
+            Ok((stream, _)) => {
+                connections.spawn(serve_connection(stream, driver.clone()));
+            }
             Err(error) => {
                 tracing::warn!(%error, "the engine cannot ask for networks");
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -308,6 +344,7 @@ async fn serve_connection(stream: UnixStream, driver: Arc<Driver>) {
         let driver = driver.clone();
         async move { Ok::<_, std::convert::Infallible>(driver.respond(request).await) }
     });
+
     let builder = hyper::server::conn::http1::Builder::new();
     let served = builder.serve_connection(TokioIo::new(stream), answer);
     if let Err(error) = served.await {
@@ -315,21 +352,26 @@ async fn serve_connection(stream: UnixStream, driver: Arc<Driver>) {
     }
 }
 
-fn text<'a>(request: &'a Value, field: &str) -> &'a str {
+fn string_field<'a>(request: &'a Value, field: &str) -> &'a str {
     request[field].as_str().unwrap_or_default()
 }
 
 impl Driver {
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let method = request.uri().path().to_owned();
-        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX)
+            .collect()
+            .await
+            .map(|body| body.to_bytes())
+            .unwrap_or_default();
         // Some calls have no body.
         let request = serde_json::from_slice(&body).unwrap_or(Value::Null);
+
         let answer = self.answer(&method, &request).await.unwrap_or_else(|why| {
             tracing::warn!(method, why, "the engine was refused a part of a network");
             json!({ "Err": why })
         });
+
         let mut response = Response::new(Full::from(answer.to_string()));
         let kind = http::HeaderValue::from_static("application/vnd.docker.plugins.v1+json");
         response.headers_mut().insert(http::header::CONTENT_TYPE, kind);
@@ -337,7 +379,7 @@ impl Driver {
     }
 
     async fn answer(&self, method: &str, request: &Value) -> Result<Value, String> {
-        let endpoint = text(request, "EndpointID");
+        let endpoint = string_field(request, "EndpointID");
         match method {
             "/Plugin.Activate" => Ok(json!({ "Implements": ["NetworkDriver"] })),
             "/NetworkDriver.GetCapabilities" => {
@@ -347,7 +389,7 @@ impl Driver {
             "/NetworkDriver.Join" => self.join(endpoint).await,
             "/NetworkDriver.EndpointOperInfo" => {
                 let state = self.endpoints().get(endpoint).copied();
-                if let Some((task, address)) = state.and_then(|p| Some((p.task?, p.address))) {
+                if let Some(Endpoint { task: Some(task), address, .. }) = state {
                     self.handler.joined(endpoint, task, address).await;
                 }
                 Ok(json!({ "Value": {} }))
@@ -368,28 +410,26 @@ impl Driver {
     async fn create(&self, endpoint: &str, request: &Value) -> Result<Value, String> {
         let options = &request["Options"];
         let attachment = options[ATTACHMENT_OPTION].as_str();
-        let (network, task, cidr, ipv6) = match attachment {
-            Some(_) if !text(&request["Interface"], "MacAddress").is_empty() => {
-                return Err(NO_OWN_MAC.into());
-            }
+        if attachment.is_some() && !string_field(&request["Interface"], "MacAddress").is_empty() {
+            return Err(NO_OWN_MAC.into());
+        }
+
+        // A task already has its address. A standalone container gets one from the managers now.
+        let EndpointRequest { network, task, cidr, ipv6 } = match attachment {
             Some(option) => {
-                let given = self.handler.begin(endpoint, option).await?;
-                (Some(given.network), Some(given.task), given.address, given.ipv6_address)
+                EndpointRequest::from_grant(self.handler.begin(endpoint, option).await?)
             }
-            None => (
-                text(options, NETWORK_OPTION).parse().ok(),
-                text(options, TASK_OPTION).parse().ok(),
-                text(options, ADDRESS_OPTION).to_owned(),
-                options[IPV6_ADDRESS_OPTION].as_str().map(str::to_owned),
-            ),
+            None => EndpointRequest::from_options(options),
         };
         let (Some(network), Some(address)) = (network, ipv4_without_prefix(&cidr)) else {
             return Err(
                 "name the network as the cluster does, at swarmd's Engine API socket".into()
             );
         };
+
         let state = Endpoint { network, address, task, is_attachment: attachment.is_some() };
         self.endpoints().insert(endpoint.to_owned(), state);
+
         let mut interface = json!({ "Address": cidr, "MacAddress": mac(address) });
         if let Some(ipv6) = ipv6 {
             interface["AddressIPv6"] = ipv6.into();
@@ -399,26 +439,32 @@ impl Driver {
 
     async fn delete(&self, endpoint: &str) {
         let state = self.endpoints().remove(endpoint);
-        // An unknown endpoint may have been created by an earlier process, so check the managers'
-        // list.
-        let is_listed = || self.ports.is_listed(endpoint);
-        if state.map_or_else(is_listed, |state| state.is_attachment) {
+        let is_attachment = match state {
+            Some(state) => state.is_attachment,
+            // An earlier process may have created the endpoint, so check the managers' list.
+            None => self.ports.is_listed(endpoint),
+        };
+
+        if is_attachment {
             self.handler.end(endpoint).await;
         }
     }
 
     async fn join(&self, endpoint: &str) -> Result<Value, String> {
         let state = self.endpoints().get(endpoint).copied();
-        let state =
-            state.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
-        let (network, address) = (state.network, state.address);
-        if let Some(task) = state.task.filter(|_| state.is_attachment)
+        let Some(Endpoint { network, address, task, is_attachment }) = state else {
+            return Err(format!("swarmd was started again meanwhile; {TRY_AGAIN}"));
+        };
+
+        if is_attachment
+            && let Some(task) = task
             && !self.ports.ready(task, network, address, UPDATE_TIMEOUT).await
         {
             self.handler.deferred();
             return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
         }
-        let name = self.ports.add(endpoint, state.task, network, address).await?;
+
+        let name = self.ports.add(endpoint, task, network, address).await?;
         Ok(json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } }))
     }
 

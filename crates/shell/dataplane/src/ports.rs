@@ -18,12 +18,12 @@ pub(crate) type AppliedNetworks = BTreeMap<NetworkId, Arc<Directory>>;
 /// Adds and removes ports. It does not keep the plane running.
 #[derive(Debug, Clone)]
 pub struct Ports {
-    known: watch::Receiver<AppliedNetworks>,
+    applied: watch::Receiver<AppliedNetworks>,
 }
 
 impl Ports {
-    pub(crate) fn new(known: watch::Receiver<AppliedNetworks>) -> Self {
-        Self { known }
+    pub(crate) fn new(applied: watch::Receiver<AppliedNetworks>) -> Self {
+        Self { applied }
     }
 
     /// Waits up to `limit` until the applied network assigns `address` to `task`. Returns whether
@@ -35,13 +35,14 @@ impl Ports {
         address: Ipv4Addr,
         limit: Duration,
     ) -> bool {
-        let is_there = |known: &AppliedNetworks| {
-            let directory = known.get(&network);
+        let is_assigned = |applied: &AppliedNetworks| {
+            let directory = applied.get(&network);
             let entry = directory.and_then(|directory| directory.entries().get(&address));
             entry.is_some_and(|entry| entry.task == task)
         };
-        let mut known = self.known.clone();
-        timeout(limit, known.wait_for(is_there)).await.is_ok_and(|known| known.is_ok())
+
+        let mut applied = self.applied.clone();
+        timeout(limit, applied.wait_for(is_assigned)).await.is_ok_and(|applied| applied.is_ok())
     }
 
     /// Creates the port of an endpoint. Returns the name of the interface that the runtime moves
@@ -56,12 +57,14 @@ impl Ports {
         network: NetworkId,
         address: Ipv4Addr,
     ) -> Result<String, String> {
-        let directory = self.known.borrow().get(&network).cloned();
-        let directory = directory.ok_or("the managers did not say yet who is on the network")?;
-        let holder = directory.entries().get(&address).map(|e| e.task);
+        let Some(directory) = self.applied.borrow().get(&network).cloned() else {
+            return Err("the managers did not say yet who is on the network".into());
+        };
+        let holder = directory.entries().get(&address).map(|entry| entry.task);
         if task.is_some() && task != holder {
             return Err("its task has ended, and the address belongs to the next one".into());
         }
+
         let port = segment::add_port(&directory, endpoint, address).await;
         Ok(port.map_err(|error| error.to_string())?.inner)
     }
@@ -73,8 +76,8 @@ impl Ports {
 
     /// Whether the managers list this endpoint of a standalone container.
     pub(crate) fn is_listed(&self, endpoint: &str) -> bool {
-        let known = self.known.borrow();
-        let mut entries = known.values().flat_map(|d| d.entries().values());
+        let applied = self.applied.borrow();
+        let mut entries = applied.values().flat_map(|directory| directory.entries().values());
         entries.any(|entry| entry.endpoint == endpoint)
     }
 }

@@ -42,7 +42,7 @@ const NAMED_MAX: usize = 3;
 /// The source and the targets of probes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peers {
-    own: IpAddr,
+    local_host: IpAddr,
     vxlan_port: u16,
     /// Each peer, and whether it is expected to respond.
     hosts: BTreeMap<IpAddr, bool>,
@@ -65,51 +65,54 @@ impl Peers {
     /// Collects the peers on unencrypted networks, if there are any.
     pub(crate) fn of(attached: &NodeNetworks) -> Option<Self> {
         let is_plain = |network: &types::Network| !attached.underlay(network).is_encrypted();
-        let plain = attached.networks.values().filter(|d| is_plain(&d.network));
-        let tasks = plain.flat_map(|directory| {
-            let entries = directory.entries().values();
-            entries.map(|e| (e.node, e.host, e.answers_probes, directory.vxlan_port))
-        });
-        let mesh = attached.mesh.iter().filter(|mesh| is_plain(&mesh.network));
-        let mesh_nodes = mesh.flat_map(|mesh| {
-            let mesh_nodes = mesh.nodes.iter();
-            mesh_nodes.map(|(node, mesh_node)| {
-                (*node, mesh_node.host, mesh_node.answers_probes, mesh.vxlan_port)
-            })
-        });
-        let (mut own, mut hosts) = (None, BTreeMap::new());
-        for (node, host, answers, vxlan_port) in tasks.chain(mesh_nodes) {
-            let Some(host) = host else { continue };
-            *hosts.entry(host).or_default() |= answers;
+        let mut hosts = BTreeMap::new();
+        let mut local_end = None;
+        let mut add_node = |node, host: Option<IpAddr>, answers_probes: bool, vxlan_port| {
+            let Some(host) = host else { return };
+            *hosts.entry(host).or_default() |= answers_probes;
             if node == attached.node {
-                own = Some((host, vxlan_port));
+                local_end = Some((host, vxlan_port));
+            }
+        };
+
+        for directory in attached.networks.values().filter(|directory| is_plain(&directory.network))
+        {
+            for entry in directory.entries().values() {
+                add_node(entry.node, entry.host, entry.answers_probes, directory.vxlan_port);
             }
         }
-        let (own, vxlan_port) = own?;
-        hosts.remove(&own);
-        (!hosts.is_empty()).then_some(Self { own, vxlan_port, hosts })
+        if let Some(mesh) = &attached.mesh
+            && is_plain(&mesh.network)
+        {
+            for (node, mesh_node) in &mesh.nodes {
+                add_node(*node, mesh_node.host, mesh_node.answers_probes, mesh.vxlan_port);
+            }
+        }
+
+        let (local_host, vxlan_port) = local_end?;
+        hosts.remove(&local_host);
+        (!hosts.is_empty()).then_some(Self { local_host, vxlan_port, hosts })
     }
 
     /// Returns the peers in this node's address family.
     fn reachable(&self) -> impl Iterator<Item = (IpAddr, bool)> {
         let hosts = self.hosts.iter().map(|(host, answers)| (*host, *answers));
-        hosts.filter(|(host, _)| Family::of(*host) == Family::of(self.own))
+        hosts.filter(|(host, _)| Family::of(*host) == Family::of(self.local_host))
     }
 
     /// Returns whether each peer is expected to respond, keyed by its [`inner_address`].
     fn expected(&self) -> BTreeMap<Ipv4Addr, bool> {
-        let reachable = self.reachable();
-        reachable.map(|(host, answers)| (inner_address(host), answers)).collect()
+        self.reachable().map(|(host, answers)| (inner_address(host), answers)).collect()
     }
 
     /// Describes the problem if a live peer uses the other address family.
-    fn mismatch(&self) -> Option<String> {
-        let is_other = |host: &IpAddr| Family::of(*host) != Family::of(self.own);
+    fn family_mismatch(&self) -> Option<String> {
+        let is_other = |host: &IpAddr| Family::of(*host) != Family::of(self.local_host);
         let (other, _) = self.hosts.iter().find(|(host, up)| **up && is_other(host))?;
         Some(format!(
             "this node sends the traffic of tasks from {}, which cannot reach {other}; give all \
              nodes a --data-path-addr of one IP version",
-            self.own
+            self.local_host
         ))
     }
 
@@ -127,37 +130,44 @@ pub(crate) struct Prober {
     /// The peers that were applied to the kernel.
     applied: Option<Peers>,
     misses: BTreeMap<Ipv4Addr, u8>,
-    turn: usize,
+    /// The index of the peer at which the last round began.
+    rotation: usize,
 }
 
 impl Prober {
     /// Probes some of the peers, and describes any problem.
     pub(crate) async fn round(&mut self, peers: Peers) -> Result<Option<String>, CommandError> {
         if self.applied.as_ref() != Some(&peers) {
-            prepare(self.applied.take(), &peers).await?;
+            program_segment(self.applied.take(), &peers).await?;
             self.applied = Some(peers.clone());
         }
-        for (host, has_answered) in probe(&namespace_of(VNI), self.due(&peers.expected())).await? {
-            self.note(host, has_answered);
+
+        let due = self.select_due(&peers.expected());
+        for (host, has_answered) in probe(&namespace_of(VNI), due).await? {
+            self.record(host, has_answered);
         }
-        Ok(peers.mismatch().or_else(|| self.problem(&peers)))
+
+        Ok(peers.family_mismatch().or_else(|| self.problem(&peers)))
     }
 
     /// Selects the peers for this round from those that are expected to respond.
-    pub(crate) fn due(&mut self, hosts: &BTreeMap<Ipv4Addr, bool>) -> Vec<Ipv4Addr> {
-        let answers = |host: &Ipv4Addr| hosts.get(host) == Some(&true);
-        self.misses.retain(|host, _| answers(host));
-        let all: Vec<_> = hosts.keys().copied().filter(answers).collect();
-        self.turn = (self.turn + ROUND_PEERS_MAX) % all.len().max(1);
-        let in_turn = all.iter().cycle().skip(self.turn).take(ROUND_PEERS_MAX);
+    pub(crate) fn select_due(&mut self, hosts: &BTreeMap<Ipv4Addr, bool>) -> Vec<Ipv4Addr> {
+        let is_expected = |host: &Ipv4Addr| hosts.get(host) == Some(&true);
+        self.misses.retain(|host, _| is_expected(host));
+
+        let expected: Vec<_> = hosts.keys().copied().filter(is_expected).collect();
+        self.rotation = (self.rotation + ROUND_PEERS_MAX) % expected.len().max(1);
+        let in_turn = expected.iter().cycle().skip(self.rotation).take(ROUND_PEERS_MAX);
         let suspects = self.misses.keys().take(ROUND_PEERS_MAX);
+
         let mut due: Vec<_> = suspects.chain(in_turn).copied().collect();
         due.sort();
         due.dedup();
         due
     }
 
-    pub(crate) fn note(&mut self, host: Ipv4Addr, has_answered: bool) {
+    /// Counts a miss, or resets the count after an answer.
+    pub(crate) fn record(&mut self, host: Ipv4Addr, has_answered: bool) {
         let misses = self.misses.remove(&host).unwrap_or_default();
         if !has_answered {
             self.misses.insert(host, misses.saturating_add(1));
@@ -165,17 +175,25 @@ impl Prober {
     }
 
     /// Names some of the peers that have missed too many probes, if any has.
-    pub(crate) fn silent(&self, name: impl Fn(Ipv4Addr) -> Option<String>) -> Option<String> {
-        let silent = self.misses.iter().filter(|(_, n)| **n >= MISSES_MIN);
-        let mut silent = silent.filter_map(|(host, _)| name(*host));
+    pub(crate) fn name_silent_peers(
+        &self,
+        name: impl Fn(Ipv4Addr) -> Option<String>,
+    ) -> Option<String> {
+        let mut silent = self
+            .misses
+            .iter()
+            .filter(|(_, misses)| **misses >= MISSES_MIN)
+            .filter_map(|(host, _)| name(*host));
+
         let named = list(silent.by_ref().take(NAMED_MAX));
-        let more = silent.next().map_or("", |_| " and more");
+        let more = if silent.next().is_some() { " and more" } else { "" };
         (!named.is_empty()).then(|| format!("{named}{more}"))
     }
 
     fn problem(&self, peers: &Peers) -> Option<String> {
-        let (hosts, port) = (peers.forwarding().peers, peers.vxlan_port);
-        self.silent(|inner| Some(hosts.get(&inner)?.to_string())).map(|named| {
+        let hosts = peers.forwarding().peers;
+        let port = peers.vxlan_port;
+        self.name_silent_peers(|inner| Some(hosts.get(&inner)?.to_string())).map(|named| {
             format!(
                 "no answer from {named} at UDP port {port}, so tasks cannot reach those \
                  there; open {port}/udp between the nodes, in both directions"
@@ -185,22 +203,36 @@ impl Prober {
 }
 
 /// Programs the probe segment with the peers.
-async fn prepare(applied: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
-    let (own, port) = (peers.own, peers.vxlan_port);
-    let had = match applied.filter(|applied| (applied.own, applied.vxlan_port) == (own, port)) {
-        Some(applied) => applied.forwarding(),
-        None => create(own, port).await.map(|()| Forwarding::default())?,
+async fn program_segment(applied: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
+    let current = if let Some(applied) = applied
+        && applied.local_host == peers.local_host
+        && applied.vxlan_port == peers.vxlan_port
+    {
+        applied.forwarding()
+    } else {
+        create_segment(peers.local_host, peers.vxlan_port).await?;
+        Forwarding::default()
     };
-    let (wanted, device) = (peers.forwarding(), device_of(VNI));
-    let program =
-        move || segment::change(&had.removals(&wanted, &device), &had.additions(&wanted, &device));
+
+    let wanted = peers.forwarding();
+    let device = device_of(VNI);
+    let program = move || {
+        segment::apply_changes(
+            &current.removals(&wanted, &device),
+            &current.additions(&wanted, &device),
+        )
+    };
     namespace_of(VNI).within(program).await
 }
 
-async fn create(host: IpAddr, port: u16) -> Result<(), CommandError> {
-    let (own, options) = (inner_address(host), Family::of(host).vxlan_options());
-    let (namespace, device, mac) = (namespace_of(VNI), device_of(VNI), mac(own));
+async fn create_segment(host: IpAddr, port: u16) -> Result<(), CommandError> {
+    let namespace = namespace_of(VNI);
+    let device = device_of(VNI);
     namespace.remove(device.clone()).await;
+
+    let address = inner_address(host);
+    let mac = mac(address);
+    let options = Family::of(host).vxlan_options();
     let name = namespace.name().to_owned();
     let vxlan = format!(
         "link add {device} netns {name} address {mac} \
@@ -211,8 +243,9 @@ async fn create(host: IpAddr, port: u16) -> Result<(), CommandError> {
         Tool::Ip.script(&vxlan)
     };
     on_own_thread(add).await?;
+
     let up = format!(
-        "addr add {own}/32 dev {device}\nlink set {device} up\nroute add default dev {device}\n"
+        "addr add {address}/32 dev {device}\nlink set {device} up\nroute add default dev {device}\n"
     );
     namespace.within(move || Tool::Ip.script(&up)).await
 }
@@ -228,10 +261,11 @@ pub(crate) async fn probe(
         Ok(sockets.collect::<io::Result<Vec<_>>>()?)
     };
     let sockets = from.within(open).await?;
+
     let probes = hosts.into_iter().zip(sockets).map(|(host, socket)| async move {
         let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
         let error = answer.ok().and_then(Result::err);
-        (host, error.is_some_and(|e| e.kind() == ErrorKind::ConnectionRefused))
+        (host, error.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused))
     });
     Ok(probes.collect::<JoinSet<_>>().join_all().await)
 }
@@ -244,23 +278,23 @@ mod tests {
     fn reports_a_silent_peer_within_bounded_rounds_if_it_should_respond() {
         let host = |n| IpAddr::from([192, 0, 2, n]);
         let mut peers = Peers {
-            own: host(0),
+            local_host: host(0),
             vxlan_port: 4789,
             hosts: (1..=100).map(|n| (host(n), n != 8)).collect(),
         };
         let mut prober = Prober::default();
         for round in 1..=12 {
-            let due = prober.due(&peers.expected());
+            let due = prober.select_due(&peers.expected());
             assert!(due.len() <= 2 * ROUND_PEERS_MAX);
             for peer in due {
-                prober.note(peer, host(7) != peer && host(8) != peer);
+                prober.record(peer, host(7) != peer && host(8) != peer);
             }
             assert!(round >= MISSES_MIN || prober.problem(&peers).is_none());
         }
         let text = prober.problem(&peers).unwrap();
         assert!(text.starts_with("no answer from 192.0.2.7 at"), "{text}");
         peers.hosts.insert(host(7), false);
-        prober.due(&peers.expected());
+        prober.select_due(&peers.expected());
         assert_eq!(prober.problem(&peers), None);
     }
 }

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use overlay::{Backend, NodeNetworks};
+use overlay::{Backend, Mesh, NodeNetworks};
 use types::Subnet;
-use types::service::{PortConfig, Protocol};
+use types::service::Protocol;
 
 use crate::host::{self, is_local_resolver};
 
@@ -39,26 +39,30 @@ impl Problems {
     }
 
     pub(crate) fn get(&self, topic: Topic) -> Option<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(&topic).cloned()
+        let problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        problems.get(&topic).cloned()
     }
 
     /// Sets or clears the problem of a topic.
     pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let text = text.map(|text| format!("{text:.TEXT_CHARS_MAX$}"));
-        match (all.remove(&topic), &text) {
-            (was, Some(text)) if was.as_ref() != Some(text) => tracing::warn!("{text}"),
-            (Some(_), None) => tracing::info!(?topic, "a network problem of this node is resolved"),
-            _ => {}
+        let mut problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let previous = problems.remove(&topic);
+
+        if let Some(full_text) = text {
+            let text = format!("{full_text:.TEXT_CHARS_MAX$}");
+            if previous.as_ref() != Some(&text) {
+                tracing::warn!("{text}");
+            }
+            problems.insert(topic, text);
+        } else if previous.is_some() {
+            tracing::info!(?topic, "a network problem of this node is resolved");
         }
-        all.extend(text.map(|text| (topic, text)));
     }
 
     /// Joins all problems into one line.
     pub(crate) fn text(&self) -> Option<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let texts: Vec<_> = all.values().map(String::as_str).collect();
+        let problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let texts: Vec<_> = problems.values().map(String::as_str).collect();
         (!texts.is_empty()).then(|| texts.join("; also: "))
     }
 }
@@ -69,8 +73,9 @@ pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
     let routes = host::routes();
     attached.networks.values().find_map(|directory| {
         let subnet: Subnet = directory.network.subnet()?.subnet.parse().ok()?;
-        let mut routes = routes.iter().filter(|route| route.prefix_len() >= 16);
-        let route = routes.find(|route| route.overlaps(subnet))?;
+        let route =
+            routes.iter().find(|route| route.prefix_len() >= 16 && route.overlaps(subnet))?;
+
         let name = &directory.network.spec.annotations.name;
         Some(format!(
             "network {name} ({subnet}) overlaps with the machine's route to {route}, so its tasks \
@@ -81,21 +86,31 @@ pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
 
 /// Describes a published port that shadows a listener on the host.
 pub(crate) fn port_conflict(attached: &NodeNetworks) -> Option<String> {
-    let backends = &attached.mesh.as_ref()?.backends;
-    let hidden = |protocol: Protocol| {
-        let ports = backends.values().flat_map(Backend::ports);
-        let is_everywhere = |port: &PortConfig| !port.is_on_localhost() && !port.is_scoped();
-        let ports = ports.filter(|port| port.protocol == protocol && is_everywhere(port));
-        let ports: BTreeSet<_> = ports.map(|port| port.published_port).collect();
-        ports.first()?;
-        let listening = host::listening(protocol).into_iter();
-        let taken = listening.filter(|(address, port)| !is_local_resolver(*address, *port));
-        let port = taken.map(|(_, port)| port).filter(|port| ports.contains(port));
-        Some(format!("{}/{}", port.min()?, protocol.name()))
-    };
-    let port = hidden(Protocol::Tcp).or_else(|| hidden(Protocol::Udp))?;
+    let mesh = attached.mesh.as_ref()?;
+    let port = shadowed_port(mesh, Protocol::Tcp).or_else(|| shadowed_port(mesh, Protocol::Udp))?;
     Some(format!(
         "published port {port} takes the connections of a program that listens there on the \
          machine; publish another port, or stop that program"
     ))
+}
+
+/// Names the lowest port that is published on all addresses, and at which a program listens.
+fn shadowed_port(mesh: &Mesh, protocol: Protocol) -> Option<String> {
+    let published: BTreeSet<_> = mesh
+        .backends
+        .values()
+        .flat_map(Backend::ports)
+        .filter(|port| port.protocol == protocol && !port.is_on_localhost() && !port.is_scoped())
+        .map(|port| port.published_port)
+        .collect();
+    if published.is_empty() {
+        return None;
+    }
+
+    let port = host::listening(protocol)
+        .into_iter()
+        .filter(|(address, port)| published.contains(port) && !is_local_resolver(*address, *port))
+        .map(|(_, port)| port)
+        .min()?;
+    Some(format!("{port}/{}", protocol.name()))
 }

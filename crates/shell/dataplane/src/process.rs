@@ -15,5 +15,12 @@ pub enum ProcessStage {
     Stopping,
 }
 
+/// The main process of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Process {
+    pub(crate) pid: i32,
+    pub(crate) stage: ProcessStage,
+}
+
 /// The processes of tasks that run here.
-pub(crate) type Running = BTreeMap<TaskId, (i32, ProcessStage)>;
+pub(crate) type Running = BTreeMap<TaskId, Process>;

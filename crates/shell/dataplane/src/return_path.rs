@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use types::Subnet;
 
+use crate::family::Family;
 use crate::namespace::Tool;
 use crate::script::mac;
 
@@ -37,10 +38,11 @@ pub(crate) fn bridge_filter() -> Option<String> {
 }
 
 /// Sets up the return path in the current namespace. The namespace must be new, because open
-/// connections would break. `of_machine` is the host's [`bridge_filter`].
+/// connections would break. `host_filter` is the host's [`bridge_filter`].
 pub(crate) fn install(
-    (gateway, prefix_len): (Ipv4Addr, u8),
-    of_machine: Option<&str>,
+    gateway: Ipv4Addr,
+    prefix_len: u8,
+    host_filter: Option<&str>,
 ) -> io::Result<()> {
     let setting = Path::new(BRIDGE_FILTER);
     match Tool::Nft.script(&rules(gateway, prefix_len)) {
@@ -48,7 +50,7 @@ pub(crate) fn install(
         Ok(()) => Ok(()),
         Err(error) => {
             tracing::debug!(%error, "no rules for bridges, so all of a network is tracked");
-            filter_bridges(setting, of_machine)
+            filter_bridges(setting, host_filter)
         }
     }
 }
@@ -59,10 +61,11 @@ pub(crate) fn install_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> 
     let no_redirects = "table ip6 swarmd_redirects { chain sent { \
                         type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }\n";
     Tool::Nft.script(no_redirects).map_err(io::Error::other)?;
+
     let setting = Path::new(BRIDGE_FILTER_IPV6);
     // Neighbor discovery must stay bridged, because a router would not forward it.
     let discovery = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; ";
-    let rules = pair_rules(("swarmd6", "ip6", "ipv6"), (gateway, &subnet.to_string()), discovery);
+    let rules = pair_rules(Family::V6, gateway, &subnet.to_string(), discovery);
     match Tool::Nft.script(&rules) {
         Ok(()) if setting.exists() => fs::write(setting, "0"),
         Ok(()) => Ok(()),
@@ -82,17 +85,20 @@ pub(crate) fn translate_outside_window() -> io::Result<()> {
 
 fn rules(gateway: Ipv4Addr, prefix_len: u8) -> String {
     let subnet = format!("{gateway}/{prefix_len}");
-    pair_rules(("swarmd", "ip", "ipv4"), (gateway, &subnet), "")
+    pair_rules(Family::V4, gateway, &subnet, "")
 }
 
 /// Routes both directions of a pair. Direct connections are then tracked too, so NAT resolves port
 /// clashes with connections through the virtual IP.
-fn pair_rules(
-    (table, ip, kind): (&str, &str, &str),
-    (gateway, subnet): (Ipv4Addr, &str),
-    exempt: &str,
-) -> String {
-    let (own, pair) = (mac(gateway), format!("{ip} saddr . {ip} daddr"));
+fn pair_rules(family: Family, gateway: Ipv4Addr, subnet: &str, exempt: &str) -> String {
+    let (table, kind) = match family {
+        Family::V4 => ("swarmd", "ipv4"),
+        Family::V6 => ("swarmd6", "ipv6"),
+    };
+    let ip = family.nft();
+    let pair = format!("{ip} saddr . {ip} daddr");
+    let gateway_mac = mac(gateway);
+
     format!(
         "table bridge {table} {{\n\
          set routed {{ type {kind}_addr . {kind}_addr; flags dynamic, timeout; \
@@ -102,24 +108,25 @@ fn pair_rules(
          update @routed {{ {pair} }} update @routed {{ {ip} daddr . {ip} saddr }}; }}\n\
          chain arriving {{ type filter hook prerouting priority -200; {exempt}\
          {pair} @routed update @routed {{ {pair} }} \
-         meta pkttype set host ether daddr set {own}; }}\n\
+         meta pkttype set host ether daddr set {gateway_mac}; }}\n\
          }}\n"
     )
 }
 
 /// Falls back to `br_netfilter`. Kernels before 5.3 have no per-namespace `file`, so the host's
 /// value applies.
-fn filter_bridges(file: &Path, of_machine: Option<&str>) -> io::Result<()> {
+fn filter_bridges(file: &Path, host_filter: Option<&str>) -> io::Result<()> {
     if file.exists() {
         return fs::write(file, "1");
     }
-    let remedy = match of_machine.map(str::trim) {
+
+    let remedy = match host_filter.map(str::trim) {
         Some("1") => return Ok(()),
         Some(_) => "sysctl -w net.bridge.bridge-nf-call-iptables=1",
         None => "modprobe br_netfilter",
     };
-    let why = format!("the kernel does not filter what passes bridges; run `{remedy}`");
-    Err(io::Error::other(why))
+    let message = format!("the kernel does not filter what passes bridges; run `{remedy}`");
+    Err(io::Error::other(message))
 }
 
 #[cfg(test)]

@@ -45,24 +45,30 @@ pub(crate) fn mac(address: Ipv4Addr) -> String {
     format!("{MAC_PREFIX}{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
 
+/// Reverses [`mac`].
 fn address_of(mac: &str) -> Option<Ipv4Addr> {
-    let bytes = mac.strip_prefix(MAC_PREFIX)?.split(':');
-    let bytes = bytes.map(|byte| u8::from_str_radix(byte, 16).ok());
-    let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
+    let bytes: Vec<u8> = mac
+        .strip_prefix(MAC_PREFIX)?
+        .split(':')
+        .map(|byte| u8::from_str_radix(byte, 16).ok())
+        .collect::<Option<_>>()?;
     Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?))
 }
 
 impl Forwarding {
     /// Returns the desired state for a node.
     pub(crate) fn wanted(directory: &Directory, node: NodeId, underlay: &Underlay) -> Self {
-        let others = directory.entries().iter();
-        let others = others.filter(|(_, entry)| entry.node != node);
+        let peers = directory
+            .entries()
+            .iter()
+            .filter(|(_, entry)| entry.node != node)
+            .filter_map(|(address, entry)| {
+                Some((*address, underlay.destination(entry.node, entry.host)?))
+            })
+            .collect();
+
         Self {
-            peers: others
-                .filter_map(|(address, entry)| {
-                    Some((*address, underlay.destination(entry.node, entry.host)?))
-                })
-                .collect(),
+            peers,
             virtual_ips: directory.virtual_ips().into_keys().collect(),
             dual_stack: directory.network.dual_stack(),
         }
@@ -74,31 +80,37 @@ impl Forwarding {
 
     /// The services of the network in a family, without the tasks that packets cannot reach.
     pub(crate) fn services(&self, directory: &Directory, node: NodeId, family: Family) -> Services {
-        let of_family = |address: Ipv4Addr| match family {
+        let in_family = |address: Ipv4Addr| match family {
             Family::V4 => Some(address.into()),
             Family::V6 => self.ipv6_of(address),
         };
-        let is_here =
-            |task: &Ipv4Addr| directory.entries().get(task).is_some_and(|e| e.node == node);
-        let is_reached = |task: &Ipv4Addr| self.peers.contains_key(task) || is_here(task);
-        let service = |(address, tasks): (Ipv4Addr, Vec<Ipv4Addr>)| {
-            let tasks = tasks.into_iter().filter(is_reached).filter_map(of_family);
-            Some((of_family(address)?, tasks.collect()))
+        let is_reachable = |task: &Ipv4Addr| {
+            self.peers.contains_key(task)
+                || directory.entries().get(task).is_some_and(|entry| entry.node == node)
         };
-        directory.virtual_ips().into_iter().filter_map(service).collect()
+
+        directory
+            .virtual_ips()
+            .into_iter()
+            .filter_map(|(virtual_ip, tasks)| {
+                let tasks = tasks.into_iter().filter(is_reachable).filter_map(in_family);
+                Some((in_family(virtual_ip)?, tasks.collect()))
+            })
+            .collect()
     }
 
     /// Parses the output of `bridge fdb show` and `ip -o addr show`.
     pub(crate) fn read(forwarding: &str, addresses: &str) -> Self {
-        let peer = |line: &str| {
+        let parse_peer = |line: &str| {
             let words: Vec<_> = line.split_whitespace().collect();
-            let to = words.iter().position(|word| *word == "dst")? + 1;
-            Some((address_of(words.first()?)?, words.get(to)?.parse().ok()?))
+            let destination = words.iter().position(|word| *word == "dst")? + 1;
+            Some((address_of(words.first()?)?, words.get(destination)?.parse().ok()?))
         };
-        let single = |word: &str| word.strip_suffix("/32")?.parse().ok();
+        let parse_virtual_ip = |word: &str| word.strip_suffix("/32")?.parse().ok();
+
         Self {
-            peers: forwarding.lines().filter_map(peer).collect(),
-            virtual_ips: addresses.split_whitespace().filter_map(single).collect(),
+            peers: forwarding.lines().filter_map(parse_peer).collect(),
+            virtual_ips: addresses.split_whitespace().filter_map(parse_virtual_ip).collect(),
             dual_stack: None,
         }
     }
@@ -120,8 +132,9 @@ impl Forwarding {
     /// Returns the scripts that remove obsolete entries. Their lines may fail.
     pub(crate) fn removals(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
-        let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
-        for address in self.peers.keys().filter(|a| !wanted.peers.contains_key(a)) {
+        let Changes { bridge, ip } = &mut changes;
+
+        for address in self.peers.keys().filter(|address| !wanted.peers.contains_key(address)) {
             let mac = mac(*address);
             line(bridge, format_args!("fdb del {mac} dev {device}"));
             line(ip, format_args!("neigh del {address} dev {device}"));
@@ -129,23 +142,27 @@ impl Forwarding {
                 line(ip, format_args!("neigh del {ipv6} dev {device}"));
             }
         }
+
         for gone in self.virtual_ips.difference(&wanted.virtual_ips) {
             if let Some(ipv6) = wanted.ipv6_of(*gone) {
                 line(ip, format_args!("addr del {ipv6}/128 dev {BRIDGE}"));
             }
             line(ip, format_args!("addr del {gone}/32 dev {BRIDGE}"));
         }
+
         changes
     }
 
     /// Returns the scripts that add missing entries. `device` is the VXLAN device.
     pub(crate) fn additions(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
-        let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
+        let Changes { bridge, ip } = &mut changes;
+
         for (address, host) in &wanted.peers {
             if self.peers.get(address) == Some(host) {
                 continue;
             }
+
             let mac = mac(*address);
             for address in [(*address).into()].into_iter().chain(wanted.ipv6_of(*address)) {
                 let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
@@ -153,6 +170,7 @@ impl Forwarding {
             }
             line(bridge, format_args!("fdb replace {mac} dev {device} dst {host}"));
         }
+
         for new in wanted.virtual_ips.difference(&self.virtual_ips) {
             // Add the IPv6 address first. Only the IPv4 address is read back from the kernel, so
             // its presence must imply that both were added.
@@ -161,6 +179,7 @@ impl Forwarding {
             }
             line(ip, format_args!("addr add {new}/32 dev {BRIDGE}"));
         }
+
         changes
     }
 }
@@ -181,17 +200,21 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
     if serving.is_empty() {
         return text;
     }
-    let chain = |ip: &IpAddr| format!("service_{}", ip.to_string().replace(['.', ':'], "_"));
     line(&mut text, format_args!("table {ip} swarmd {{"));
-    for (ip, tasks) in &serving {
+
+    // Each virtual IP has a chain that picks one of its tasks.
+    for (virtual_ip, tasks) in &serving {
         let count = tasks.len();
-        let tasks = list(tasks.iter().enumerate().map(|(n, task)| format!("{n} : {task}")));
+        let tasks = list(tasks.iter().enumerate().map(|(index, task)| format!("{index} : {task}")));
         let choice = format_args!("numgen random mod {count} map {{ {tasks} }}");
-        line(&mut text, format_args!("chain {} {{ dnat to {choice}; }}", chain(ip)));
+        line(&mut text, format_args!("chain {} {{ dnat to {choice}; }}", chain_name(virtual_ip)));
     }
-    let services = list(serving.iter().map(|(ip, _)| format!("{ip} : goto {}", chain(ip))));
-    let tasks: BTreeSet<_> = serving.iter().flat_map(|(_, tasks)| tasks.iter()).collect();
-    let selves = list(tasks.iter().map(|task| format!("{task} . {task}")));
+
+    let services = list(
+        serving
+            .iter()
+            .map(|(virtual_ip, _)| format!("{virtual_ip} : goto {}", chain_name(virtual_ip))),
+    );
     line(
         &mut text,
         format_args!(
@@ -199,6 +222,9 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
              meta l4proto {{ tcp, udp, sctp }} {ip} daddr vmap {{ {services} }}; }}"
         ),
     );
+
+    let tasks: BTreeSet<_> = serving.iter().flat_map(|(_, tasks)| tasks.iter()).collect();
+    let selves = list(tasks.iter().map(|task| format!("{task} . {task}")));
     line(
         &mut text,
         format_args!(
@@ -206,8 +232,9 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
              {ip} saddr . {ip} daddr {{ {selves} }} masquerade; }}"
         ),
     );
+
     // A packet may miss both versions during a replacement. Drop it, so that it is retransmitted.
-    let ips = list(serving.iter().map(|(ip, _)| ip.to_string()));
+    let ips = list(serving.iter().map(|(virtual_ip, _)| virtual_ip.to_string()));
     line(
         &mut text,
         format_args!(
@@ -215,8 +242,13 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
              meta l4proto {{ tcp, udp, sctp }} {ip} daddr {{ {ips} }} drop; }}"
         ),
     );
+
     line(&mut text, format_args!("}}"));
     text
+}
+
+fn chain_name(virtual_ip: &IpAddr) -> String {
+    format!("service_{}", virtual_ip.to_string().replace(['.', ':'], "_"))
 }
 
 /// Joins items with commas.

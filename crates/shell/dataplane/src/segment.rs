@@ -1,8 +1,20 @@
 //! One network in this node's kernel: a namespace with a bridge, a VXLAN device, and a veth pair
 //! for each task.
+//!
+//! ```text
+//! container ── veth pair ──┐
+//! container ── veth pair ── bridge ── VXLAN device ── underlay ── other nodes
+//! ```
+//!
+//! The bridge has the gateway address, at which the DNS server listens, and the virtual IPs, which
+//! nftables balances over the tasks. The *underlay* is the machines' own network, or WireGuard.
+//!
+//! A [`Segment`] remembers what it has applied. It clears each such record before it changes the
+//! kernel, so the call after a failure assumes nothing. See `design/networks.md`.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::mem::discriminant;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::sync::Arc;
 
@@ -74,6 +86,12 @@ pub(crate) struct Segment {
 /// The pairs of a virtual IP and a task that serves it.
 type Backends = BTreeSet<(IpAddr, IpAddr)>;
 
+/// The virtual IPs of one address family.
+struct FamilyServices {
+    family: Family,
+    services: Services,
+}
+
 /// The sockets of a network's DNS server.
 #[derive(Debug)]
 pub(crate) struct DnsSockets {
@@ -81,7 +99,8 @@ pub(crate) struct DnsSockets {
     pub(crate) tcp: TcpListener,
 }
 
-fn gateway(subnet: Option<&IpamConfig>) -> Option<(Ipv4Addr, u8)> {
+/// Returns the gateway address of a subnet, and its prefix length.
+fn parse_gateway(subnet: Option<&IpamConfig>) -> Option<(Ipv4Addr, u8)> {
     let config = subnet?;
     let subnet: Subnet = config.subnet.parse().ok()?;
     Some((config.gateway.parse().ok()?, subnet.prefix_len()))
@@ -117,7 +136,8 @@ impl Segment {
         let name = &network.spec.annotations.name;
         let unusable = || CommandError::Io(io::Error::other(format!("{name} has no subnet")));
         let vni = network.vni().ok_or_else(unusable)?;
-        let (gateway, prefix_len) = gateway(network.subnet()).ok_or_else(unusable)?;
+        let (gateway, prefix_len) = parse_gateway(network.subnet()).ok_or_else(unusable)?;
+
         let segment = Self {
             namespace: namespace_of(vni),
             vni,
@@ -129,12 +149,14 @@ impl Segment {
             rules: String::new(),
             backends: None,
         };
+
         if segment.namespace.exists() {
             if segment.is_complete(format!("{gateway}/{prefix_len}")).await? {
                 return Ok(segment);
             }
             segment.namespace.remove(segment.device.clone()).await;
         }
+
         if let Err(error) = segment.create(prefix_len, network).await {
             segment.close().await;
             return Err(error);
@@ -143,33 +165,40 @@ impl Segment {
     }
 
     /// Whether the gateway address exists, which is the last step of creation.
-    async fn is_complete(&self, own: String) -> Result<bool, CommandError> {
+    async fn is_complete(&self, gateway_cidr: String) -> Result<bool, CommandError> {
         let check = || Tool::Ip.run(&["-4", "-o", "addr", "show"]);
         match self.namespace.within(check).await {
-            Ok(addresses) => Ok(addresses.split_whitespace().any(|word| word == own)),
-            Err(error) if is_no_namespace(&error) => Ok(false),
+            Ok(addresses) => Ok(addresses.split_whitespace().any(|word| word == gateway_cidr)),
+            Err(error) if is_invalid_namespace(&error) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
     async fn create(&self, prefix_len: u8, network: &Network) -> Result<(), CommandError> {
-        let (mtu, dual_stack) = (network.mtu(), network.dual_stack());
-        let add = self.namespace.name().to_owned();
-        on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
+        let name = self.namespace.name().to_owned();
+        on_own_thread(move || Tool::Ip.run(&["netns", "add", &name])).await?;
+
+        let mtu = network.mtu();
         let bridge = format!(
             "link set lo up\n\
              link add {BRIDGE} address {} type bridge mcast_snooping 0\n\
              link set {BRIDGE} mtu {mtu} up\n",
             mac(self.gateway)
         );
-        let (gateway, of_machine) = (self.gateway, return_path::bridge_filter());
+        let gateway = self.gateway;
+        let dual_stack = network.dual_stack();
+        let host_filter = return_path::bridge_filter();
+
         let prepare = move || {
-            return_path::install((gateway, prefix_len), of_machine.as_deref())?;
+            return_path::install(gateway, prefix_len, host_filter.as_deref())?;
             for (setting, value) in SETTINGS {
                 set_sysctl(setting, value)?;
             }
+
             Tool::Ip.script(&bridge)?;
-            dual_stack.map_or(Ok(()), |dual| add_ipv6(gateway, dual))?;
+            if let Some(dual_stack) = dual_stack {
+                add_ipv6(gateway, dual_stack)?;
+            }
             Tool::Ip.script(&format!("addr add {gateway}/{prefix_len} dev {BRIDGE}\n"))
         };
         self.namespace.within(prepare).await
@@ -177,31 +206,30 @@ impl Segment {
 
     /// Connects the bridge to the plain or the encrypted VXLAN device, as the underlay requires. A
     /// device of the other kind is removed first.
-    async fn connect(&mut self, to: &Directory, underlay: &Underlay) -> Result<(), CommandError> {
-        let (is_encrypted, family) = (underlay.is_encrypted(), family_of(underlay));
-        let (vni, mtu, port) = (self.vni, to.network.mtu(), to.vxlan_port);
-        let (device, other) = if is_encrypted {
+    async fn connect(
+        &mut self,
+        directory: &Directory,
+        underlay: &Underlay,
+    ) -> Result<(), CommandError> {
+        let is_encrypted = underlay.is_encrypted();
+        let family = family_of(underlay);
+        let vni = self.vni;
+        let (device, other_device) = if is_encrypted {
             (encrypted_device_of(vni), device_of(vni))
         } else {
             (device_of(vni), encrypted_device_of(vni))
         };
-        (self.device, self.forwarding) = (device.clone(), None);
+        self.device = device.clone();
+        self.forwarding = None;
+
         let wanted = device.clone();
-        let clear = move || {
-            let links = Tool::Ip.run(&["-o", "link", "show"])?;
-            if links.contains(&format!(": {other}")) {
-                Tool::Ip.run(&["link", "del", &other])?;
-            }
-            let Ok(shown) = Tool::Ip.run(&["-d", "link", "show", "dev", &wanted]) else {
-                return Ok(false);
-            };
-            if Family::of_vxlan(&shown) == family {
-                Ok(true)
-            } else {
-                Tool::Ip.run(&["link", "del", &wanted]).map(|_| false)
-            }
-        };
-        if !self.namespace.within(clear).await? {
+        let has_device = self
+            .namespace
+            .within(move || remove_unfit_devices(&wanted, &other_device, family))
+            .await?;
+        if !has_device {
+            let mtu = directory.network.mtu();
+            let port = directory.vxlan_port;
             let vxlan = format!(
                 "link add {device} netns {} mtu {mtu} \
                  type vxlan id {vni} dstport {port} nolearning proxy{}\n",
@@ -210,6 +238,7 @@ impl Segment {
             );
             add_vxlan(vxlan, is_encrypted).await?;
         }
+
         let connect = move || {
             Tool::Ip.script(&format!("link set {device} master {BRIDGE} up\n"))?;
             Tool::Bridge.script(&format!("link set dev {device} learning off\n"))
@@ -244,60 +273,66 @@ impl Segment {
         node: NodeId,
         underlay: &Underlay,
     ) -> Result<(), CommandError> {
-        let kind = std::mem::discriminant::<Underlay>;
-        if self.underlay.take().as_ref().map(kind) != Some(kind(underlay)) {
+        let has_same_kind = self
+            .underlay
+            .take()
+            .is_some_and(|applied| discriminant(&applied) == discriminant(underlay));
+        if !has_same_kind {
             self.connect(directory, underlay).await?;
         }
+
+        // Work out the changes to the peers and the virtual IPs.
         let wanted = Forwarding::wanted(directory, node, underlay);
-        let (gone, new) = match self.forwarding.take() {
-            Some(had) => {
-                (had.removals(&wanted, &self.device), had.additions(&wanted, &self.device))
-            }
-            None => {
-                let had = self.read().await?;
-                // A peer may be only partly programmed, so add all of them again.
-                let known =
-                    Forwarding { virtual_ips: had.virtual_ips.clone(), ..Forwarding::default() };
-                (had.removals(&wanted, &self.device), known.additions(&wanted, &self.device))
-            }
+        let was_known = self.forwarding.is_some();
+        let mut applied = match self.forwarding.take() {
+            Some(applied) => applied,
+            None => self.read_forwarding().await?,
         };
-        let families = [Family::V4].into_iter().chain(wanted.dual_stack.map(|_| Family::V6));
-        let services = families.map(|family| (family, wanted.services(directory, node, family)));
-        let services: Vec<_> = services.collect();
-        let rules: String = services.iter().map(|(family, of)| rules(of, *family)).collect();
-        let new_rules = (rules != self.rules).then(|| rules.clone());
+        let removals = applied.removals(&wanted, &self.device);
+        if !was_known {
+            // A peer may be only partly programmed, so add all of them again.
+            applied.peers.clear();
+        }
+        let additions = applied.additions(&wanted, &self.device);
+        let with_new_peers = (!additions.bridge.is_empty()).then(|| wanted.clone());
+
+        // Work out the changes to load balancing.
+        let tables = services_by_family(&wanted, directory, node);
+        let rules: String =
+            tables.iter().map(|table| rules(&table.services, table.family)).collect();
+        let changed_rules = (rules != self.rules).then(|| rules.clone());
         self.rules.clear();
-        let (before, backends) = (self.backends.take(), backends_of(&services));
-        let has_lost_backend = before.is_none_or(|before| !before.is_subset(&backends));
-        let moved = (!new.bridge.is_empty()).then(|| wanted.clone());
+        let backends = backends_of(&tables);
+        let has_lost_backend = self.backends.take().is_none_or(|old| !old.is_subset(&backends));
+
         let program = move || {
-            if let Some(moved) = moved {
-                let forwarding = Tool::Bridge.run(&["fdb", "show"])?;
-                Tool::Ip.try_script(&moved.fence(&forwarding));
+            // A new peer may have taken over the address of a local container.
+            if let Some(wanted) = with_new_peers {
+                let shown = Tool::Bridge.run(&["fdb", "show"])?;
+                Tool::Ip.try_script(&wanted.fence(&shown));
             }
-            change(&gone, &new)?;
-            if let Some(rules) = new_rules {
-                Tool::Nft.script(&rules)?;
-                return_path::translate_outside_window()?;
-                for (family, of) in &services {
-                    forget_flows(*family, of);
-                }
+            apply_changes(&removals, &additions)?;
+            if let Some(rules) = changed_rules {
+                install_rules(&rules, &tables)?;
             }
-            Ok(has_lost_backend.then(|| stale_attempts(&services)))
+            Ok(if has_lost_backend { stale_attempts(&tables) } else { Vec::new() })
         };
-        let attempts = self.namespace.within(program).await?;
-        attempts.into_iter().flatten().for_each(Attempts::forget);
-        (self.forwarding, self.rules) = (Some(wanted), rules);
+        for attempts in self.namespace.within(program).await? {
+            attempts.forget();
+        }
+
+        self.forwarding = Some(wanted);
+        self.rules = rules;
         self.backends = Some(backends);
         self.underlay = Some(underlay.clone());
         Ok(())
     }
 
-    async fn read(&self) -> Result<Forwarding, CommandError> {
+    async fn read_forwarding(&self) -> Result<Forwarding, CommandError> {
         let device = self.device.clone();
         let read = move || {
             let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", &device])?;
-            Ok(Forwarding::read(&forwarding, &addresses()?))
+            Ok(Forwarding::read(&forwarding, &bridge_addresses()?))
         };
         self.namespace.within(read).await
     }
@@ -313,6 +348,24 @@ impl Segment {
     }
 }
 
+/// Removes the VXLAN device `other` from the current namespace, and also `wanted` if it has the
+/// wrong family. Returns whether `wanted` exists afterwards.
+fn remove_unfit_devices(wanted: &str, other: &str, family: Family) -> Result<bool, CommandError> {
+    let links = Tool::Ip.run(&["-o", "link", "show"])?;
+    if links.contains(&format!(": {other}")) {
+        Tool::Ip.run(&["link", "del", other])?;
+    }
+
+    let Ok(shown) = Tool::Ip.run(&["-d", "link", "show", "dev", wanted]) else {
+        return Ok(false);
+    };
+    if Family::of_vxlan(&shown) != family {
+        Tool::Ip.run(&["link", "del", wanted])?;
+        return Ok(false);
+    }
+    Ok(true)
+}
+
 /// The family in which the VXLAN packets of an underlay travel.
 pub(crate) fn family_of(underlay: &Underlay) -> Family {
     match underlay {
@@ -326,12 +379,40 @@ fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
     return_path::install_ipv6(gateway, dual.subnet())?;
     set_sysctl("ipv6/conf/all/disable_ipv6", "0")?;
     set_sysctl("ipv6/conf/all/forwarding", "1")?;
-    let own = dual.cidr_of(gateway).unwrap_or_default();
-    Tool::Ip6.script(&format!("addr add {own} dev {BRIDGE} nodad\n"))
+
+    let cidr = dual.cidr_of(gateway).unwrap_or_default();
+    Tool::Ip6.script(&format!("addr add {cidr} dev {BRIDGE} nodad\n"))
+}
+
+fn services_by_family(
+    wanted: &Forwarding,
+    directory: &Directory,
+    node: NodeId,
+) -> Vec<FamilyServices> {
+    let families: &[Family] =
+        if wanted.dual_stack.is_some() { &[Family::V4, Family::V6] } else { &[Family::V4] };
+    families
+        .iter()
+        .map(|&family| FamilyServices {
+            family,
+            services: wanted.services(directory, node, family),
+        })
+        .collect()
+}
+
+/// Replaces the load balancing rules in the current namespace.
+fn install_rules(rules: &str, tables: &[FamilyServices]) -> Result<(), CommandError> {
+    Tool::Nft.script(rules)?;
+    return_path::translate_outside_window()?;
+
+    for table in tables {
+        forget_udp_flows(table.family, &table.services);
+    }
+    Ok(())
 }
 
 /// Deletes the UDP flows that lead to tasks which do not serve any more.
-fn forget_flows(family: Family, services: &Services) {
+fn forget_udp_flows(family: Family, services: &Services) {
     conntrack::forget(family, |flow| {
         let serving = services.get(&flow.original.ip());
         serving.is_some_and(|serving| !serving.contains(&flow.target.ip()))
@@ -340,29 +421,36 @@ fn forget_flows(family: Family, services: &Services) {
 
 /// Finds the unanswered TCP connection attempts that lead to tasks which do not serve any more.
 /// Only virtual IPs use DNAT here, so an unknown destination is one that has lost its last task.
-fn stale_attempts(services: &[(Family, Services)]) -> Vec<Attempts> {
-    let find = |(family, of): &(Family, Services)| {
-        Attempts::find(*family, |flow| {
-            let serving = of.get(&flow.original.ip());
-            serving.is_none_or(|serving| !serving.contains(&flow.target.ip()))
+fn stale_attempts(tables: &[FamilyServices]) -> Vec<Attempts> {
+    tables
+        .iter()
+        .filter_map(|table| {
+            Attempts::find(table.family, |flow| {
+                let serving = table.services.get(&flow.original.ip());
+                serving.is_none_or(|serving| !serving.contains(&flow.target.ip()))
+            })
         })
-    };
-    services.iter().filter_map(find).collect()
+        .collect()
 }
 
-fn backends_of(services: &[(Family, Services)]) -> Backends {
-    let all = services.iter().flat_map(|(_, of)| of);
-    all.flat_map(|(ip, tasks)| tasks.iter().map(move |task| (*ip, *task))).collect()
+fn backends_of(tables: &[FamilyServices]) -> Backends {
+    tables
+        .iter()
+        .flat_map(|table| &table.services)
+        .flat_map(|(ip, tasks)| tasks.iter().map(move |task| (*ip, *task)))
+        .collect()
 }
 
 /// Opens the DNS sockets in the namespace of an existing segment.
 pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, CommandError> {
     let unusable = || CommandError::Io(io::Error::other("the network has no subnet"));
-    let (gateway, _) = gateway(network.subnet()).ok_or_else(unusable)?;
+    let (gateway, _) = parse_gateway(network.subnet()).ok_or_else(unusable)?;
     let namespace = namespace_of(network.vni().ok_or_else(unusable)?);
-    let at = SocketAddrV4::new(gateway, DNS_PORT);
+    let address = SocketAddrV4::new(gateway, DNS_PORT);
+
     let open = move || {
-        let (udp, tcp) = (bind_reusable(at, Type::DGRAM)?, bind_reusable(at, Type::STREAM)?);
+        let udp = bind_reusable(address, Type::DGRAM)?;
+        let tcp = bind_reusable(address, Type::STREAM)?;
         tcp.listen(DNS_BACKLOG)?;
         Ok(DnsSockets { udp: udp.into(), tcp: tcp.into() })
     };
@@ -370,33 +458,29 @@ pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, Command
 }
 
 /// Binds with `SO_REUSEPORT`, so that the daemon and the keep-alive process can overlap.
-fn bind_reusable(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
+fn bind_reusable(address: SocketAddrV4, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, kind, None)?;
     socket.set_reuse_address(kind == Type::STREAM)?;
     socket.set_reuse_port(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&at.into())?;
+    socket.bind(&address.into())?;
     Ok(socket)
 }
 
 /// Applies removals and then additions in the current namespace.
-pub(crate) fn change(gone: &Changes, new: &Changes) -> Result<(), CommandError> {
-    Tool::Bridge.try_script(&gone.bridge);
-    Tool::Ip.try_script(&gone.ip);
-    Tool::Ip.script(&new.ip)?;
-    Tool::Bridge.script(&new.bridge)
+pub(crate) fn apply_changes(removals: &Changes, additions: &Changes) -> Result<(), CommandError> {
+    Tool::Bridge.try_script(&removals.bridge);
+    Tool::Ip.try_script(&removals.ip);
+    Tool::Ip.script(&additions.ip)?;
+    Tool::Bridge.script(&additions.bridge)
 }
 
 /// Whether a namespace path is a regular file, which an interrupted creation leaves behind.
-fn is_no_namespace(error: &CommandError) -> bool {
-    let code = match error {
-        CommandError::Io(error) => error.raw_os_error(),
-        _ => None,
-    };
-    code == Some(nix::libc::EINVAL)
+fn is_invalid_namespace(error: &CommandError) -> bool {
+    matches!(error, CommandError::Io(error) if error.raw_os_error() == Some(nix::libc::EINVAL))
 }
 
-fn addresses() -> Result<String, CommandError> {
+fn bridge_addresses() -> Result<String, CommandError> {
     Tool::Ip.run(&["-4", "-o", "addr", "show", "dev", BRIDGE])
 }
 
@@ -408,13 +492,17 @@ pub(crate) async fn add_port(
 ) -> Result<Port, CommandError> {
     let port = Port::of(endpoint);
     let namespace = namespace_of(directory.network.vni().unwrap_or_default());
-    let (mtu, name, made) = (directory.network.mtu(), namespace.name(), port.clone());
-    let (Port { outer, inner }, mac) = (port, mac(address));
+
+    let Port { outer, inner } = port.clone();
+    let name = namespace.name();
+    let mtu = directory.network.mtu();
+    let mac = mac(address);
     let script = format!(
         "link add {inner} address {mac} mtu {mtu} \
          type veth peer name {outer} netns {name} mtu {mtu}\n"
     );
     on_own_thread(move || Tool::Ip.script(&script)).await?;
+
     let connect = move || {
         Tool::Ip.script(&format!("link set {outer} master {BRIDGE} up\n"))?;
         // Hairpin mode lets a task reach itself through its virtual IP. Flooding would leak
@@ -424,8 +512,9 @@ pub(crate) async fn add_port(
              fdb replace {mac} dev {outer} master static\n"
         ))
     };
+
     namespace.within(connect).await?;
-    Ok(made)
+    Ok(port)
 }
 
 /// Removes a port, unless it has already disappeared with its container.
@@ -435,6 +524,8 @@ pub(crate) async fn remove_port(endpoint: &str) {
     if on_own_thread(remove).await.is_ok() {
         return;
     }
+
+    // The inner end is not on the host, so look for the outer end in each network.
     for namespace in segment_namespaces() {
         let outer = outer.clone();
         let remove = move || Tool::Ip.run(&["link", "del", &outer]);
@@ -453,6 +544,7 @@ pub(crate) async fn remove_stray_ports() -> Result<(), CommandError> {
         let is_ours = id.len() == ENDPOINT_CHARS && id.bytes().all(|b| b.is_ascii_hexdigit());
         is_ours.then(|| format!("link del {name}\n"))
     };
+
     on_own_thread(move || {
         let links = Tool::Ip.run(&["-o", "link", "show", "type", "veth"])?;
         Tool::Ip.try_script(&links.lines().filter_map(removal).collect::<String>());
@@ -477,7 +569,7 @@ impl Namespace {
             Ok(ports) => ports.contains(&format!(": {OUTER}")),
             // A missing bridge or an invalid namespace has no ports.
             Err(CommandError::Failed { .. }) => false,
-            Err(error) => !is_no_namespace(&error),
+            Err(error) => !is_invalid_namespace(&error),
         }
     }
 
@@ -490,6 +582,7 @@ impl Namespace {
             Ok(())
         };
         let _not_there = self.within(remove).await;
+
         let name = self.name().to_owned();
         let _not_there = on_own_thread(move || Tool::Ip.run(&["netns", "del", &name])).await;
     }
@@ -497,19 +590,20 @@ impl Namespace {
 
 /// The namespaces of networks.
 fn segment_namespaces() -> impl Iterator<Item = Namespace> {
-    let all = Namespace::all().into_iter();
-    all.filter(|namespace| namespace.name().starts_with(PREFIX))
+    Namespace::all().into_iter().filter(|namespace| namespace.name().starts_with(PREFIX))
 }
 
 /// Removes all unused segments other than `vnis`. Returns whether none of the others remain.
 pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
     let mut is_clean = true;
     for namespace in segment_namespaces() {
-        let vni = namespace.name().strip_prefix(PREFIX);
-        let vni = vni.and_then(|vni| vni.parse::<u32>().ok());
-        let Some(vni) = vni.filter(|vni| !vnis.contains(vni)) else {
+        let Some(Ok(vni)) = namespace.name().strip_prefix(PREFIX).map(str::parse::<u32>) else {
             continue;
         };
+        if vnis.contains(&vni) {
+            continue;
+        }
+
         if namespace.is_in_use().await {
             is_clean = false;
         } else {

@@ -3,12 +3,17 @@
 //! The interface is the only link of a network namespace of its own, and the VXLAN devices of
 //! encrypted networks have their sockets there. So they cannot send or receive cleartext, whatever
 //! happens to the interface, the routes or the firewall of the machine.
+//!
+//! [`maintain`] configures the interface and reports its public key, and [`probe_peers`] finds out
+//! which peers answer. To rotate its key, a node first reports the next one, and switches to it
+//! once the managers have published it to the peers. See `design/networks.md`.
 
 mod device;
 mod keys;
 mod peers;
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -92,12 +97,23 @@ pub(crate) async fn run(
     );
 }
 
-/// Returns the desired state, or `None` before the first update from the managers.
-fn wanted(desired: &mut DesiredState) -> Option<(NodeId, Option<Encryption>)> {
-    let attached = desired.borrow_and_update();
-    attached.as_ref().map(|a| (a.node, a.encryption.clone()))
+/// The part of the network state that concerns the interface.
+#[derive(PartialEq)]
+struct DesiredInterface {
+    node: NodeId,
+    /// `None` if this node needs no interface.
+    encryption: Option<Encryption>,
 }
 
+/// Returns the desired state, or `None` before the first update from the managers.
+fn desired_interface(desired: &mut DesiredState) -> Option<DesiredInterface> {
+    desired.borrow_and_update().as_ref().map(|attached| DesiredInterface {
+        node: attached.node,
+        encryption: attached.encryption.clone(),
+    })
+}
+
+/// Reconciles the interface periodically, and whenever its inputs change.
 async fn maintain(
     mut desired: DesiredState,
     mut answering: watch::Receiver<Vec<NodeId>>,
@@ -107,41 +123,24 @@ async fn maintain(
 ) {
     let mut interface = Interface::default();
     loop {
-        let applied = wanted(&mut desired);
+        let applied = desired_interface(&mut desired);
         let answered = answering.borrow_and_update().clone();
-        match &applied {
-            None => {}
-            Some((node, Some(encryption))) => {
-                let report = interface.apply(*node, encryption, answered).await;
-                status.can_encrypt.store(report.is_ok(), Ordering::Relaxed);
-                let text = |error| format!("cannot encrypt traffic: {error}");
-                problems.set(Topic::WireGuard, report.as_ref().err().map(text));
-                if let Ok(report) = report {
-                    status.publish(Some(report));
-                }
-            }
-            // A restored cluster state may not know yet that this node replicates a volume.
-            Some((_, None)) if !interface.is_removed && mirror_link::exists().await => {
-                status.publish(interface.keep().await);
-            }
-            Some((_, None)) => {
-                interface.remove().await;
-                problems.set(Topic::WireGuard, None);
-                status.publish(None);
-                if !status.can_encrypt() {
-                    let is_installed = on_own_thread(check_wireguard).await.is_ok();
-                    status.can_encrypt.store(is_installed, Ordering::Relaxed);
-                }
-            }
+        if let Some(wanted) = &applied {
+            interface.reconcile(wanted, answered, status, problems).await;
         }
-        let pause = interface.switched.as_ref().map(|_| HANDSHAKE_TIMEOUT);
-        let next_check = Instant::now() + pause.unwrap_or(CHECK_PERIOD);
+
+        let pause = if interface.key_switch.is_some() { HANDSHAKE_TIMEOUT } else { CHECK_PERIOD };
+        let next_check = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep_until(next_check) => break,
                 Ok(()) = answering.changed() => break,
-                Ok(()) = desired.changed() => if wanted(&mut desired) != applied { break },
+                Ok(()) = desired.changed() => {
+                    if desired_interface(&mut desired) != applied {
+                        break;
+                    }
+                }
             }
         }
     }
@@ -154,12 +153,54 @@ struct Interface {
     key: Option<KeyPair>,
     next_key: Option<KeyPair>,
     endpoints: Endpoints,
-    /// When the key was replaced, and the handshakes before that, until the new ones are checked.
-    switched: Option<(Instant, Handshakes)>,
+    /// The last change of the key, until the handshakes after it are checked.
+    key_switch: Option<KeySwitch>,
     is_removed: bool,
 }
 
+struct KeySwitch {
+    time: Instant,
+    earlier_handshakes: Handshakes,
+}
+
 impl Interface {
+    /// Configures or removes the interface, and publishes the outcome.
+    async fn reconcile(
+        &mut self,
+        wanted: &DesiredInterface,
+        answering: Vec<NodeId>,
+        status: &Status,
+        problems: &Problems,
+    ) {
+        if let Some(encryption) = &wanted.encryption {
+            let report = self.apply(wanted.node, encryption, answering).await;
+            status.can_encrypt.store(report.is_ok(), Ordering::Relaxed);
+            let problem =
+                report.as_ref().err().map(|error| format!("cannot encrypt traffic: {error}"));
+            problems.set(Topic::WireGuard, problem);
+            if let Ok(report) = report {
+                status.publish(Some(report));
+            }
+            return;
+        }
+
+        // A restored cluster state may not know yet that this node replicates a volume.
+        if !self.is_removed && mirror_link::exists().await {
+            status.publish(self.keep().await);
+            return;
+        }
+
+        self.remove().await;
+        problems.set(Topic::WireGuard, None);
+        status.publish(None);
+
+        // The operator may have installed WireGuard in the meantime.
+        if !status.can_encrypt() {
+            let is_installed = on_own_thread(check_wireguard).await.is_ok();
+            status.can_encrypt.store(is_installed, Ordering::Relaxed);
+        }
+    }
+
     async fn apply(
         &mut self,
         node: NodeId,
@@ -167,34 +208,48 @@ impl Interface {
         answering: Vec<NodeId>,
     ) -> Result<TunnelReport, CommandError> {
         self.is_removed = false;
-        let (port, own) = (encryption.settings.port, encryption.peers.get(&node));
-        let mut shown = device::open(port, self.key.clone()).await?;
-        let mut key = shown.key;
+        let port = encryption.settings.port;
+        let mut config = device::open(port, self.key.clone()).await?;
+        let mut key = config.key;
         self.key = Some(key.clone());
-        let others = encryption.peers.iter().filter(|(id, _)| **id != node);
-        let others: Vec<_> = others.map(|(_, peer)| *peer).collect();
-        let is_due = |(at, _): &mut (Instant, _)| at.elapsed() >= HANDSHAKE_TIMEOUT;
-        if let Some((_, before)) = self.switched.take_if(is_due) {
-            device::set(peers::restart_stalled(&mut shown.peers, &before)).await?;
+
+        // Repeat the handshakes that have not succeeded since the key was replaced.
+        if let Some(switch) =
+            self.key_switch.take_if(|switch| switch.time.elapsed() >= HANDSHAKE_TIMEOUT)
+        {
+            let removals = peers::restart_stalled(&mut config.peers, &switch.earlier_handshakes);
+            device::update_peers(removals).await?;
         }
-        device::set(peers::changes(&shown.peers, &self.endpoints, &others, port)).await?;
+
+        let others: Vec<_> =
+            encryption.peers.iter().filter(|(id, _)| **id != node).map(|(_, peer)| *peer).collect();
+        device::update_peers(peers::changes(&config.peers, &self.endpoints, &others, port)).await?;
         self.endpoints = peers::endpoints(&others);
-        let towards = others.iter().find_map(|peer| peer.endpoint);
-        device::tune(own.map(|own| own.address), towards).await?;
-        match KeyStep::of(own, key.public, self.next_key.as_ref().map(|k| k.public)) {
+
+        let this_node = encryption.peers.get(&node);
+        let any_endpoint = others.iter().find_map(|peer| peer.endpoint);
+        device::tune(this_node.map(|peer| peer.address), any_endpoint).await?;
+
+        match KeyStep::of(this_node, key.public, self.next_key.as_ref().map(|next| next.public)) {
             KeyStep::Keep => {}
             KeyStep::Propose => self.next_key = Some(on_own_thread(KeyPair::generate).await?),
             KeyStep::Switch => {
                 sleep(SWITCH_DELAY).await;
                 key = self.next_key.clone().unwrap_or(key);
                 device::switch_key(key.clone(), &others).await?;
-                (self.key, self.next_key) = (Some(key.clone()), None);
-                self.switched = Some((Instant::now(), peers::latest_handshakes(&shown.peers)));
+
+                self.key = Some(key.clone());
+                self.next_key = None;
+                self.key_switch = Some(KeySwitch {
+                    time: Instant::now(),
+                    earlier_handshakes: peers::latest_handshakes(&config.peers),
+                });
                 tracing::info!("rotated the WireGuard key");
             }
         }
+
         let is_preparing = encryption.settings.mode == TrafficEncryption::Preparing;
-        let is_published = own.is_some_and(|own| own.key == key.public);
+        let is_published = this_node.is_some_and(|this_node| this_node.key == key.public);
         Ok(TunnelReport {
             key: key.public,
             next_key: self.next_key.as_ref().map(|next| next.public),
@@ -206,7 +261,7 @@ impl Interface {
 
     /// Leaves the interface as it is, and reports its key if it exists.
     async fn keep(&mut self) -> Option<TunnelReport> {
-        self.switched = None;
+        self.key_switch = None;
         Some(TunnelReport {
             key: device::public_key().await?,
             next_key: None,
@@ -225,6 +280,35 @@ impl Interface {
     }
 }
 
+/// The live peers by their address inside WireGuard, and the UDP port that they need.
+#[derive(Default)]
+struct ProbeTargets {
+    peers: BTreeMap<Ipv4Addr, ProbedPeer>,
+    port: u16,
+}
+
+struct ProbedPeer {
+    node: NodeId,
+    endpoint: Option<IpAddr>,
+}
+
+/// Returns `None` until the managers have published this node's key, because no peer could answer.
+fn probe_targets(desired: &mut DesiredState) -> Option<ProbeTargets> {
+    let wanted = desired_interface(desired)?;
+    let encryption = wanted.encryption?;
+    if !encryption.peers.contains_key(&wanted.node) {
+        return None;
+    }
+
+    let peers = encryption
+        .peers
+        .into_iter()
+        .filter(|(node, peer)| *node != wanted.node && peer.is_up)
+        .map(|(node, peer)| (peer.address, ProbedPeer { node, endpoint: peer.endpoint }))
+        .collect();
+    Some(ProbeTargets { peers, port: encryption.settings.port })
+}
+
 /// Finds out which peers answer through WireGuard.
 async fn probe_peers(
     mut desired: DesiredState,
@@ -235,33 +319,29 @@ async fn probe_peers(
     let mut answering = BTreeMap::new();
     loop {
         sleep(PROBE_PAUSE).await;
-        let (peers, port) = match wanted(&mut desired) {
-            Some((node, Some(all))) if all.peers.contains_key(&node) => {
-                let others = all.peers.into_iter().filter(|(id, p)| *id != node && p.is_up);
-                let others = others.map(|(id, peer)| (peer.address, (id, peer.endpoint)));
-                (others.collect(), all.settings.port)
-            }
-            _ => (BTreeMap::new(), 0),
-        };
-        let due = prober.due(&peers.keys().map(|address| (*address, true)).collect());
+
+        let ProbeTargets { peers, port } = probe_targets(&mut desired).unwrap_or_default();
+        let due = prober.select_due(&peers.keys().map(|address| (*address, true)).collect());
         let probed = if due.is_empty() {
             Vec::new()
         } else {
             probe::probe(&wireguard_namespace(), due).await.unwrap_or_default()
         };
         for (address, has_answered) in probed {
-            prober.note(address, has_answered);
+            prober.record(address, has_answered);
             answering.insert(address, has_answered);
         }
+
         answering.retain(|address, has_answered| *has_answered && peers.contains_key(address));
-        let nodes = answering.keys().filter_map(|at| Some(peers.get(at)?.0));
-        let nodes: Vec<_> = nodes.collect();
+        let nodes: Vec<_> =
+            answering.keys().filter_map(|address| Some(peers.get(address)?.node)).collect();
         answers.send_if_modified(|known| std::mem::replace(known, nodes.clone()) != nodes);
+
         let name = |address| {
-            let (node, endpoint) = peers.get(&address)?;
+            let ProbedPeer { node, endpoint } = peers.get(&address)?;
             Some(endpoint.map_or_else(|| node.to_string(), |ip| ip.to_string()))
         };
-        let text = prober.silent(name).map(|named| {
+        let text = prober.name_silent_peers(name).map(|named| {
             format!(
                 "no answer from {named} through WireGuard, so encrypted traffic cannot reach \
                  tasks there; open {port}/udp between the nodes"

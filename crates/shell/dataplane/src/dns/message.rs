@@ -18,6 +18,13 @@ const DATAGRAM_BYTES: usize = 512;
 /// The advertised EDNS payload size, which fits the MTU of all common networks.
 const EDNS_BYTES: u16 = 1_232;
 
+/// The sender of a query.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Client {
+    pub(crate) network: NetworkId,
+    pub(crate) address: Ipv4Addr,
+}
+
 /// The handling of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -32,16 +39,18 @@ pub(crate) enum Verdict {
 pub(crate) fn verdict(
     query: &[u8],
     attached: &NodeNetworks,
-    (network, client): (NetworkId, Ipv4Addr),
+    client: Client,
     is_datagram: bool,
     search: &Search<'_>,
 ) -> Verdict {
-    let answered = answer(query, attached, (network, client), is_datagram, search);
-    match (answered, attached.upstream(network, client)) {
-        (Some(reply), _) => Verdict::Reply(reply),
-        (None, Upstream::Node) => Verdict::Forward,
+    if let Some(reply) = answer(query, attached, client, is_datagram, search) {
+        return Verdict::Reply(reply);
+    }
+
+    match attached.upstream(client.network, client.address) {
+        Upstream::Node => Verdict::Forward,
         // On SERVFAIL, the engine tries the task's next server, if it has one.
-        (None, Upstream::Task | Upstream::Blocked) => Verdict::Reply(servfail(query)),
+        Upstream::Task | Upstream::Blocked => Verdict::Reply(servfail(query)),
     }
 }
 
@@ -49,50 +58,57 @@ pub(crate) fn verdict(
 fn answer(
     query: &[u8],
     attached: &NodeNetworks,
-    (network, client): (NetworkId, Ipv4Addr),
+    client: Client,
     is_datagram: bool,
     search: &Search<'_>,
 ) -> Option<Vec<u8>> {
     let packet = Packet::parse(query).ok()?;
     let question = packet.questions.first()?;
-    let (name, kind) = (question.qname.to_string(), question.qtype);
+    let name = question.qname.to_string();
+    let kind = question.qtype;
+
     let size = packet.opt().map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
     // Values below 512 count as 512 (RFC 6891, 6.2.3).
     let size_max = if is_datagram { size.max(DATAGRAM_BYTES) } else { u16::MAX.into() };
+
     if kind == QTYPE::TYPE(TYPE::PTR) {
-        let address = reversed(&name).or_else(|| attached.ipv4_of(reversed_ipv6(&name)?))?;
-        let found = attached.name_of(network, client, address)?;
+        let address =
+            parse_reverse_ipv4(&name).or_else(|| attached.ipv4_of(parse_reverse_ipv6(&name)?))?;
+        let found = attached.name_of(client.network, client.address, address)?;
         let record = RData::PTR(PTR(Name::new(&found).ok()?));
         return reply(packet.clone(), &name, vec![record], size_max);
     }
-    let addresses = search.filter(client, &name, attached.resolve(network, client, &name))?;
+
+    let found = attached.resolve(client.network, client.address, &name);
+    let addresses = search.filter(client.address, &name, found)?;
     let mut records: Vec<_> = match kind {
         QTYPE::TYPE(TYPE::A) | QTYPE::ANY => {
-            addresses.iter().map(|at| RData::A(A::from(*at))).collect()
+            addresses.iter().map(|address| RData::A(A::from(*address))).collect()
         }
         QTYPE::TYPE(TYPE::AAAA) => {
             let ipv6 = attached.ipv6_of(&addresses).into_iter();
-            ipv6.map(|at| RData::AAAA(AAAA::from(at))).collect()
+            ipv6.map(|address| RData::AAAA(AAAA::from(address))).collect()
         }
         _ => Vec::new(),
     };
+
     if !records.is_empty() {
         // Rotate the records, because most programs use the first.
-        let turn = usize::from(packet.id()) % records.len();
-        records.rotate_left(turn);
+        let offset = usize::from(packet.id()) % records.len();
+        records.rotate_left(offset);
     }
     reply(packet, &name, records, size_max)
 }
 
 /// Builds a SERVFAIL response, or returns no bytes for a malformed query.
 pub(crate) fn servfail(query: &[u8]) -> Vec<u8> {
-    let failure = |query: Packet<'_>| {
-        let mut packet = empty_reply(query);
-        *packet.rcode_mut() = RCODE::ServerFailure;
-        packet.build_bytes_vec().ok()
+    let Ok(query) = Packet::parse(query) else {
+        return Vec::new();
     };
-    let query = Packet::parse(query).ok();
-    query.and_then(failure).unwrap_or_default()
+
+    let mut packet = empty_reply(query);
+    *packet.rcode_mut() = RCODE::ServerFailure;
+    packet.build_bytes_vec().unwrap_or_default()
 }
 
 /// Starts a response. It uses EDNS if the query does (RFC 6891, 6.1.1).
@@ -100,6 +116,7 @@ fn empty_reply(query: Packet<'_>) -> Packet<'_> {
     let opt =
         query.opt().map(|_| OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES, version: 0 });
     let wants_recursion = query.has_flags(PacketFlag::RECURSION_DESIRED);
+
     let mut packet = query.into_reply();
     *packet.opt_mut() = opt;
     if wants_recursion {
@@ -108,6 +125,7 @@ fn empty_reply(query: Packet<'_>) -> Packet<'_> {
     packet
 }
 
+/// Builds an authoritative response of at most `size_max` bytes.
 fn reply(
     query: Packet<'_>,
     name: &str,
@@ -119,22 +137,24 @@ fn reply(
     packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE);
     let record = |data| ResourceRecord::new(name.clone(), CLASS::IN, TTL_SECS, data);
     packet.answers = records.into_iter().map(record).collect();
+
     let whole = packet.build_bytes_vec_compressed().ok()?;
     if whole.len() <= size_max {
         return Some(whole);
     }
+
     // Keep as many of the equally sized records as fit: not every resolver retries over TCP.
     let mut answers = std::mem::take(&mut packet.answers);
-    let empty = packet.build_bytes_vec_compressed().ok()?.len();
-    let each = (whole.len() - empty).checked_div(answers.len())?;
-    answers.truncate(size_max.saturating_sub(empty) / each);
+    let header_bytes = packet.build_bytes_vec_compressed().ok()?.len();
+    let record_bytes = (whole.len() - header_bytes).checked_div(answers.len())?;
+    answers.truncate(size_max.saturating_sub(header_bytes) / record_bytes);
     packet.answers = answers;
     packet.set_flags(PacketFlag::TRUNCATION);
     packet.build_bytes_vec_compressed().ok()
 }
 
 /// The address in `5.1.0.10.in-addr.arpa`.
-fn reversed(name: &str) -> Option<Ipv4Addr> {
+fn parse_reverse_ipv4(name: &str) -> Option<Ipv4Addr> {
     let name = name.to_ascii_lowercase();
     let address: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
     let [a, b, c, d] = address.octets();
@@ -142,13 +162,15 @@ fn reversed(name: &str) -> Option<Ipv4Addr> {
 }
 
 /// The address in a name of 32 hexadecimal digits below `ip6.arpa`, the last one first.
-fn reversed_ipv6(name: &str) -> Option<Ipv6Addr> {
+fn parse_reverse_ipv6(name: &str) -> Option<Ipv6Addr> {
     let name = name.to_ascii_lowercase();
     let digits: Vec<_> = name.strip_suffix(".ip6.arpa")?.rsplit('.').collect();
-    let is_digit = |digit: &&str| matches!(digit.as_bytes(), [one] if one.is_ascii_hexdigit());
-    let is_whole = digits.len() == 32 && digits.iter().all(is_digit);
-    let bits = is_whole.then(|| u128::from_str_radix(&digits.concat(), 16))?;
-    bits.ok().map(Ipv6Addr::from_bits)
+    let is_digit = |digit: &&str| matches!(digit.as_bytes(), [byte] if byte.is_ascii_hexdigit());
+    if digits.len() != 32 || !digits.iter().all(is_digit) {
+        return None;
+    }
+
+    u128::from_str_radix(&digits.concat(), 16).ok().map(Ipv6Addr::from_bits)
 }
 
 #[cfg(test)]
@@ -166,7 +188,7 @@ mod tests {
     fn verdict(
         query: &[u8],
         attached: &NodeNetworks,
-        client: (NetworkId, Ipv4Addr),
+        client: Client,
         is_datagram: bool,
     ) -> Verdict {
         let search =
@@ -234,7 +256,7 @@ mod tests {
     }
 
     fn got(count: u8, query: &[u8], is_datagram: bool) -> (RCODE, Vec<Ipv4Addr>, bool) {
-        let client = (network(), ip(2));
+        let client = Client { network: network(), address: ip(2) };
         let Verdict::Reply(bytes) = verdict(query, &attached(count), client, is_datagram) else {
             panic!("it is passed on");
         };
@@ -280,9 +302,10 @@ mod tests {
             resolv_conf: || "search example.com".to_owned(),
         };
         let is_ended = |name| {
-            let (query, client) = (ask(0, name, TYPE::A), (network(), ip(200)));
+            let (query, client) =
+                (ask(0, name, TYPE::A), Client { network: network(), address: ip(200) });
             let is_answered = answer(&query, &attached, client, true, &search).is_some();
-            is_answered && attached.resolve(client.0, client.1, name).is_none()
+            is_answered && attached.resolve(client.network, client.address, name).is_none()
         };
         assert!(!is_ended("web.example.com"), "asked for in its own right");
         assert!(!is_ended("own") && !is_ended("own.example.com"));
@@ -293,13 +316,18 @@ mod tests {
     #[test]
     fn forwards_unknown_names_unless_task_has_own_servers() {
         let query = ask(0, "example.com", TYPE::A);
-        let from = |client| verdict(&query, &attached(1), (network(), client), true);
+        let from = |client| {
+            verdict(&query, &attached(1), Client { network: network(), address: client }, true)
+        };
         assert_eq!(from(ip(2)), Verdict::Forward);
         let Verdict::Reply(bytes) = from(ip(200)) else {
             panic!("the engine would not ask the next server");
         };
         assert_eq!(Packet::parse(&bytes).unwrap().rcode(), RCODE::ServerFailure);
-        assert_eq!(verdict(b"?", &attached(1), (network(), ip(2)), true), Verdict::Forward);
+        assert_eq!(
+            verdict(b"?", &attached(1), Client { network: network(), address: ip(2) }, true),
+            Verdict::Forward
+        );
     }
 
     #[test]
@@ -316,7 +344,8 @@ mod tests {
         for query in questions {
             // Try a task's address and a spoofed one.
             for client in [ip(2), ip(99)] {
-                let result = verdict(&query, &inside, (network(), client), true);
+                let result =
+                    verdict(&query, &inside, Client { network: network(), address: client }, true);
                 assert_ne!(result, Verdict::Forward);
             }
         }
@@ -325,7 +354,9 @@ mod tests {
     #[test]
     fn resolves_ptr_queries() {
         let query = ask(0, "3.0.0.10.in-addr.arpa", TYPE::PTR);
-        let Verdict::Reply(bytes) = verdict(&query, &attached(2), (network(), ip(2)), true) else {
+        let Verdict::Reply(bytes) =
+            verdict(&query, &attached(2), Client { network: network(), address: ip(2) }, true)
+        else {
             panic!("it is passed on");
         };
         let packet = Packet::parse(&bytes).unwrap();
@@ -344,7 +375,12 @@ mod tests {
             *query.opt_mut() =
                 Some(OPT { opt_codes: Vec::new(), udp_packet_size: announced, version: 0 });
             let query = query.build_bytes_vec().unwrap();
-            let result = verdict(&query, &attached(100), (network(), ip(2)), true);
+            let result = verdict(
+                &query,
+                &attached(100),
+                Client { network: network(), address: ip(2) },
+                true,
+            );
             let Verdict::Reply(bytes) = result else {
                 panic!("it is passed on");
             };

@@ -17,17 +17,26 @@ const REMEMBERED_MAX: usize = 256;
 
 /// The recent answers without an address, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct EmptyAnswers(VecDeque<(Instant, Ipv4Addr, String)>);
+pub(crate) struct EmptyAnswers(VecDeque<EmptyAnswer>);
+
+#[derive(Debug)]
+struct EmptyAnswer {
+    sent_at: Instant,
+    client: Ipv4Addr,
+    /// The name, followed by the dot before a search domain.
+    prefix: String,
+}
 
 impl EmptyAnswers {
     /// Remembers that a client got no address for a name in lower case.
     pub(crate) fn add(&mut self, client: Ipv4Addr, name: &str, now: Instant) {
         let prefix = format!("{name}.");
-        self.0.retain(|(_, c, p)| (*c, p) != (client, &prefix));
+        self.0.retain(|answer| answer.client != client || answer.prefix != prefix);
+
         if self.0.len() == REMEMBERED_MAX {
             self.0.pop_front();
         }
-        self.0.push_back((now, client, prefix));
+        self.0.push_back(EmptyAnswer { sent_at: now, client, prefix });
     }
 
     /// Returns whether the lower-case `name` is a name for which this client recently got an empty
@@ -39,10 +48,12 @@ impl EmptyAnswers {
         now: Instant,
         resolv_conf: impl Fn() -> String,
     ) -> bool {
-        let is_recent = |at: Instant| now.duration_since(at) < LOOKUP_TIME_MAX;
-        let recent = self.0.iter().rev().take_while(|(at, ..)| is_recent(*at));
-        let own = recent.filter(|(_, c, _)| *c == client);
-        own.filter_map(|(.., prefix)| name.strip_prefix(prefix.as_str()))
+        self.0
+            .iter()
+            .rev()
+            .take_while(|answer| now.duration_since(answer.sent_at) < LOOKUP_TIME_MAX)
+            .filter(|answer| answer.client == client)
+            .filter_map(|answer| name.strip_prefix(answer.prefix.as_str()))
             .any(|domain| is_search_domain(&resolv_conf(), domain))
     }
 }
@@ -55,7 +66,7 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn empty(&self) -> MutexGuard<'_, EmptyAnswers> {
+    fn empty_answers(&self) -> MutexGuard<'_, EmptyAnswers> {
         self.empty.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -67,16 +78,17 @@ impl Search<'_> {
         name: &str,
         found: Option<Vec<Ipv4Addr>>,
     ) -> Option<Vec<Ipv4Addr>> {
-        match found.as_deref() {
-            Some([_, ..]) => {}
-            Some([]) => self.empty().add(client, &name.to_lowercase(), self.now),
-            None => {
-                let (name, empty) = (name.to_lowercase(), self.empty());
-                let is_continued = empty.is_continued_by(client, &name, self.now, self.resolv_conf);
-                return is_continued.then(Vec::new);
-            }
+        let Some(addresses) = found else {
+            let name = name.to_lowercase();
+            let is_continued =
+                self.empty_answers().is_continued_by(client, &name, self.now, self.resolv_conf);
+            return is_continued.then(Vec::new);
+        };
+
+        if addresses.is_empty() {
+            self.empty_answers().add(client, &name.to_lowercase(), self.now);
         }
-        found
+        Some(addresses)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lists the machine's addresses, and adds and removes floating ones.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -26,8 +26,12 @@ impl Mark {
     /// Derives the mark from the daemon's directory, because a machine may run several daemons.
     pub fn of(dir: &Path) -> Self {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-        let mix = |hash: u32, byte: &u8| hash.wrapping_mul(31).wrapping_add(u32::from(*byte));
-        Self(MARK | (dir.as_os_str().as_bytes().iter().fold(0, mix) & !MARK_MASK))
+        let hash = dir
+            .as_os_str()
+            .as_bytes()
+            .iter()
+            .fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte)));
+        Self(MARK | (hash & !MARK_MASK))
     }
 }
 
@@ -39,19 +43,38 @@ struct Address {
 }
 
 impl Address {
+    fn from_json(info: &Value) -> Option<Self> {
+        Some(Self {
+            ip: info["local"].as_str()?.parse().ok()?,
+            prefix_len: as_u32(&info["prefixlen"])?,
+            metric: as_u32(&info["metric"]).unwrap_or_default(),
+        })
+    }
+
     fn is_floating(&self) -> bool {
         self.metric & MARK_MASK == MARK
     }
 
-    /// Returns the bits of `other` that follow the prefix, with their mask, if it is in the subnet.
-    fn host_part(&self, other: IpAddr) -> Option<(u128, u128)> {
-        let (own, other, bits) = match (self.ip, other) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits().into(), b.to_bits().into(), 32_u32),
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits(), b.to_bits(), 128),
-            _ => return None,
+    /// Whether a host in the subnet of this address can have the address `ip`.
+    fn subnet_admits(&self, ip: IpAddr) -> bool {
+        let (local_bits, bits, width) = match (self.ip, ip) {
+            (IpAddr::V4(local), IpAddr::V4(ip)) => {
+                (local.to_bits().into(), ip.to_bits().into(), Ipv4Addr::BITS)
+            }
+            (IpAddr::V6(local), IpAddr::V6(ip)) => (local.to_bits(), ip.to_bits(), Ipv6Addr::BITS),
+            _ => return false,
         };
-        let mask = 1_u128.checked_shl(bits.checked_sub(self.prefix_len)?)? - 1;
-        (mask != 0 && (own ^ other) & !mask == 0).then_some((other & mask, mask))
+        let host_width = width.checked_sub(self.prefix_len);
+        let Some(subnet_size) = host_width.and_then(|width| 1_u128.checked_shl(width)) else {
+            return false;
+        };
+
+        let host_mask = subnet_size - 1;
+        let is_in_subnet = (local_bits ^ bits) & !host_mask == 0;
+
+        // No host has the first address of a subnet, or the last one of an IPv4 subnet.
+        let host = bits & host_mask;
+        is_in_subnet && host != 0 && (ip.is_ipv6() || host != host_mask)
     }
 }
 
@@ -67,24 +90,20 @@ pub struct Interface {
 }
 
 impl Interface {
-    fn read(link: &Value) -> Option<Self> {
-        let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
-        let has = |flag: &str| link["flags"].as_array().is_some_and(|f| f.contains(&flag.into()));
-        let address = |info: &Value| {
-            Some(Address {
-                ip: info["local"].as_str()?.parse().ok()?,
-                prefix_len: number(&info["prefixlen"])?,
-                metric: number(&info["metric"]).unwrap_or_default(),
-            })
-        };
-        let mac = link["address"].as_str().and_then(Mac::parse);
+    fn from_json(link: &Value) -> Option<Self> {
+        let has_flag =
+            |flag: &str| link["flags"].as_array().is_some_and(|flags| flags.contains(&flag.into()));
+        let is_discoverable = link["link_type"] == "ether" && !has_flag("NOARP");
+        let mac =
+            if is_discoverable { link["address"].as_str().and_then(Mac::parse) } else { None };
         let addresses = link["addr_info"].as_array().into_iter().flatten();
+
         Some(Self {
             name: link["ifname"].as_str()?.to_owned(),
-            index: number(&link["ifindex"])?,
-            mac: mac.filter(|_| link["link_type"] == "ether" && !has("NOARP")),
-            has_carrier: has("LOWER_UP"),
-            addresses: addresses.filter_map(address).collect(),
+            index: as_u32(&link["ifindex"])?,
+            mac,
+            has_carrier: has_flag("LOWER_UP"),
+            addresses: addresses.filter_map(Address::from_json).collect(),
         })
     }
 
@@ -92,15 +111,11 @@ impl Interface {
     fn can_carry(&self, ip: IpAddr) -> bool {
         // Operators name their own bridges `br-lan` and the like.
         let is_own_bridge = self.name.starts_with("br-") && self.name.len() < DOCKER_BRIDGE_CHARS;
-        let is_usable = |address: &Address| {
-            // The first and the last address of an IPv4 subnet do not belong to a host.
-            let part = address.host_part(ip);
-            part.is_some_and(|(host, mask)| host != 0 && (ip.is_ipv6() || host != mask))
-        };
+
         (is_own_interface(&self.name) || is_own_bridge)
             && self.has_carrier
             && self.mac.is_some()
-            && self.addresses.iter().any(is_usable)
+            && self.addresses.iter().any(|address| address.subnet_admits(ip))
     }
 }
 
@@ -141,23 +156,22 @@ impl Interfaces {
 
     fn parse(json: &str) -> Result<Self, CommandError> {
         let links: Vec<Value> = serde_json::from_str(json).map_err(std::io::Error::other)?;
-        Ok(Self(links.iter().filter_map(Interface::read).collect()))
+        Ok(Self(links.iter().filter_map(Interface::from_json).collect()))
     }
 
     fn addresses(&self) -> impl Iterator<Item = (&Interface, &Address)> {
-        let all = self.0.iter();
-        all.flat_map(|link| link.addresses.iter().map(move |address| (link, address)))
+        self.0.iter().flat_map(|link| link.addresses.iter().map(move |address| (link, address)))
     }
 
     /// Returns the floating addresses of all daemons on this machine.
     pub fn all_floating(&self) -> Vec<IpAddr> {
-        let floating = self.addresses().filter(|(_, a)| a.is_floating());
+        let floating = self.addresses().filter(|(_, address)| address.is_floating());
         floating.map(|(_, address)| address.ip).collect()
     }
 
     /// Returns the addresses with a mark.
     pub fn marked(&self, mark: Mark) -> Vec<IpAddr> {
-        let marked = self.addresses().filter(|(_, a)| a.metric == mark.0);
+        let marked = self.addresses().filter(|(_, address)| address.metric == mark.0);
         marked.map(|(_, address)| address.ip).collect()
     }
 
@@ -169,19 +183,23 @@ impl Interfaces {
     /// Describes the place of a floating address on this machine.
     pub fn site(&self, ip: IpAddr, mark: Mark) -> Site<'_> {
         let with_ip = || self.addresses().filter(|(_, address)| address.ip == ip);
-        let added = with_ip().find(|(_, address)| address.metric == mark.0);
-        let added = added.map(|(link, _)| link);
+        let is_own = with_ip().any(|(_, address)| address.metric != mark.0);
+        let added_to =
+            with_ip().find(|(_, address)| address.metric == mark.0).map(|(link, _)| link);
+
         // Of several interfaces in the subnet, the one that has the address keeps it.
-        let link = added.into_iter().chain(&self.0).find(|l| l.can_carry(ip));
-        Site {
-            is_own: with_ip().any(|(_, address)| address.metric != mark.0),
-            link,
-            location: added.map(|added| match added.name.as_str() {
-                LOOPBACK => Location::Loopback,
-                _ if link == Some(added) => Location::Link,
-                _ => Location::Elsewhere,
-            }),
-        }
+        let link = added_to.into_iter().chain(&self.0).find(|link| link.can_carry(ip));
+        let location = added_to.map(|interface| {
+            if interface.name == LOOPBACK {
+                Location::Loopback
+            } else if link == Some(interface) {
+                Location::Link
+            } else {
+                Location::Elsewhere
+            }
+        });
+
+        Site { is_own, link, location }
     }
 
     /// Adds an address to a link, or else to the loopback interface. The kernel never chooses it
@@ -190,8 +208,10 @@ impl Interfaces {
     /// # Errors
     /// If the kernel refuses the address.
     pub fn add(ip: IpAddr, link: Option<&Interface>, mark: Mark) -> Result<(), CommandError> {
-        let (cidr, metric) = (host_prefix(ip), mark.0.to_string());
+        let cidr = host_prefix(ip);
+        let metric = mark.0.to_string();
         let device = link.map_or(LOOPBACK, |link| &link.name);
+
         let mut args = vec!["addr", "add", &cidr, "dev", device, "metric", &metric];
         if ip.is_ipv6() {
             // Duplicate address detection would find the former holder, and disable the address.
@@ -205,13 +225,17 @@ impl Interfaces {
     /// # Errors
     /// If the kernel refuses that.
     pub fn remove(&self, ip: IpAddr, mark: Mark) -> Result<(), CommandError> {
-        let all = self.addresses();
-        let mut marked = all.filter(|(_, address)| address.ip == ip && address.metric == mark.0);
-        marked.try_for_each(|(link, _)| {
-            let args = ["addr", "del", &host_prefix(ip), "dev", &link.name];
-            Tool::Ip.run(&args).map(drop)
-        })
+        for (link, address) in self.addresses() {
+            if address.ip == ip && address.metric == mark.0 {
+                Tool::Ip.run(&["addr", "del", &host_prefix(ip), "dev", &link.name])?;
+            }
+        }
+        Ok(())
     }
+}
+
+fn as_u32(value: &Value) -> Option<u32> {
+    u32::try_from(value.as_u64()?).ok()
 }
 
 fn host_prefix(ip: IpAddr) -> String {

@@ -19,14 +19,22 @@ const TARGET_MAC: [u8; 2] = [2, 1];
 /// All nodes on the link.
 pub(super) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
+/// A packet's statement that a machine has an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) mac: Mac,
+    /// Whether nobody asked for it.
+    pub(super) is_announcement: bool,
+}
+
 /// An Ethernet address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mac([u8; 6]);
 
 impl Mac {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let bytes = text.split(':').map(|b| u8::from_str_radix(b, 16).ok());
-        let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
+        let bytes: Vec<u8> =
+            text.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<_>>()?;
         bytes.try_into().ok().map(Self)
     }
 }
@@ -40,28 +48,35 @@ impl fmt::Display for Mac {
 /// Returns a broadcast frame that asks for `target`. It is an announcement if the sender is the
 /// target, and a probe, which changes no cache, if the sender is unspecified.
 pub(super) fn arp_request(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let broadcast = [0xff; 6];
+    let unknown_mac = [0; 6];
+
     let parts: [&[u8]; 8] = [
-        &[0xff; 6],
+        &broadcast,
         &mac.0,
         &ARP_HEADER,
         &ARP_REQUEST,
         &mac.0,
         &sender.octets(),
-        &[0; 6],
+        &unknown_mac,
         &target.octets(),
     ];
     parts.concat()
 }
 
-/// If the sender of a frame has `address`, returns that sender and whether it announces it.
-pub(super) fn read_arp(frame: &[u8], address: Ipv4Addr) -> Option<(Mac, bool)> {
+/// Returns the claim of a frame whose sender has `address`.
+pub(super) fn read_arp(frame: &[u8], address: Ipv4Addr) -> Option<Claim> {
+    // Skip the frame's two MAC addresses, the header and the operation. What remains is the MAC
+    // and IP address of the sender, and then those of the target.
     let packet = frame.get(12..)?.strip_prefix(&ARP_HEADER)?.get(2..22)?;
-    let (mac, addresses) = packet.split_first_chunk()?;
-    let octets = address.octets();
-    (addresses.starts_with(&octets)).then(|| (Mac(*mac), addresses.ends_with(&octets)))
+    let (sender_mac, rest) = packet.split_first_chunk()?;
+
+    let is_sender = rest.starts_with(&address.octets());
+    let is_target = rest.ends_with(&address.octets());
+    is_sender.then_some(Claim { mac: Mac(*sender_mac), is_announcement: is_target })
 }
 
-/// The kernel fills in the checksum.
+/// Builds a neighbor discovery message. The kernel fills in the checksum.
 fn icmp(kind: u8, flags: u8, target: Ipv6Addr, option: [u8; 2], mac: Mac) -> Vec<u8> {
     let header = [kind, 0, 0, 0, flags, 0, 0, 0];
     [&header[..], &target.octets(), &option, &mac.0].concat()
@@ -79,16 +94,19 @@ pub(super) fn solicitation(mac: Mac, target: Ipv6Addr) -> (Vec<u8>, Ipv6Addr) {
     (icmp(SOLICITATION, 0, target, SOURCE_MAC, mac), group)
 }
 
-/// If a message advertises `address`, returns its owner and whether it is unsolicited.
-pub(super) fn read_advertisement(message: &[u8], address: Ipv6Addr) -> Option<(Mac, bool)> {
+/// Returns the claim of a message that advertises `address`.
+pub(super) fn read_advertisement(message: &[u8], address: Ipv6Addr) -> Option<Claim> {
     let ([ADVERTISEMENT, 0, _, _, flags, ..], rest) = message.split_first_chunk::<8>()? else {
         return None;
     };
+
     let mut options = rest.strip_prefix(&address.octets())?;
     loop {
         if let Some(mac) = options.strip_prefix(&TARGET_MAC) {
-            return Some((Mac(*mac.first_chunk()?), flags & SOLICITED == 0));
+            let is_announcement = flags & SOLICITED == 0;
+            return Some(Claim { mac: Mac(*mac.first_chunk()?), is_announcement });
         }
+
         let length = options.get(1).filter(|length| **length > 0)?;
         options = options.get(usize::from(*length) * 8..)?;
     }
@@ -108,8 +126,8 @@ mod tests {
     fn only_the_sender_of_an_arp_packet_claims_an_address() {
         let other = Ipv4Addr::new(192, 0, 2, 1);
         let read = |sender, target| read_arp(&arp_request(MAC, sender, target), V4);
-        assert_eq!(read(V4, V4), Some((MAC, true)));
-        assert_eq!(read(V4, other), Some((MAC, false)));
+        assert_eq!(read(V4, V4), Some(Claim { mac: MAC, is_announcement: true }));
+        assert_eq!(read(V4, other), Some(Claim { mac: MAC, is_announcement: false }));
         assert_eq!(read(other, V4), None);
         assert_eq!(read(Ipv4Addr::UNSPECIFIED, V4), None);
         assert_eq!(Mac::parse(&MAC.to_string()), Some(MAC));
@@ -118,11 +136,17 @@ mod tests {
     #[test]
     fn only_an_advertisement_claims_an_ipv6_address() {
         let mut message = advertisement(MAC, V6);
-        assert_eq!(read_advertisement(&message, V6), Some((MAC, true)));
+        assert_eq!(
+            read_advertisement(&message, V6),
+            Some(Claim { mac: MAC, is_announcement: true })
+        );
         assert_eq!(read_advertisement(&message, Ipv6Addr::LOCALHOST), None);
         message[4] |= SOLICITED;
         message.splice(24..24, [14, 1, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(read_advertisement(&message, V6), Some((MAC, false)));
+        assert_eq!(
+            read_advertisement(&message, V6),
+            Some(Claim { mac: MAC, is_announcement: false })
+        );
         let (message, group) = solicitation(MAC, V6);
         assert_eq!(read_advertisement(&message, V6), None);
         assert_eq!(group.to_string(), "ff02::1:ff34:50");

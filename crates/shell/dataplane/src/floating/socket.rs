@@ -8,7 +8,7 @@ use nix::libc::ETH_P_ARP;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::interfaces::{Interface, Interfaces};
-use super::packet::{self, ALL_NODES, Mac};
+use super::packet::{self, ALL_NODES, Claim, Mac};
 
 /// The most packets that one call of [`NeighborSocket::receive`] reads.
 const PACKETS_MAX: usize = 1_024;
@@ -38,12 +38,14 @@ pub struct NeighborSocket {
 fn arp_socket(link: &Interface) -> io::Result<Socket> {
     let protocol = Protocol::from(i32::from((ETH_P_ARP as u16).to_be()));
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))?;
+
     // Only the interface's own link-layer address can be had without `unsafe`. Its protocol is 0,
     // which leaves that of the socket unchanged.
-    let all = nix::ifaddrs::getifaddrs()?;
-    let mut addresses = all.filter_map(|entry| entry.address?.as_link_addr().copied());
-    let own = addresses.find(|address| address.ifindex() == link.index as usize);
-    nix::sys::socket::bind(socket.as_raw_fd(), &own.ok_or(io::ErrorKind::NotFound)?)?;
+    let link_address = nix::ifaddrs::getifaddrs()?
+        .filter_map(|entry| entry.address?.as_link_addr().copied())
+        .find(|address| address.ifindex() == link.index as usize)
+        .ok_or(io::ErrorKind::NotFound)?;
+    nix::sys::socket::bind(socket.as_raw_fd(), &link_address)?;
     Ok(socket)
 }
 
@@ -66,6 +68,7 @@ impl NeighborSocket {
             IpAddr::V6(_) => icmp_socket(link)?,
         };
         socket.set_nonblocking(true)?;
+
         Ok(Self {
             socket: socket.into(),
             address,
@@ -76,7 +79,7 @@ impl NeighborSocket {
 
     /// Returns whether the socket still belongs to this interface, which may have been recreated.
     pub fn is_on(&self, link: &Interface) -> bool {
-        (self.index, Some(self.mac)) == (link.index, link.mac)
+        self.index == link.index && Some(self.mac) == link.mac
     }
 
     /// Tells all neighbors that the address is on this interface.
@@ -114,16 +117,21 @@ impl NeighborSocket {
     }
 
     /// Returns the claims that have arrived from other machines.
-    pub fn receive(&self, own: &Interfaces) -> Vec<Heard> {
+    pub fn receive(&self, local_interfaces: &Interfaces) -> Vec<Heard> {
         let mut buffer = [0; 256];
-        let packets = (0..PACKETS_MAX).map_while(|_| self.receive_one(&mut buffer).ok());
-        let foreign = packets.flatten().filter(|(mac, _)| !own.has_mac(*mac));
-        let heard =
-            foreign.map(|(mac, is_announcement)| Heard { mac: mac.to_string(), is_announcement });
-        heard.collect()
+        (0..PACKETS_MAX)
+            .map_while(|_| self.receive_one(&mut buffer).ok())
+            .flatten()
+            .filter(|claim| !local_interfaces.has_mac(claim.mac))
+            .map(|claim| Heard {
+                mac: claim.mac.to_string(),
+                is_announcement: claim.is_announcement,
+            })
+            .collect()
     }
 
-    fn receive_one(&self, buffer: &mut [u8]) -> io::Result<Option<(Mac, bool)>> {
+    /// Reads one packet, which may claim nothing. Fails if no packet is waiting.
+    fn receive_one(&self, buffer: &mut [u8]) -> io::Result<Option<Claim>> {
         match self.address {
             IpAddr::V4(ip) => {
                 let length = self.socket.recv(buffer)?;
@@ -133,9 +141,12 @@ impl NeighborSocket {
                 let (length, from) = self.socket.recv_from(buffer)?;
                 // No router forwards a link-local source, so only a neighbor can take the address.
                 let is_neighbor =
-                    matches!(from, SocketAddr::V6(a) if a.ip().is_unicast_link_local());
+                    matches!(from, SocketAddr::V6(source) if source.ip().is_unicast_link_local());
                 let claim = packet::read_advertisement(&buffer[..length], ip);
-                Ok(claim.map(|(mac, is_unsolicited)| (mac, is_unsolicited && is_neighbor)))
+                Ok(claim.map(|claim| Claim {
+                    is_announcement: claim.is_announcement && is_neighbor,
+                    ..claim
+                }))
             }
         }
     }

@@ -9,7 +9,7 @@ use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use super::DesiredMesh;
-use super::targets::{Local, PortTargets};
+use super::targets::{LocalBackend, LocalBackends, Port, PortTargets, Target};
 use super::tunnel::{far_end, open};
 use crate::conntrack::Flow;
 use crate::family::Family;
@@ -77,19 +77,19 @@ fn rules(mesh: &Mesh) -> String {
         path_mtu: 1450,
         uplinks: BTreeSet::new(),
     };
-    let table = PortTargets::find(mesh, node(1), &Local::new(), Family::V4);
-    super::rules::rules(&table, (&desired, mesh), &Local::new())
+    let table = PortTargets::find(mesh, node(1), &LocalBackends::new(), Family::V4);
+    super::rules::render(&table, &desired, mesh, &LocalBackends::new())
 }
 
 #[test]
 fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
-    let port = (Protocol::Tcp, 8080);
+    let port = Port { protocol: Protocol::Tcp, number: 8080 };
     let with_scope = |name: &str, family| {
         let mut mesh = mesh();
         mesh.backends.get_mut(&task(20)).unwrap().has_ipv6 = true;
         let idle = mesh.backends.get_mut(&task(30)).unwrap();
         Arc::make_mut(&mut idle.endpoint).ports[0].name = name.to_owned();
-        let table = PortTargets::find(&mesh, node(1), &Local::new(), family);
+        let table = PortTargets::find(&mesh, node(1), &LocalBackends::new(), family);
         let bind = table.bound.get(&port).map_or("*".to_owned(), ToString::to_string);
         table.clients.contains_key(&port).then_some(bind)
     };
@@ -113,20 +113,28 @@ fn clients_reach_all_serving_tasks_and_peers_only_local_ones() {
         (task(20), Ipv4Addr::new(172, 17, 0, 3)),
         (task(30), Ipv4Addr::new(172, 17, 0, 4)),
     ];
-    let local = local.map(|(task, at)| (task, (at, ProcessStage::Starting))).into();
-    let port = (Protocol::Tcp, 8080);
-    let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
-    let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
+    let local = local
+        .map(|(task, at)| (task, LocalBackend { address: at, stage: ProcessStage::Starting }))
+        .into();
+    let port = Port { protocol: Protocol::Tcp, number: 8080 };
+    let here = Target { address: Ipv4Addr::new(172, 17, 0, 2), port: 80 };
+    let there = Target { address: Ipv4Addr::new(169, 254, 192, 3), port: 8080 };
     let table = PortTargets::find(&mesh(), node(1), &local, Family::V4);
     assert_eq!(table.clients, [(port, vec![here, there])].into());
     assert_eq!(table.peers, [(port, vec![here])].into());
     let table = PortTargets::find(&mesh(), node(2), &local, Family::V4);
-    assert_eq!(table.peers, [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into());
+    assert_eq!(
+        table.peers,
+        [(port, vec![Target { address: Ipv4Addr::new(172, 17, 0, 3), port: 80 }])].into()
+    );
     // Other nodes may learn before this one that a local task serves.
     let mut stale = mesh();
     stale.backends.remove(&task(20));
     let table = PortTargets::find(&stale, node(2), &local, Family::V4);
-    assert_eq!(table.peers, [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into());
+    assert_eq!(
+        table.peers,
+        [(port, vec![Target { address: Ipv4Addr::new(172, 17, 0, 4), port: 80 }])].into()
+    );
     assert_eq!(table.clients, [(port, vec![there])].into());
 }
 
@@ -136,9 +144,15 @@ fn stale_peers_fall_back_to_listening_task() {
     mesh.backends.get_mut(&task(20)).unwrap().serves = false;
     let at = |n| Ipv4Addr::new(172, 17, 0, n);
     for (old, expected) in [(ProcessStage::Listening, 3), (ProcessStage::Stopping, 4)] {
-        let local = [(task(20), (at(3), old)), (task(30), (at(4), ProcessStage::Starting))];
+        let local = [
+            (task(20), LocalBackend { address: at(3), stage: old }),
+            (task(30), LocalBackend { address: at(4), stage: ProcessStage::Starting }),
+        ];
         let table = PortTargets::find(&mesh, node(2), &local.into(), Family::V4);
-        assert_eq!(table.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
+        assert_eq!(
+            table.peers[&Port { protocol: Protocol::Tcp, number: 8080 }],
+            [Target { address: at(expected), port: 80 }]
+        );
     }
 }
 
@@ -176,7 +190,11 @@ fn replies_return_through_the_same_tunnel() {
 #[test]
 fn only_flows_with_outdated_targets_are_stale() {
     let table = PortTargets {
-        clients: [((Protocol::Udp, 53), vec![(Ipv4Addr::new(172, 17, 0, 2), 5)])].into(),
+        clients: [(
+            Port { protocol: Protocol::Udp, number: 53 },
+            vec![Target { address: Ipv4Addr::new(172, 17, 0, 2), port: 5 }],
+        )]
+        .into(),
         ..PortTargets::none(Family::V4)
     };
     for (original, target, mark, is_stale) in [
@@ -196,11 +214,12 @@ fn only_flows_with_outdated_targets_are_stale() {
 
 #[test]
 fn only_attempts_of_the_mesh_with_outdated_targets_are_stale() {
-    let (port, at) = ((Protocol::Tcp, 8080), |n| Ipv4Addr::new(172, 17, 0, n));
+    let (port, at) =
+        (Port { protocol: Protocol::Tcp, number: 8080 }, |n| Ipv4Addr::new(172, 17, 0, n));
     for family in [Family::V4, Family::V6] {
         let table = PortTargets {
-            clients: [(port, vec![(at(2), 80)])].into(),
-            peers: [(port, vec![(at(3), 80)])].into(),
+            clients: [(port, vec![Target { address: at(2), port: 80 }])].into(),
+            peers: [(port, vec![Target { address: at(3), port: 80 }])].into(),
             ..PortTargets::none(family)
         };
         for (published, target, mark, is_stale) in [
@@ -225,8 +244,9 @@ fn only_attempts_of_the_mesh_with_outdated_targets_are_stale() {
 fn only_the_loss_of_a_tcp_target_calls_for_a_search_for_attempts() {
     let table = |protocol: Protocol, clients: &[u8], peers: &[u8]| {
         let targets = |all: &[u8]| {
-            let all = all.iter().map(|n| (Ipv4Addr::new(172, 17, 0, *n), 80));
-            BTreeMap::from([((protocol, 8080), all.collect::<Vec<_>>())])
+            let all =
+                all.iter().map(|n| Target { address: Ipv4Addr::new(172, 17, 0, *n), port: 80 });
+            BTreeMap::from([(Port { protocol, number: 8080 }, all.collect::<Vec<_>>())])
         };
         PortTargets {
             clients: targets(clients),

@@ -19,10 +19,11 @@ use crate::script::{Changes, line, mac};
 pub(crate) const BRIDGES: [&str; 2] = ["docker0", "docker_gwbridge"];
 
 /// The priority of the mesh's policy routing rules.
-pub(crate) const RULE_PRIORITY: u32 = 5_377;
+const RULE_PRIORITY: u32 = 5_377;
 
 /// The priorities of the rules that let other packets skip the mesh's two rules per node.
-const SKIP_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
+const SKIP_FROM: u32 = RULE_PRIORITY - 1;
+const SKIP_TO: u32 = RULE_PRIORITY + 1;
 
 /// The start of the address range for [`far_end`]. The range is as large as the range of the nodes'
 /// tunnel addresses, and lies above the addresses of cloud metadata services.
@@ -37,12 +38,12 @@ pub(crate) fn mark(peer: Ipv4Addr) -> u32 {
     MARK | (peer.to_bits() & !MARK_MASK)
 }
 
-/// Returns the DNAT address for connections that `own` forwards to `peer`.
+/// Returns the DNAT address for connections that `local` forwards to `peer`.
 ///
 /// Each node uses a different address for a given peer. A client may connect to several nodes from
 /// one source port, and the peer could otherwise not tell those connections apart.
-pub(crate) fn far_end(own: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
-    let pair = (own.to_bits() ^ peer.to_bits()) & FAR_ENDS_MASK;
+pub(crate) fn far_end(local: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
+    let pair = (local.to_bits() ^ peer.to_bits()) & FAR_ENDS_MASK;
     Ipv4Addr::from_bits(FAR_ENDS.to_bits() | pair)
 }
 
@@ -55,7 +56,8 @@ pub(crate) fn tunnels(mesh: &Mesh, node: NodeId) -> Tunnels {
 /// Returns the rules that route replies through a tunnel. They use `protocol kernel`, because
 /// network managers delete other rules that they do not know.
 fn return_rules(verb: &str, peer: Ipv4Addr) -> String {
-    let (mut text, mark) = (String::new(), mark(peer));
+    let mark = mark(peer);
+    let mut text = String::new();
     for bridge in BRIDGES {
         let rule = format_args!("fwmark {mark} iif {bridge} lookup {mark} protocol kernel");
         line(&mut text, format_args!("rule {verb} pref {RULE_PRIORITY} {rule}"));
@@ -63,18 +65,26 @@ fn return_rules(verb: &str, peer: Ipv4Addr) -> String {
     text
 }
 
+/// Counts the return rules of all tunnels, given the output of `ip rule show`.
+pub(crate) fn count_return_rules(rules: &str) -> usize {
+    let prefix = format!("{RULE_PRIORITY}:");
+    rules.lines().filter(|line| line.starts_with(&prefix)).count()
+}
+
 /// Returns the rules that let unmarked packets skip the mesh's rules.
 pub(crate) fn skip_rules(verb: &str) -> String {
-    let (from, to) = SKIP_PRIORITIES;
     format!(
-        "rule {verb} pref {to} nop protocol kernel\n\
-         rule {verb} pref {from} not fwmark {MARK}/{MARK_MASK} goto {to} protocol kernel\n"
+        "rule {verb} pref {SKIP_TO} nop protocol kernel\n\
+         rule {verb} pref {SKIP_FROM} not fwmark {MARK}/{MARK_MASK} goto {SKIP_TO} protocol kernel\n"
     )
 }
 
 /// Removes a tunnel. Each line may fail if its object is missing.
-pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
-    let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
+pub(crate) fn close(local: Ipv4Addr, peer: Ipv4Addr) -> Changes {
+    let mark = mark(peer);
+    let mac = mac(peer);
+    let far_end = far_end(local, peer);
+
     Changes {
         bridge: format!("fdb del {mac} dev {TUNNEL}\n"),
         ip: return_rules("del", peer)
@@ -94,14 +104,20 @@ pub(crate) fn clear(peer: Ipv4Addr) -> String {
 
 /// Removes the return rules of all tunnels, given the output of `ip rule show`.
 pub(crate) fn clear_all(rules: &str) -> String {
-    let tables = rules.lines().filter_map(|line| word_after(line, "lookup")?.parse::<u32>().ok());
-    let ours = tables.filter(|table| table & MARK_MASK == MARK);
-    ours.map(|table| format!("rule del pref {RULE_PRIORITY} lookup {table}\n")).collect()
+    rules
+        .lines()
+        .filter_map(|line| word_after(line, "lookup")?.parse::<u32>().ok())
+        .filter(|table| table & MARK_MASK == MARK)
+        .map(|table| format!("rule del pref {RULE_PRIORITY} lookup {table}\n"))
+        .collect()
 }
 
 /// Creates a tunnel, or changes its destination.
-pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
-    let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
+pub(crate) fn open(local: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
+    let mark = mark(peer);
+    let mac = mac(peer);
+    let far_end = far_end(local, peer);
+
     Changes {
         bridge: format!("fdb replace {mac} dev {TUNNEL} dst {host}\n"),
         ip: format!(
@@ -114,9 +130,13 @@ pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
 }
 
 /// Adds IPv6 to a tunnel that has none, for `ip -6`.
-pub(crate) fn open_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
-    let (mark, mac, far_end) = (mark(peer), mac(peer), mapped(far_end(own, peer)));
-    let (return_rules, peer) = (ipv6_return_rule(peer), mapped(peer));
+pub(crate) fn open_ipv6(local: Ipv4Addr, peer: Ipv4Addr) -> String {
+    let mark = mark(peer);
+    let mac = mac(peer);
+    let far_end = mapped(far_end(local, peer));
+    let return_rules = ipv6_return_rule(peer);
+    let peer = mapped(peer);
+
     format!(
         "neigh replace {peer} lladdr {mac} dev {TUNNEL} nud permanent\n\
          route replace {peer}/128 dev {TUNNEL}\n\
@@ -127,9 +147,12 @@ pub(crate) fn open_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
 }
 
 /// Removes IPv6 from a tunnel. Each line may fail.
-pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
-    let (mark, far_end) = (mark(peer), mapped(far_end(own, peer)));
-    let (return_rules, peer) = (ipv6_return_rule(peer), mapped(peer));
+pub(crate) fn close_ipv6(local: Ipv4Addr, peer: Ipv4Addr) -> String {
+    let mark = mark(peer);
+    let far_end = mapped(far_end(local, peer));
+    let return_rules = ipv6_return_rule(peer);
+    let peer = mapped(peer);
+
     format!(
         "rule del {return_rules}\n\
          route del default table {mark}\n\
@@ -142,6 +165,7 @@ pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
 /// Returns the rule that routes IPv6 replies through a peer's tunnel. It matches only the source
 /// addresses of tasks, because the outer VXLAN packet has the same mark.
 fn ipv6_return_rule(peer: Ipv4Addr) -> String {
-    let (tasks, mark) = (Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0), mark(peer));
+    let tasks = Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0);
+    let mark = mark(peer);
     format!("pref {RULE_PRIORITY} from {tasks} fwmark {mark} lookup {mark} protocol kernel")
 }

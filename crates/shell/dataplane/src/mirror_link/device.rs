@@ -27,26 +27,33 @@ impl Device {
         ends: Ends,
         routes: Option<Routes>,
     ) -> Result<(), CommandError> {
-        let (own, namespace) = (ends.own, ensure_wireguard_namespace().await?);
+        let local_node = ends.local_node;
+        let namespace = ensure_wireguard_namespace().await?;
+
+        // The MAC address shows whether an existing device was created for this node.
         let shown = on_own_thread(|| Ok(show().unwrap_or_default())).await?;
-        if word_after(&shown, "link/ether") != Some(&mac(own)) {
+        if word_after(&shown, "link/ether") != Some(&mac(local_node)) {
             let _not_there = on_own_thread(delete).await;
-            namespace.within(move || create(own)).await?;
+            namespace.within(move || create(local_node)).await?;
             self.filter.clear();
         }
+
         let read = || Tool::Bridge.run(&["fdb", "show", "dev", NAME]);
         let forwarding = on_own_thread(read).await?;
         let routes = routes.unwrap_or_else(|| present_routes(&ends, &forwarding));
+
+        // Update the filter before the peers, so that the device is never open without it.
         let rules = filter::rules(&routes);
         if rules != self.filter {
             let script = rules.clone();
             namespace.within(move || Tool::Nft.script(&script)).await?;
             self.filter = rules;
         }
+
         let tunnel_mtu = namespace.within(|| Ok(host::mtu_of(WIREGUARD))).await?;
         on_own_thread(move || {
             Tool::Bridge.script(&forwarding_changes(&forwarding, &routes))?;
-            tune(own, mtu(tunnel_mtu))?;
+            tune(local_node, mtu(tunnel_mtu))?;
             let neighbors = Tool::Ip6.run(&["neigh", "show", "dev", NAME])?;
             Tool::Ip6.script(&neighbor_changes(&neighbors, &ends))
         })
@@ -68,12 +75,12 @@ pub(crate) async fn exists() -> bool {
 }
 
 /// Creates the device in the machine's namespace, with its socket in the current one.
-fn create(own: NodeId) -> Result<(), CommandError> {
+fn create(local_node: NodeId) -> Result<(), CommandError> {
     Tool::Ip.script(&format!(
         "link add {NAME} index {INDEX} netns {} address {} \
          type vxlan id 1 dstport {} nolearning\n",
         std::process::id(),
-        mac(own),
+        mac(local_node),
         filter::VXLAN_PORT
     ))
 }
@@ -87,14 +94,15 @@ fn mtu(tunnel_mtu: Option<u16>) -> u16 {
 }
 
 /// Brings the device up with its MTU and its address.
-fn tune(own: NodeId, mtu: u16) -> Result<(), CommandError> {
+fn tune(local_node: NodeId, mtu: u16) -> Result<(), CommandError> {
     let shown = show()?;
     if !shown.contains(&format!(" mtu {mtu} ")) || !shown.contains(",UP") {
         Tool::Ip.script(&format!(
             "link set {NAME} mtu {mtu}\nlink set {NAME} addrgenmode none\nlink set {NAME} up\n"
         ))?;
     }
-    let address = format!("{}/64", ip(own));
+
+    let address = format!("{}/64", ip(local_node));
     let addresses = Tool::Ip6.run(&["-o", "addr", "show", "dev", NAME])?;
     if !addresses.contains(&address) {
         // The machine may have IPv6 switched off for new interfaces.
@@ -105,22 +113,23 @@ fn tune(own: NodeId, mtu: u16) -> Result<(), CommandError> {
 }
 
 /// Maps the first word of each line to the word after `key`.
-fn entries<'a>(shown: &'a str, key: &str) -> BTreeMap<&'a str, &'a str> {
+fn parse_entries<'a>(shown: &'a str, key: &str) -> BTreeMap<&'a str, &'a str> {
     let entry = |line: &'a str| Some((line.split(' ').next()?, word_after(line, key)?));
     shown.lines().filter_map(entry).collect()
 }
 
+/// Returns the routes to the peers that the output of `bridge fdb show` contains.
 fn present_routes(ends: &Ends, forwarding: &str) -> Routes {
-    let had = entries(forwarding, "dst");
-    let route = |node: &NodeId| Some((*node, had.get(mac(*node).as_str())?.parse().ok()?));
+    let applied = parse_entries(forwarding, "dst");
+    let route = |node: &NodeId| Some((*node, applied.get(mac(*node).as_str())?.parse().ok()?));
     ends.peers.iter().filter_map(route).collect()
 }
 
 /// Returns the `bridge` script that turns the shown forwarding entries into `routes`.
 fn forwarding_changes(shown: &str, routes: &Routes) -> String {
     let wanted = routes.iter().map(|(node, to)| (mac(*node), to.to_string()));
-    changes(
-        &entries(shown, "dst"),
+    diff_script(
+        &parse_entries(shown, "dst"),
         &wanted.collect(),
         |mac| format!("fdb del {mac} dev {NAME}\n"),
         |mac, to| format!("fdb replace {mac} dev {NAME} dst {to}\n"),
@@ -130,24 +139,27 @@ fn forwarding_changes(shown: &str, routes: &Routes) -> String {
 /// Returns the `ip` script that makes the peers the only neighbors.
 fn neighbor_changes(shown: &str, ends: &Ends) -> String {
     let neighbor = |node: &NodeId| (ip(*node).to_string(), mac(*node));
-    changes(
-        &entries(shown, "lladdr"),
+    diff_script(
+        &parse_entries(shown, "lladdr"),
         &ends.peers.iter().map(neighbor).collect(),
         |ip| format!("neigh del {ip} dev {NAME}\n"),
         |ip, mac| format!("neigh replace {ip} lladdr {mac} dev {NAME} nud permanent\n"),
     )
 }
 
-fn changes(
-    had: &BTreeMap<&str, &str>,
+/// Returns the commands that turn `applied` into `wanted`, with the removals first.
+fn diff_script(
+    applied: &BTreeMap<&str, &str>,
     wanted: &BTreeMap<String, String>,
     remove: impl Fn(&str) -> String,
     replace: impl Fn(&str, &str) -> String,
 ) -> String {
-    let gone = had.keys().filter(|key| !wanted.contains_key(**key));
-    let new = wanted.iter().filter(|(key, value)| had.get(key.as_str()) != Some(&value.as_str()));
-    let gone = gone.map(|key| remove(key));
-    gone.chain(new.map(|(key, value)| replace(key, value))).collect()
+    let removals = applied.keys().filter(|key| !wanted.contains_key(**key)).map(|key| remove(key));
+    let replacements = wanted
+        .iter()
+        .filter(|(key, value)| applied.get(key.as_str()) != Some(&value.as_str()))
+        .map(|(key, value)| replace(key, value));
+    removals.chain(replacements).collect()
 }
 
 /// Removes the device and its rules.
@@ -170,7 +182,7 @@ mod tests {
 
     #[test]
     fn without_routes_from_the_managers_only_former_peers_are_removed() {
-        let ends = Ends { own: node(1), peers: [node(2), node(4)].into() };
+        let ends = Ends { local_node: node(1), peers: [node(2), node(4)].into() };
         let routes = present_routes(&ends, FORWARDING);
         assert_eq!(
             forwarding_changes(FORWARDING, &routes),

@@ -19,6 +19,7 @@ const ETHERNET: u16 = 16;
 const IPV6: u16 = ETHERNET + 14;
 const TCP: u16 = IPV6 + 40;
 
+/// Returns the nftables expression for the bytes at an offset from the outer UDP header.
 fn field(offset: u16, bytes: u16) -> String {
     format!("@th,{},{}", offset * 8, bytes * 8)
 }
@@ -30,14 +31,22 @@ pub(super) fn no_rules() -> String {
 
 /// Returns the script that replaces the rules atomically.
 pub(super) fn rules(routes: &Routes) -> String {
-    let (ether_type, protocol) = (field(ETHERNET + 12, 2), field(IPV6 + 6, 1));
-    let (source_port, port, flags) = (field(TCP, 2), field(TCP + 2, 2), field(TCP + 13, 1));
+    let ether_type = field(ETHERNET + 12, 2);
+    let protocol = field(IPV6 + 6, 1);
+    let source = field(IPV6 + 8, 16);
+    let source_port = field(TCP, 2);
+    let port = field(TCP + 2, 2);
+    let flags = field(TCP + 13, 1);
+
     let ports = format!("{}-{}", MIRROR_PORTS.start(), MIRROR_PORTS.end());
-    let peers = routes.iter().map(|(node, from)| {
-        let (source, address) = (field(IPV6 + 8, 16), ip(*node).to_bits());
-        format!("ip saddr {from} {source} {address:#x} goto replication\n")
-    });
-    let peers: String = peers.collect();
+    let peers: String = routes
+        .iter()
+        .map(|(node, from)| {
+            let address = ip(*node).to_bits();
+            format!("ip saddr {from} {source} {address:#x} goto replication\n")
+        })
+        .collect();
+
     // A reply has the flag ACK, so a peer cannot open a connection to any other port.
     format!(
         "{}{TABLE} {{\n\

@@ -16,11 +16,11 @@ const ZONE: &str = "--zone=trusted";
 
 /// Opens ufw, other users of `ip6tables`, and firewalld, unless they are open.
 pub(super) fn open() -> Result<(), CommandError> {
-    let opened = CHAINS.into_iter().try_for_each(open_chain);
+    let opened = CHAINS.into_iter().try_for_each(|(chain, option)| open_chain(chain, option));
     opened.and(open_firewalld())
 }
 
-fn open_chain((chain, option): (&str, &str)) -> Result<(), CommandError> {
+fn open_chain(chain: &str, option: &str) -> Result<(), CommandError> {
     // A machine on which `ip6tables` does not work has no such rules.
     let Ok(rules) = Tool::Ip6tables.run(&["-w", "-S", chain]) else {
         return Ok(());
@@ -28,6 +28,7 @@ fn open_chain((chain, option): (&str, &str)) -> Result<(), CommandError> {
     if is_open(&rules) {
         return Ok(());
     }
+
     let insert = ["-w", "-I", chain, option, NAME, "-j", "ACCEPT"];
     Tool::Ip6tables.run(&insert).map(drop)
 }
@@ -44,14 +45,16 @@ fn has_firewalld() -> bool {
 }
 
 fn open_firewalld() -> Result<(), CommandError> {
-    // `firewall-cmd` is slow to start, so look at its result first.
-    let is_known = || {
-        let table = Tool::Nft.run(&["list", "table", "inet", "firewalld"]);
-        table.is_ok_and(|rules| rules.contains(NAME))
-    };
-    if !has_firewalld() || is_known() {
+    if !has_firewalld() {
         return Ok(());
     }
+
+    // `firewall-cmd` is slow to start, so look at its result first.
+    let table = Tool::Nft.run(&["list", "table", "inet", "firewalld"]);
+    if table.is_ok_and(|rules| rules.contains(NAME)) {
+        return Ok(());
+    }
+
     let Err(error) = Tool::FirewallCmd.run(&[ZONE, &format!("--change-interface={NAME}")]) else {
         return Ok(());
     };

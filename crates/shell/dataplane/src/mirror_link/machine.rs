@@ -55,6 +55,7 @@ impl Machine {
         unshare.args(["--net", "--mount", "sh", "-c", hold]);
         unshare.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = Process(unshare.spawn().unwrap());
+
         let mut ready = BufReader::new(holder.0.stdout.as_mut().unwrap());
         assert_eq!(ready.read_line(&mut String::new()).unwrap(), 1);
         Self { number, daemon: None, wireguard: None, holder }
@@ -92,6 +93,7 @@ impl Machine {
         wireguard.stdout(Stdio::null()).stderr(Stdio::null());
         self.wireguard = Some(Process(wireguard.spawn().unwrap()));
         eventually("wireguard-go", || self.try_sh("wg show swarmd-wg").ok());
+
         self.sh("ip netns add swarmd-wg; ip link set swarmd-wg netns swarmd-wg
              wg genkey | wg set swarmd-wg listen-port 4790 private-key /dev/stdin");
     }
@@ -104,6 +106,7 @@ impl Machine {
         daemon.args(["--include-ignored", "--nocapture"]);
         daemon.env(DAEMON, self.number.to_string());
         daemon.stdin(Stdio::piped()).stdout(Stdio::piped());
+
         let mut daemon = Process(daemon.spawn().unwrap());
         let answers = BufReader::new(daemon.0.stdout.take().unwrap());
         self.daemon = Some((daemon, answers));
@@ -130,6 +133,7 @@ pub(super) fn serve(number: u8) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let lazy = LazyPlane::default();
     let plane = runtime.block_on(lazy.start()).unwrap();
+
     for line in std::io::stdin().lines() {
         let request: Value = serde_json::from_str(&line.unwrap()).unwrap();
         if let Some(peers) = request.get("mirror_peers") {
@@ -142,10 +146,11 @@ pub(super) fn serve(number: u8) {
             attached.encryption = keys.as_array().map(|keys| encryption(keys, is_due));
             plane.desired().send_replace(Some(attached));
         }
-        let report = plane.tunnel().and_then(|it| it.borrow().clone());
+
+        let report = plane.tunnel().and_then(|report| report.borrow().clone());
         let status = json!({
-            "key": report.as_ref().map(|it| it.key.0),
-            "next_key": report.and_then(|it| Some(it.next_key?.0)),
+            "key": report.as_ref().map(|report| report.key.0),
+            "next_key": report.and_then(|report| Some(report.next_key?.0)),
             "has_link": lazy.has_mirror_link(),
             "problem": plane.problem(),
         });
@@ -165,6 +170,7 @@ fn encryption(keys: &[Value], is_key_due: bool) -> Encryption {
         };
         (node(number), peer)
     });
+
     Encryption {
         settings: EncryptionSettings { mode: TrafficEncryption::Off, port: 4_790 },
         peers: peers.collect(),

@@ -54,6 +54,8 @@ pub fn check_wireguard() -> Result<(), CommandError> {
     if has_userspace() {
         return Ok(());
     }
+
+    // The removal decides, because an interrupted check may have left the device behind.
     let _added = Tool::Ip.run(&["link", "add", TRIAL, "type", "wireguard"]);
     let removed = Tool::Ip.run(&["link", "del", TRIAL]);
     removed.map(drop).map_err(|_| no_implementation())
@@ -72,12 +74,13 @@ pub(super) fn is_userspace() -> bool {
 /// Takes over the interface, or creates it with `key` or a new one.
 pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<DeviceConfig, CommandError> {
     let namespace = ensure_wireguard_namespace().await?;
-    match namespace.within(move || show(port)).await {
-        Ok(Some(shown)) => return Ok(shown),
+    match namespace.within(move || read_config(port)).await {
+        Ok(Some(config)) => return Ok(config),
         // Do not remove a working interface just because a program is missing.
         Err(error @ (CommandError::NotRun { .. } | CommandError::Io(_))) => return Err(error),
         Ok(None) | Err(CommandError::Failed { .. }) => remove().await,
     }
+
     let key = on_own_thread(move || key.map_or_else(KeyPair::generate, Ok)).await?;
     on_own_thread(move || create(port)).await?;
     let configure = move || {
@@ -86,9 +89,10 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<DeviceConfig
         let peers = Configured::new();
         Ok(DeviceConfig { key, peers })
     };
-    let shown = namespace.within(configure).await?;
+    let config = namespace.within(configure).await?;
+
     tracing::info!(port, userspace = is_userspace(), "started WireGuard");
-    Ok(shown)
+    Ok(config)
 }
 
 /// Returns the key of the interface, if it exists.
@@ -98,16 +102,20 @@ pub(super) async fn public_key() -> Option<PublicKey> {
 }
 
 /// Reads the configuration, or returns `None` if the setup is incomplete.
-fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
+fn read_config(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
     let dump = Tool::Wg.run(&["show", NAME, "dump"])?;
     let mut lines = dump.lines();
-    let own: Vec<_> = lines.next().unwrap_or_default().split('\t').collect();
-    let [private, public, listens, ..] = own[..] else {
+    let interface: Vec<_> = lines.next().unwrap_or_default().split('\t').collect();
+    let [private, public, listen_port, ..] = interface[..] else {
         return Ok(None);
     };
-    let is_here = host::mtu_of(NAME).is_some();
-    let public = keys::parse(public).filter(|_| is_here && listens.parse() == Ok(port));
-    Ok(public.map(|public| DeviceConfig {
+
+    let is_in_namespace = host::mtu_of(NAME).is_some();
+    if !is_in_namespace || listen_port.parse() != Ok(port) {
+        return Ok(None);
+    }
+
+    Ok(keys::parse(public).map(|public| DeviceConfig {
         key: KeyPair { private: private.to_owned(), public },
         peers: peers::read(lines),
     }))
@@ -117,11 +125,12 @@ fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
 fn create(port: u16) -> Result<(), CommandError> {
     // Check that the port is free, because `wireguard-go` would not report a conflict.
     if UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
-        .is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
+        .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     {
-        let why = format!("another program uses port {port}/udp; stop it or change its port");
-        return Err(io::Error::other(why).into());
+        let message = format!("another program uses port {port}/udp; stop it or change its port");
+        return Err(io::Error::other(message).into());
     }
+
     let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
     if in_kernel.is_err() {
         start_userspace()?;
@@ -129,6 +138,7 @@ fn create(port: u16) -> Result<(), CommandError> {
         // another namespace before that.
         Tool::Wg.run(&["show", NAME, "listen-port"])?;
     }
+
     Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
 }
 
@@ -138,6 +148,7 @@ fn start_userspace() -> Result<(), CommandError> {
     if !has_userspace() {
         return Err(no_implementation());
     }
+
     let status = Command::new("/proc/self/exe")
         .arg(USERSPACE_LAUNCHER)
         .env_clear()
@@ -148,10 +159,11 @@ fn start_userspace() -> Result<(), CommandError> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()?;
-    status.success().then_some(()).ok_or(CommandError::Failed {
-        program: USERSPACE,
-        stderr: format!("{status}; check that /dev/net/tun exists"),
-    })
+    if !status.success() {
+        let stderr = format!("{status}; check that /dev/net/tun exists");
+        return Err(CommandError::Failed { program: USERSPACE, stderr });
+    }
+    Ok(())
 }
 
 /// Sets the private key. It is passed through a pipe, because arguments are visible to all users.
@@ -170,7 +182,7 @@ fn set_peers(changes: &str) -> Result<(), CommandError> {
 }
 
 /// Applies what [`peers::changes`] returns.
-pub(super) async fn set(changes: String) -> Result<(), CommandError> {
+pub(super) async fn update_peers(changes: String) -> Result<(), CommandError> {
     wireguard_namespace().within(move || set_peers(&changes)).await
 }
 
@@ -191,6 +203,7 @@ pub(super) async fn tune(
 ) -> Result<(), CommandError> {
     let link = on_own_thread(move || Ok(peer.and_then(host::mtu_towards))).await?;
     let mtu = link.unwrap_or(ETHERNET).saturating_sub(WIREGUARD_BYTES);
+
     let tune = move || {
         let shown = Tool::Ip.run(&["addr", "show", "dev", NAME])?;
         let mut script = String::new();
@@ -198,8 +211,10 @@ pub(super) async fn tune(
             script += &format!("link set {NAME} mtu {mtu} up\n");
         }
         // The prefix is that of the range from which managers assign addresses.
-        if let Some(own) = address.filter(|own| !shown.contains(&format!(" {own}/10 "))) {
-            script += &format!("addr flush dev {NAME}\naddr add {own}/10 dev {NAME}\n");
+        if let Some(address) = address
+            && !shown.contains(&format!(" {address}/10 "))
+        {
+            script += &format!("addr flush dev {NAME}\naddr add {address}/10 dev {NAME}\n");
         }
         Tool::Ip.script(&script)
     };
@@ -211,6 +226,7 @@ pub(super) async fn remove() {
     if !wireguard_namespace().exists() {
         return;
     }
+
     let delete = || Tool::Ip.run(&["link", "del", NAME]);
     let _not_there = wireguard_namespace().within(delete).await;
     let _not_there = on_own_thread(delete).await;

@@ -18,8 +18,9 @@ pub(super) struct KeyPair {
 impl KeyPair {
     pub(super) fn generate() -> Result<Self, CommandError> {
         let private = Tool::Wg.run(&["genkey"])?;
-        let public = parse(Tool::Wg.feed(&["pubkey"], &private)?.trim());
-        let public = public.ok_or_else(|| io::Error::other("wg printed an invalid public key"))?;
+        let printed = Tool::Wg.feed(&["pubkey"], &private)?;
+        let public = parse(printed.trim())
+            .ok_or_else(|| io::Error::other("wg printed an invalid public key"))?;
         Ok(Self { private, public })
     }
 }

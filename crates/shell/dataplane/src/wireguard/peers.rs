@@ -21,6 +21,7 @@ pub(super) type Configured = BTreeMap<PublicKey, Entry>;
 /// The time of each peer's latest handshake, in seconds since 1970.
 pub(super) type Handshakes = BTreeMap<PublicKey, u64>;
 
+/// A peer as the interface has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     address: Option<Ipv4Addr>,
@@ -32,52 +33,79 @@ pub(super) struct Entry {
 
 /// Reads the lines of `wg show dump` that follow the first.
 pub(super) fn read<'a>(lines: impl Iterator<Item = &'a str>) -> Configured {
-    let entry = |line: &str| {
-        let fields: Vec<_> = line.split('\t').collect();
-        let [key, _, endpoint, allowed, handshake, .., keepalive] = fields[..] else {
-            return None;
-        };
-        let entry = Entry {
-            address: ipv4_without_prefix(allowed).filter(|_| !allowed.contains(',')),
-            endpoint: endpoint.parse().ok(),
-            has_keepalive: keepalive != "off",
-            latest_handshake: handshake.parse().unwrap_or_default(),
-        };
-        Some((keys::parse(key)?, entry))
+    lines.filter_map(parse_peer).collect()
+}
+
+fn parse_peer(line: &str) -> Option<(PublicKey, Entry)> {
+    let fields: Vec<_> = line.split('\t').collect();
+    let [key, _, endpoint, allowed, handshake, .., keepalive] = fields[..] else {
+        return None;
     };
-    lines.filter_map(entry).collect()
+
+    let has_one_address = !allowed.contains(',');
+    let entry = Entry {
+        address: if has_one_address { ipv4_without_prefix(allowed) } else { None },
+        endpoint: endpoint.parse().ok(),
+        has_keepalive: keepalive != "off",
+        latest_handshake: handshake.parse().unwrap_or_default(),
+    };
+    Some((keys::parse(key)?, entry))
 }
 
 pub(super) fn endpoints(peers: &[Peer]) -> Endpoints {
-    peers.iter().map(|p| (p.address, p.endpoint)).collect()
+    peers.iter().map(|peer| (peer.address, peer.endpoint)).collect()
 }
 
 /// The arguments of `wg set`, one line for each peer that changes. The others keep their sessions.
-pub(super) fn changes(had: &Configured, named: &Endpoints, wanted: &[Peer], port: u16) -> String {
-    let keys: BTreeSet<_> = wanted.iter().map(|peer| peer.key).collect();
-    let gone = had.keys().filter(|key| !keys.contains(key));
-    let gone = gone.map(|key| format!("peer {} remove\n", keys::text(*key)));
-    let change = |peer: &Peer| {
-        let is_its = |entry: &&Entry| entry.address == Some(peer.address);
-        let before = named.get(&peer.address);
-        let has_moved = before.is_some_and(|before| *before != peer.endpoint);
-        let is_whole =
-            |e: &Entry| e.has_keepalive && e.endpoint.is_some() >= peer.endpoint.is_some();
-        if had.get(&peer.key).filter(is_its).is_some_and(is_whole) && !has_moved {
-            return None;
-        }
-        // Keep the endpoint that WireGuard has learned, so that a peer behind NAT stays reachable
-        // after it rotates its key.
-        let learned = had.values().find(is_its).and_then(|entry| entry.endpoint);
-        let learned = learned.filter(|_| before == Some(&peer.endpoint));
-        let endpoint = learned.or(peer.endpoint.map(|ip| SocketAddr::new(ip, port)));
-        let endpoint = endpoint.map_or_else(String::new, |at| format!(" endpoint {at}"));
-        let (key, address) = (keys::text(peer.key), peer.address);
-        Some(format!(
-            "peer {key}{endpoint} allowed-ips {address}/32 persistent-keepalive {KEEPALIVE}\n"
-        ))
+pub(super) fn changes(
+    configured: &Configured,
+    last_named: &Endpoints,
+    wanted: &[Peer],
+    port: u16,
+) -> String {
+    let wanted_keys: BTreeSet<_> = wanted.iter().map(|peer| peer.key).collect();
+    let removals = configured
+        .keys()
+        .filter(|key| !wanted_keys.contains(key))
+        .map(|key| format!("peer {} remove\n", keys::text(*key)));
+    let updates = wanted
+        .iter()
+        .filter(|peer| !is_up_to_date(peer, configured, last_named))
+        .map(|peer| peer_arguments(peer, configured, last_named, port));
+
+    removals.chain(updates).collect()
+}
+
+fn is_up_to_date(peer: &Peer, configured: &Configured, last_named: &Endpoints) -> bool {
+    let Some(entry) = configured.get(&peer.key) else {
+        return false;
     };
-    gone.chain(wanted.iter().filter_map(change)).collect()
+
+    let has_moved = last_named.get(&peer.address).is_some_and(|named| *named != peer.endpoint);
+    let lacks_endpoint = entry.endpoint.is_none() && peer.endpoint.is_some();
+    entry.address == Some(peer.address) && entry.has_keepalive && !lacks_endpoint && !has_moved
+}
+
+fn peer_arguments(
+    peer: &Peer,
+    configured: &Configured,
+    last_named: &Endpoints,
+    port: u16,
+) -> String {
+    let address = peer.address;
+    let mut endpoint = peer.endpoint.map(|ip| SocketAddr::new(ip, port));
+
+    // Keep the endpoint that WireGuard has learned, so that a peer behind NAT stays reachable after
+    // it rotates its key.
+    if last_named.get(&address) == Some(&peer.endpoint)
+        && let Some(entry) = configured.values().find(|entry| entry.address == Some(address))
+    {
+        endpoint = entry.endpoint.or(endpoint);
+    }
+
+    let key = keys::text(peer.key);
+    let endpoint = endpoint.map_or_else(String::new, |endpoint| format!(" endpoint {endpoint}"));
+    format!("peer {key}{endpoint} allowed-ips {address}/32 persistent-keepalive {KEEPALIVE}\n")
 }
 
 /// Two calls of `wg set` that start a handshake with each peer: a keepalive that is turned on is
@@ -89,16 +117,15 @@ pub(super) fn handshakes(peers: &[Peer]) -> [String; 2] {
     })
 }
 
-pub(super) fn latest_handshakes(had: &Configured) -> Handshakes {
-    let latest = had.iter().map(|(key, entry)| (*key, entry.latest_handshake));
-    latest.collect()
+pub(super) fn latest_handshakes(configured: &Configured) -> Handshakes {
+    configured.iter().map(|(key, entry)| (*key, entry.latest_handshake)).collect()
 }
 
 /// The arguments of `wg set` that remove the peers without a handshake since `before`. The next
 /// [`changes`] adds them again, which is the only way to repeat a handshake at once.
-pub(super) fn restart_stalled(had: &mut Configured, before: &Handshakes) -> String {
+pub(super) fn restart_stalled(configured: &mut Configured, before: &Handshakes) -> String {
     let mut removals = String::new();
-    for (key, entry) in had {
+    for (key, entry) in configured {
         if before.get(key) == Some(&entry.latest_handshake) {
             entry.has_keepalive = false;
             removals += &format!("peer {} remove\n", keys::text(*key));
