@@ -1,16 +1,20 @@
 //! Validates the volumes of a service spec, and warns of risky ones.
-
-use std::sync::Arc;
+//!
+//! [`check`] runs whenever a service is created or updated. The spec has no tasks yet, so the checks
+//! look at a placeholder for its first task. Each of its volumes is a [`VolumeUse`], which says
+//! whether the volume is claimed (`slot`), whether the task waits for the claimed node (`waits`),
+//! and whether all replicas use the same copy (`is_sole`). See `design/volumes.md`.
 
 use cluster_state::State;
 use types::claim::{Copies, PIN_LABEL};
 use types::container::Mount;
 use types::service::UpdateOrder;
 use types::settings::{self, Carrier};
-use types::{Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
-use volume_claims::{VolumeConflict, VolumeUse};
+use types::{Claim, Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
+use volume_claims::{RequiredNodes, VolumeConflict, VolumeUse};
+use volume_operations::Refusal;
 
-use super::{Result, copies, groups, mirrors, problems, refuse};
+use super::{Result, copies, groups, mirrors, refuse};
 use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
@@ -18,48 +22,54 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
     if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
         return Ok(());
     }
+
     volume_claims::named_volumes(spec).try_for_each(check_labels)?;
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
+
     // An earlier release may have stored backup labels that cannot work yet.
-    if old.is_none_or(|old| {
+    let have_mounts_changed = old.is_none_or(|old| {
         !volume_claims::named_volumes(&old.spec).eq(volume_claims::named_volumes(spec))
-    }) {
+    });
+    if have_mounts_changed {
         crate::volume::backup::check(state, spec)?;
         mirrors::check(state, &task)?;
     }
-    for one in &uses(state, &task) {
-        if volume_claims::is_exclusive(one.mount) {
-            check_exclusive(spec, one)?;
+
+    for volume in &uses(state, &task) {
+        if volume_claims::is_exclusive(volume.mount) {
+            check_exclusive(spec, volume)?;
         }
-        copies::check(state, spec, one)?;
+        copies::check(state, spec, volume)?;
     }
     check_autoscale(state, &task)?;
+
     // A service that is in conflict already can still be scaled down or corrected step by step.
-    let found = |spec: &ServiceSpec| {
-        conflict(state, id, spec).or_else(|| groups::conflict(state, id, spec))
-    };
-    let was_in_conflict = || old.is_some_and(|old| found(&old.spec).is_some());
-    match found(spec) {
-        Some((cause, hint)) if !was_in_conflict() => refuse(&cause, &hint),
-        _ => Ok(()),
+    if let Some(conflict) = find_conflict(state, id, spec)
+        && old.is_none_or(|old| find_conflict(state, id, &old.spec).is_none())
+    {
+        return refuse(&conflict.cause, &conflict.hint);
     }
+    Ok(())
 }
 
 fn check_labels(mount: &Mount) -> Result<()> {
-    let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
-    let mut flags = labels.filter(|(key, _)| settings::is_boolean(Carrier::VolumeLabel, key));
-    match flags.find(|(key, _)| mount.volume_flag(key).is_none()) {
-        Some((key, value)) => Err(ControlError::Argument(format!(
-            "label {key} of volume {:?} must be true or false, not {value:?}",
-            mount.source
-        ))),
-        None => copies::check_label(mount),
+    for (key, value) in mount.volume.iter().flat_map(|volume| &volume.labels) {
+        if settings::is_boolean(Carrier::VolumeLabel, key) && mount.volume_flag(key).is_none() {
+            return Err(ControlError::Argument(format!(
+                "label {key} of volume {:?} must be true or false, not {value:?}",
+                mount.source
+            )));
+        }
     }
+
+    copies::check_label(mount)
 }
 
-fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
-    let cause = |what: &str| format!("volume {:?} is exclusive, but {what}", one.mount.source);
+/// Refuses settings that would give an exclusive volume a second or an unproven writer.
+fn check_exclusive(spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Result<()> {
+    let cause = |what: &str| format!("volume {:?} is exclusive, but {what}", volume.mount.source);
+
     if starts_first(spec) {
         return refuse(
             &cause("start-first runs the old and the new task at the same time"),
@@ -72,14 +82,17 @@ fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
             "update the service without a canary",
         );
     }
+
     let concurrent = match spec.mode {
-        ServiceMode::Replicated { replicas } => spec.options.autoscale.map_or(replicas, |a| a.max),
+        ServiceMode::Replicated { replicas } => {
+            spec.options.autoscale.map_or(replicas, |autoscale| autoscale.max)
+        }
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             max_concurrent.min(total_completions)
         }
         ServiceMode::Global | ServiceMode::GlobalJob => 1,
     };
-    if concurrent > 1 && !one.is_per_slot {
+    if concurrent > 1 && !volume.is_per_slot {
         return refuse(
             &cause(&format!("{concurrent} replicas would write to it")),
             "run one replica, or give each its own volume with {{.Task.Slot}} in the name",
@@ -92,114 +105,168 @@ fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
 /// the mount opts in. By default, a single replica waits for the node that has its volume, whereas
 /// one of several replicas does not. That protection must not depend on the load.
 fn check_autoscale(state: &State, task: &Task) -> Result<()> {
-    let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
-    let at_most = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
-    let is_at_risk = |one: &&VolumeUse<'_>| {
-        one.slot.is_some() && !one.waits && !one.mount.readonly && one.mount.copies().is_none()
-    };
+    let replicas = task.service_spec.options.autoscale.map_or(1, |autoscale| autoscale.max);
+    let volumes = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
+
     // An image volume belongs to one replica, also while its node is lost and no task waits for it.
-    let mut declared = at_most.iter().filter(|one| !one.is_image());
-    match declared.find(is_at_risk) {
-        Some(one) => refuse(
-            &format!(
-                "autoscaled replicas on different nodes would see different data in volume {:?}",
-                one.mount.source
-            ),
-            &format!(
-                "give each replica its own volume with {{{{.Task.Slot}}}} in the name, or {}",
-                copies::confirmation(state)
-            ),
-        ),
-        None => Ok(()),
+    for volume in volumes.iter().filter(|volume| !volume.is_image()) {
+        let has_copy_per_node = volume.slot.is_some() && !volume.waits;
+        if has_copy_per_node && !volume.mount.readonly && volume.mount.copies().is_none() {
+            return refuse(
+                &format!(
+                    "autoscaled replicas on different nodes would see different data in volume {:?}",
+                    volume.mount.source
+                ),
+                &format!(
+                    "give each replica its own volume with {{{{.Task.Slot}}}} in the name, or {}",
+                    copies::confirmation_hint(state)
+                ),
+            );
+        }
     }
+    Ok(())
 }
 
-/// Why the first task of a spec could never run where its volumes are pinned, and the remedy.
-fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<(String, String)> {
+/// Why the first task of a spec could never run where its data, or that of its group, is.
+fn find_conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<Refusal> {
+    find_claim_conflict(state, id, spec).or_else(|| groups::find_conflict(state, id, spec))
+}
+
+/// Finds pinned volumes that are on different nodes, or on a node that the constraints exclude.
+fn find_claim_conflict(
+    state: &State,
+    id: Option<ServiceId>,
+    spec: &ServiceSpec,
+) -> Option<Refusal> {
+    if !state.pins_volumes() {
+        return None;
+    }
+
     // The task is judged under the new spec, which the stored service does not have yet.
     let task = first_task(id, spec);
-    let claimed = |one: VolumeUse<'_>| one.claim(state).filter(|_| one.waits).cloned();
-    let claims: Vec<_> = uses(state, &task).into_iter().filter_map(claimed).collect();
-    let first = claims.first().filter(|_| state.pins_volumes())?;
-    let required = |claim: &Arc<types::Claim>| volume_claims::RequiredNodes {
-        volume: claim.volume.clone(),
-        nodes: [claim.node].into(),
-    };
+    let claims: Vec<_> = uses(state, &task)
+        .iter()
+        .filter(|volume| volume.waits)
+        .filter_map(|volume| volume.claim(state))
+        .collect();
+    let first = claims.first()?;
+
     if let Some(other) = claims.iter().find(|claim| claim.node != first.node) {
-        let split = VolumeConflict::Split(required(first), required(other));
-        return Some((split.describe(state), problems::on_conflict(state, &split)));
+        let split = VolumeConflict::Split(required_node(first), required_node(other));
+        return Some(groups::explain_conflict(state, &split));
     }
+
     let node = state.nodes().get(first.node)?;
     let constraints = &spec.task.placement.as_ref()?.constraints;
-    (!constraint::check_all(constraints, node)).then(|| {
-        let (volume, place) = (&first.volume, required(first).describe(state));
-        let hint = format!(
+    if constraint::check_all(constraints, node) {
+        return None;
+    }
+
+    let volume = &first.volume;
+    let place = required_node(first).describe(state);
+    Some(Refusal {
+        cause: format!("{place}, which does not satisfy the constraints"),
+        hint: format!(
             "change the constraints, or copy the data to a node that satisfies them and run \
              `swarmctl volume pin {volume} NODE`; x-pin: false gives each node its own copy"
-        );
-        (format!("{place}, which does not satisfy the constraints"), hint)
+        ),
     })
+}
+
+fn required_node(claim: &Claim) -> RequiredNodes {
+    RequiredNodes { volume: claim.volume.clone(), nodes: [claim.node].into() }
 }
 
 /// Returns warnings for volume settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
-    let mut all = copies::path_warnings(state, spec);
+    let mut warnings = copies::path_warnings(state, spec);
     if !volume_claims::has_claims(spec) {
-        return all;
+        return warnings;
     }
+
     let task = first_task(id, spec);
-    let warning = |one: VolumeUse<'_>| {
-        let (name, is_written) = (&one.mount.source, !one.mount.readonly);
-        let is_explicit = one.mount.volume_flag(PIN_LABEL) == Some(true)
-            || one.mount.copies() == Some(Copies::One);
-        let has_other_writers = one.mount.copies() == Some(Copies::One)
-            && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
-        let is_unconfirmed = !one.is_sole && !one.mount.has_chosen_placement();
-        Some(match one.slot.filter(|_| !one.is_image())? {
-            _ if (is_explicit || volume_claims::is_exclusive(one.mount))
-                && !state.pins_volumes() =>
-            {
-                format!(
-                    "volume {name:?} is not pinned until you run \
-                     `swarmctl cluster update --volumes pin`"
-                )
-            }
-            _ if one.waits && is_written && starts_first(spec) && !has_other_writers => format!(
-                "with start-first, the old and the new task write to volume {name:?} at the \
-                 same time"
-            ),
-            _ if one.waits && is_written && spec.options.canary > 0 => {
-                format!("a canary writes to volume {name:?}, and a rollback does not undo that")
-            }
-            _ if is_unconfirmed && (is_written || !one.is_external) => format!(
-                "replicas on different nodes see different data in volume {name:?}; {}",
-                copies::confirmation(state)
-            ),
-            _ => return None,
-        })
-    };
-    let used = uses(state, &task);
-    all.extend(mirrors::warnings(state, &used));
-    all.extend(used.into_iter().filter_map(warning));
-    all
+    let volumes = uses(state, &task);
+    warnings.extend(mirrors::warnings(state, &volumes));
+    warnings.extend(volumes.iter().filter_map(|volume| volume_warning(state, spec, volume)));
+    warnings
+}
+
+/// Returns the most important warning about one mounted volume.
+fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Option<String> {
+    let is_claimed = volume.slot.is_some();
+    if !is_claimed || volume.is_image() {
+        return None;
+    }
+    let mount = volume.mount;
+    let name = &mount.source;
+
+    if asks_for_pinning(mount) && !state.pins_volumes() {
+        return Some(format!(
+            "volume {name:?} is not pinned until you run `swarmctl cluster update --volumes pin`"
+        ));
+    }
+
+    // An update can put two versions of the program on the same data.
+    let writes_pinned_data = volume.waits && !mount.readonly;
+    if writes_pinned_data && starts_first(spec) && !replicas_share_one_copy(spec, mount) {
+        return Some(format!(
+            "with start-first, the old and the new task write to volume {name:?} at the same time"
+        ));
+    }
+    if writes_pinned_data && spec.options.canary > 0 {
+        return Some(format!(
+            "a canary writes to volume {name:?}, and a rollback does not undo that"
+        ));
+    }
+
+    // Each node gets its own copy, and the user has not said that this is intended.
+    let has_unconfirmed_copies = !volume.is_sole && !mount.has_chosen_placement();
+    if has_unconfirmed_copies && (!mount.readonly || !volume.is_external) {
+        return Some(format!(
+            "replicas on different nodes see different data in volume {name:?}; {}",
+            copies::confirmation_hint(state)
+        ));
+    }
+
+    None
+}
+
+fn asks_for_pinning(mount: &Mount) -> bool {
+    mount.volume_flag(PIN_LABEL) == Some(true)
+        || mount.copies() == Some(Copies::One)
+        || volume_claims::is_exclusive(mount)
+}
+
+/// Whether the volume has several writers anyway, so that one more during an update is no risk.
+fn replicas_share_one_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
+    mount.copies() == Some(Copies::One)
+        && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
 }
 
 /// Refuses to remove a node that holds the data of a pinned volume.
 pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     const NAMED_MAX: usize = 10;
     mirrors::check_node_removal(state, node)?;
-    let claims = state.claims().iter();
-    let held = claims.filter(|claim| claim.node == node.id && claim.pinned && claim.created);
-    let mut names: Vec<_> = held.map(|claim| claim.volume.as_str()).collect();
-    // No task waits for an image volume on a node that is down.
-    names.retain(|name| !state.is_node_lost(node.id) || types::image_volume::parse(name).is_none());
+
+    let mut names: Vec<_> = state
+        .claims()
+        .iter()
+        .filter(|claim| claim.node == node.id && claim.pinned && claim.created)
+        .map(|claim| claim.volume.as_str())
+        .collect();
+    if state.is_node_lost(node.id) {
+        // No task waits for an image volume on a node that is down.
+        names.retain(|name| types::image_volume::parse(name).is_none());
+    }
     if names.is_empty() || !state.pins_volumes() {
         return Ok(());
     }
+
     names.sort_unstable();
     names.dedup();
     let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
     names.truncate(NAMED_MAX);
+
     let recover = crate::hint::recover(state, node.id);
     refuse(
         &format!("the node holds the data of pinned volumes: {}{more}", names.join(", ")),
@@ -207,6 +274,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     )
 }
 
+/// Builds a placeholder for the first task of a spec.
 pub(super) fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
     Task {
         // Volume name templates may use the service ID. A new service has none yet, so a
@@ -216,11 +284,14 @@ pub(super) fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
     }
 }
 
-pub(super) fn uses<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
+/// The volumes of a task under the mode of its own spec, not that of the stored service.
+pub(super) fn uses<'autoscale>(
+    state: &State,
+    task: &'autoscale Task,
+) -> Vec<VolumeUse<'autoscale>> {
     volume_claims::uses_under(state, task, task.service_spec.mode)
 }
 
 fn starts_first(spec: &ServiceSpec) -> bool {
-    let mut policies = spec.update.iter().chain(&spec.rollback);
-    policies.any(|policy| policy.order == UpdateOrder::StartFirst)
+    spec.update.iter().chain(&spec.rollback).any(|policy| policy.order == UpdateOrder::StartFirst)
 }

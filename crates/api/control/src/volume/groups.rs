@@ -8,6 +8,7 @@ use scheduler::Filter;
 use scheduler::groups::{Impossible, Planner, Rejection};
 use types::{NodeId, ServiceId, ServiceSpec};
 use volume_claims::{Group, Groups, VolumeConflict, has_single_copy};
+use volume_operations::Refusal;
 
 use super::problems::on_conflict;
 
@@ -19,11 +20,8 @@ const LATER_MAX: usize = 100;
 
 const SEPARATE_HINT: &str = "if the services need not see the same data, set x-copies: per-node";
 
-/// The cause of a refusal, and its remedy.
-type Refusal = (String, String);
-
 /// Why a service with this spec could not run where the data of its group is.
-pub(super) fn conflict(
+pub(super) fn find_conflict(
     state: &State,
     id: Option<ServiceId>,
     spec: &ServiceSpec,
@@ -31,60 +29,73 @@ pub(super) fn conflict(
     if !state.pins_volumes() || !has_single_copy(spec) {
         return None;
     }
-    let (service, mut groups) = (id.unwrap_or(ServiceId::MAX), Groups::of(state));
+
+    let service = id.unwrap_or(ServiceId::MAX);
+    let mut groups = Groups::of(state);
     groups.put(state, service, &Arc::new(spec.clone()));
     let group = groups.of_service(service);
+
     let placement = spec.task.placement.as_ref();
-    let is_allowed = |node: NodeId| {
-        let both = placement.zip(state.nodes().get(node));
-        both.is_none_or(|(placement, node)| constraint::check_all(&placement.constraints, node))
+    let is_allowed = |node: NodeId| match (placement, state.nodes().get(node)) {
+        (Some(placement), Some(node)) => constraint::check_all(&placement.constraints, node),
+        _ => true,
     };
-    match group.home(state, &is_allowed) {
+    if let Err(conflict) = group.home(state, &is_allowed) {
         // A new service loses nothing by waiting for the choice, but an update would stop a task.
-        Err(VolumeConflict::Ambiguous(_)) if id.is_none() => None,
-        Err(conflict) => Some((conflict.describe(state), on_conflict(state, &conflict))),
-        Ok(_) => {
-            let home = group.claimed_node(state).ok()??;
-            let node = *home.nodes.first().filter(|node| !is_allowed(**node))?;
-            let (service, filter) = (spec.annotations.name.clone(), Filter::Constraints);
-            let rejection = Rejection { node, service, filter };
-            Some(explain(state, &group, &Impossible::Home(home, rejection)))
-        }
+        let may_wait = id.is_none() && matches!(conflict, VolumeConflict::Ambiguous(_));
+        return if may_wait { None } else { Some(explain_conflict(state, &conflict)) };
     }
+
+    let Ok(Some(home)) = group.claimed_node(state) else {
+        return None;
+    };
+    let node = *home.nodes.first()?;
+    if is_allowed(node) {
+        return None;
+    }
+
+    let rejection =
+        Rejection { node, service: spec.annotations.name.clone(), filter: Filter::Constraints };
+    Some(explain(state, &group, &Impossible::Home(home, rejection)))
 }
 
 /// Chooses a node for each of the `deployed` services that must meet others at volumes which have
 /// no claim yet. `later` services count as well, unless they would make a group impossible.
 ///
 /// # Errors
-/// If the deployed services of a group cannot share a node.
+/// With the cause and the hint, if the deployed services of a group cannot share a node.
 pub(crate) fn first_nodes(
     state: &State,
     deployed: &[ServiceId],
     later: &[(ServiceId, Arc<ServiceSpec>)],
-) -> Result<BTreeMap<ServiceId, NodeId>, Refusal> {
+) -> Result<BTreeMap<ServiceId, NodeId>, (String, String)> {
     // A dry run without a cluster has no nodes.
     if !state.pins_volumes() || state.nodes().is_empty() {
         return Ok(BTreeMap::new());
     }
+
     let mut groups = Groups::of(state);
-    let mut chosen = choose(state, &groups, deployed)?;
+    let mut chosen =
+        choose_nodes(state, &groups, deployed).map_err(|refusal| (refusal.cause, refusal.hint))?;
+
     for (id, spec) in later.iter().take(LATER_MAX) {
         let mut extended = groups.clone();
         extended.put(state, *id, spec);
-        if let Ok(nodes) = choose(state, &extended, deployed) {
-            (groups, chosen) = (extended, nodes);
+        if let Ok(nodes) = choose_nodes(state, &extended, deployed) {
+            groups = extended;
+            chosen = nodes;
         }
     }
     Ok(chosen)
 }
 
-fn choose(
+fn choose_nodes(
     state: &State,
     groups: &Groups,
     deployed: &[ServiceId],
 ) -> Result<BTreeMap<ServiceId, NodeId>, Refusal> {
-    let (mut planner, mut chosen) = (Planner::new(state), BTreeMap::new());
+    let mut planner = Planner::new(state);
+    let mut chosen = BTreeMap::new();
     for service in deployed {
         if chosen.contains_key(service) {
             continue;
@@ -93,52 +104,69 @@ fn choose(
         if group.members().count() < 2 || !group.has_unclaimed(state) {
             continue;
         }
+
         match planner.choose(&group) {
-            Ok(node) => chosen.extend(group.members().filter_map(|t| Some((t.service_id?, node)))),
-            Err(why) if group.members().any(|t| has_single_copy(&t.service_spec)) => {
-                return Err(explain(state, &group, &why));
+            Ok(node) => {
+                chosen.extend(group.members().filter_map(|task| Some((task.service_id?, node))))
+            }
+            Err(impossible) if group.members().any(|task| has_single_copy(&task.service_spec)) => {
+                return Err(explain(state, &group, &impossible));
             }
             // Swarm's placement refuses nothing in advance.
             Err(_) => {}
         }
     }
+
     chosen.retain(|service, _| deployed.contains(service));
     Ok(chosen)
 }
 
-fn explain(state: &State, group: &Group, why: &Impossible) -> Refusal {
-    let rejected = |Rejection { node, service, filter }: &Rejection| {
-        let (node, filter) = (state.node_name(*node), filter.name());
-        format!("node {node} cannot run service {service} ({filter})")
-    };
-    match why {
-        Impossible::Data(conflict) => (conflict.describe(state), on_conflict(state, conflict)),
-        Impossible::Home(home, rejection) => (
-            format!("{}, but {}", home.describe(state), rejected(rejection)),
-            format!(
+fn explain(state: &State, group: &Group, impossible: &Impossible) -> Refusal {
+    match impossible {
+        Impossible::Data(conflict) => explain_conflict(state, conflict),
+        Impossible::Home(home, rejection) => Refusal {
+            cause: format!(
+                "{}, but {}",
+                home.describe(state),
+                describe_rejection(state, rejection)
+            ),
+            hint: format!(
                 "change the service, or move the data with swarmctl volume move {} NODE; \
                  {SEPARATE_HINT}",
                 home.volume
             ),
-        ),
+        },
         Impossible::NoNode(rejections) => {
-            let services = group.members();
-            let services = listed(services.map(|t| t.service_annotations().name.clone()));
-            let volumes = listed(group.claims.iter().map(|(name, _)| format!("{name:?}")));
-            let rejections = listed(rejections.iter().map(rejected));
-            (
-                format!(
+            let services =
+                join_names(group.members().map(|task| task.service_annotations().name.clone()));
+            let volumes = join_names(group.claims.iter().map(|(name, _)| format!("{name:?}")));
+            let rejections =
+                join_names(rejections.iter().map(|rejection| describe_rejection(state, rejection)));
+
+            Refusal {
+                cause: format!(
                     "services {services} must run on one node because they share {volumes}, but \
                      {rejections}"
                 ),
-                format!("let one node satisfy all of them; {SEPARATE_HINT}"),
-            )
+                hint: format!("let one node satisfy all of them; {SEPARATE_HINT}"),
+            }
         }
     }
 }
 
+pub(super) fn explain_conflict(state: &State, conflict: &VolumeConflict) -> Refusal {
+    Refusal { cause: conflict.describe(state), hint: on_conflict(state, conflict) }
+}
+
+fn describe_rejection(state: &State, rejection: &Rejection) -> String {
+    let node = state.node_name(rejection.node);
+    let service = &rejection.service;
+    let filter = rejection.filter.name();
+    format!("node {node} cannot run service {service} ({filter})")
+}
+
 /// Joins the first few names in alphabetical order.
-pub(super) fn listed(names: impl Iterator<Item = String>) -> String {
+pub(super) fn join_names(names: impl Iterator<Item = String>) -> String {
     let mut names: Vec<_> = names.collect();
     names.sort();
     let more = if names.len() > NAMED_MAX { ", ..." } else { "" };

@@ -30,69 +30,71 @@ fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
 
 /// Lists the mirrors that hold volumes.
 pub fn list(state: &State, request: &pb::ListMirrorsRequest) -> pb::ListMirrorsResponse {
-    let is_wanted = |mirror: &&std::sync::Arc<Mirror>| {
-        mirror.spec.phase != MirrorPhase::Deleting
-            && (request.volume.is_empty() || mirror.spec.volumes.contains_key(&request.volume))
-    };
-    let mut all: Vec<_> = state.mirrors().iter().filter(is_wanted).collect();
-    all.sort_by_key(|mirror| mirror.spec.volumes.keys().next());
-    let mirrors = all.iter().map(|mirror| status(state, mirror)).collect();
+    let mut selected: Vec<_> = state
+        .mirrors()
+        .iter()
+        .filter(|mirror| mirror.spec.phase != MirrorPhase::Deleting)
+        .filter(|mirror| {
+            request.volume.is_empty() || mirror.spec.volumes.contains_key(&request.volume)
+        })
+        .collect();
+    selected.sort_by_key(|mirror| mirror.spec.volumes.keys().next());
+
+    let mirrors = selected.iter().map(|mirror| status(state, mirror)).collect();
     pb::ListMirrorsResponse { mirrors }
 }
 
 /// Describes a mirror for clients.
 pub fn status(state: &State, mirror: &Mirror) -> pb::MirrorStatus {
-    let (found, spec) = (mirrors::status(state, mirror), &mirror.spec);
-    let copy = |node: NodeId| {
-        let device = state.mirror_copy(mirror.id, node).and_then(|c| c.device);
-        let is_left_behind = node != spec.primary && spec.phase.is_degraded();
-        let disk = match device {
-            // A standby that was cut off still calls its copy current.
-            Some(d)
-                if is_left_behind && d.disk == DiskState::UpToDate && found.state != "syncing" =>
-            {
-                DiskState::Outdated
-            }
-            Some(device) => device.disk,
-            None => DiskState::Unknown,
-        };
-        pb::MirrorCopy {
-            node_id: node.to_string(),
-            hostname: state.node_name(node),
-            node_is_up: !state.is_node_lost(node),
-            disk: pb::DiskState::from(disk).into(),
-        }
-    };
-    let (problem, hint) = found.problem.map(|p| (p.cause, p.hint)).unwrap_or_default();
+    let spec = &mirror.spec;
+    let status = mirrors::status(state, mirror);
+    let is_syncing = status.state == "syncing";
+    let (problem, hint) =
+        status.problem.map(|problem| (problem.cause, problem.hint)).unwrap_or_default();
     let was_verified = mirror.verified_at > mirror.meta.created_at;
+
     pb::MirrorStatus {
         id: mirror.id.to_string(),
         volumes: wire::mirror::spec(spec).volumes,
         size_bytes: spec.size,
-        state: found.state.to_owned(),
-        primary: Some(copy(spec.primary)),
-        standby: spec.standby.map(copy),
-        percent: found.percent,
+        state: status.state.to_owned(),
+        primary: Some(describe_copy(state, mirror, spec.primary, is_syncing)),
+        standby: spec.standby.map(|node| describe_copy(state, mirror, node, is_syncing)),
+        percent: status.percent,
         verifying: spec.is_verifying,
         verified_at_ns: if was_verified { mirror.verified_at.0 } else { 0 },
         differing_bytes: mirror.differing_bytes,
-        destination_id: (mirror.destination.map(|node| node.to_string())).unwrap_or_default(),
-        can_fail_over: found.can_fail_over,
+        destination_id: mirror.destination.map(|node| node.to_string()).unwrap_or_default(),
+        can_fail_over: status.can_fail_over,
         problem,
         hint,
     }
 }
 
+fn describe_copy(state: &State, mirror: &Mirror, node: NodeId, is_syncing: bool) -> pb::MirrorCopy {
+    let device = state.mirror_copy(mirror.id, node).and_then(|copy| copy.device);
+    let mut disk = device.map_or(DiskState::Unknown, |device| device.disk);
+
+    // A standby that was cut off still calls its copy current.
+    let is_cut_off = node != mirror.spec.primary && mirror.spec.phase.is_degraded() && !is_syncing;
+    if is_cut_off && disk == DiskState::UpToDate {
+        disk = DiskState::Outdated;
+    }
+
+    pb::MirrorCopy {
+        node_id: node.to_string(),
+        hostname: state.node_name(node),
+        node_is_up: !state.is_node_lost(node),
+        disk: pb::DiskState::from(disk).into(),
+    }
+}
+
 /// Adds the step of a request, and returns the new status of the volume's mirror.
-fn apply(
-    draft: &mut Draft,
-    volume: &str,
-    step: std::result::Result<Step, Refusal>,
-) -> Result<pb::MirrorStatus> {
-    draft.add(step.map_err(refused)?)?;
+fn apply(draft: &mut Draft, volume: &str, step: Step) -> Result<pb::MirrorStatus> {
+    draft.add(step)?;
+
     let state = draft.state();
-    let mirror = state.mirror_of(volume);
-    Ok(mirror.map(|found| status(state, found)).unwrap_or_default())
+    Ok(state.mirror_of(volume).map(|mirror| status(state, mirror)).unwrap_or_default())
 }
 
 /// Makes a node the primary of a volume, or starts that.
@@ -101,12 +103,17 @@ pub fn promote(
     request: &pb::PromoteMirrorRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::MirrorStatus> {
-    let (state, volume) = (draft.state(), &request.volume);
-    let named = Some(&request.node_id).filter(|id| !id.is_empty());
-    let node = named.map(|id| crud::find(state.nodes(), id)).transpose()?;
-    let choice = (node.map(|node| node.id), request.force);
-    let step = mirrors::promote(state, volume, choice, state.time(), entropy);
-    apply(draft, volume, step)
+    let state = draft.state();
+    let node = if request.node_id.is_empty() {
+        None
+    } else {
+        Some(crud::find(state.nodes(), &request.node_id)?.id)
+    };
+
+    let step =
+        mirrors::promote(state, &request.volume, (node, request.force), state.time(), entropy)
+            .map_err(refused)?;
+    apply(draft, &request.volume, step)
 }
 
 /// Starts a comparison of a volume's copies.
@@ -115,9 +122,9 @@ pub fn verify(
     request: &pb::VerifyMirrorRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::MirrorStatus> {
-    let (state, volume) = (draft.state(), &request.volume);
-    let step = mirrors::verify(state, volume, state.time(), entropy);
-    apply(draft, volume, step)
+    let state = draft.state();
+    let step = mirrors::verify(state, &request.volume, state.time(), entropy).map_err(refused)?;
+    apply(draft, &request.volume, step)
 }
 
 /// Returns the orders for a node. Pass a committed state.
@@ -134,19 +141,24 @@ pub fn orders(state: &State, node: NodeId) -> pb::MirrorOrders {
 pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportMirrorsRequest) -> Result<()> {
     let state = draft.state();
     crud::require_level(state, REPLICATED_VOLUMES, "a report of replicated volumes")?;
-    let report = wire::mirror::read_report(request.report.unwrap_or_default());
-    let report = report.map_err(|error| ControlError::Argument(error.to_string()))?;
-    let report = bounded(report)?;
+
+    let decoded = wire::mirror::read_report(request.report.unwrap_or_default())
+        .map_err(|error| ControlError::Argument(error.to_string()))?;
+    let report = sanitize_report(decoded)?;
+
     // An inventory that this call created would claim that the node has no volumes.
     if !state.inventories().contains(node) {
         return refuse("the node has not reported its volumes yet", "try again");
     }
-    let action = mirrors::report(state, node, report);
-    action.map_or(Ok(()), |action| crud::run(draft, action))
+
+    if let Some(action) = mirrors::report(state, node, report) {
+        crud::run(draft, action)?;
+    }
+    Ok(())
 }
 
 /// Checks the limits of a report, and shortens its texts to one printable line each.
-fn bounded(mut report: NodeReport) -> Result<NodeReport> {
+fn sanitize_report(mut report: NodeReport) -> Result<NodeReport> {
     let is_valid = |copy: &types::mirror::CopyReport| {
         let volumes = &copy.spec.volumes;
         copy.spec.index < MIRRORS_MAX
@@ -158,6 +170,7 @@ fn bounded(mut report: NodeReport) -> Result<NodeReport> {
         let text = "the report exceeds the limits of replicated volumes";
         return Err(ControlError::Argument(text.to_owned()));
     }
+
     let errors = report.copies.values_mut().map(|copy| &mut copy.error);
     for text in errors.chain([&mut report.unsupported]) {
         let printable = |c| if types::text::is_control(c) { ' ' } else { c };
@@ -171,37 +184,41 @@ fn bounded(mut report: NodeReport) -> Result<NodeReport> {
 /// Makes both nodes delete a replicated volume. The caller releases its claim afterwards.
 pub(super) fn remove(draft: &mut Draft, volume: &str) -> Result<()> {
     let state = draft.state();
-    let step = mirrors::remove_volume(state, volume, state.time());
-    Ok(draft.add(step.map_err(refused)?)?)
+    let step = mirrors::remove_volume(state, volume, state.time()).map_err(refused)?;
+    Ok(draft.add(step)?)
 }
 
 /// Refuses to choose a copy of a replicated volume by hand.
 pub(super) fn check_pin(state: &State, volume: &str) -> Result<()> {
-    match state.mirror_of(volume) {
-        Some(_) => refuse(
-            &format!("volume {volume:?} is replicated"),
-            &format!("select its node with `swarmctl volume promote {volume} NODE`"),
-        ),
-        None => Ok(()),
+    if state.mirror_of(volume).is_none() {
+        return Ok(());
     }
+
+    refuse(
+        &format!("volume {volume:?} is replicated"),
+        &format!("select its node with `swarmctl volume promote {volume} NODE`"),
+    )
 }
 
 /// Reports what is wrong with the replication of a volume.
 pub(super) fn problem(state: &State, volume: &str) -> Option<pb::VolumeProblem> {
-    let found = mirrors::status(state, state.mirror_of(volume)?).problem?;
+    let problem = mirrors::status(state, state.mirror_of(volume)?).problem?;
     Some(pb::VolumeProblem {
         kind: "replication".to_owned(),
-        message: format!("replicated volume {volume:?}: {}", found.cause),
-        hint: found.hint,
+        message: format!("replicated volume {volume:?}: {}", problem.cause),
+        hint: problem.hint,
     })
 }
 
 /// The remedy for a task that waits for a replicated volume.
 pub(super) fn remedy(state: &State, volume: &str) -> String {
-    let found = match state.mirror_of(volume) {
+    let problem = match state.mirror_of(volume) {
         Some(mirror) => mirrors::status(state, mirror).problem,
         None => mirrors::creation_obstacle(state, volume),
     };
-    let wait = || "wait for the nodes of the volume".to_owned();
-    found.map_or_else(wait, |found| format!("{}; {}", found.cause, found.hint))
+
+    match problem {
+        Some(problem) => format!("{}; {}", problem.cause, problem.hint),
+        None => "wait for the nodes of the volume".to_owned(),
+    }
 }

@@ -1,5 +1,6 @@
 //! Backup targets, and the passwords of their repositories.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use types::level::{BACKUP_CHECKS, BACKUPS};
 use types::{Annotations, Entropy, Meta, SecretBytes, Target, TargetId};
 use wire::swarm::v1 as pb;
 
-use super::{Result, invalid, refuse, volume_name};
+use super::{Result, invalid, parse_volume_name, refuse};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -28,9 +29,8 @@ const CRON_DEFAULT: &str = "0 3 * * *";
 const CREDENTIALS: [&str; 4] =
     ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
 
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Target>> {
-    let missing = || ControlError::not_found(Kind::Target, name);
-    state.target(name).ok_or_else(missing)
+fn find_target<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Target>> {
+    state.target(name).ok_or_else(|| ControlError::not_found(Kind::Target, name))
 }
 
 /// Adds a backup target, which is unconfirmed until an update confirms it. An unconfirmed target of
@@ -41,7 +41,8 @@ pub fn add_target(
     request: &pb::AddTargetRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
-    let (state, name) = (draft.state().clone(), &request.name);
+    let state = draft.state().clone();
+    let name = &request.name;
     crud::require_level(&state, BACKUPS, "a backup target")?;
     if !is_volume_name(name) || name.len() > NAME_BYTES_MAX {
         return invalid(format!(
@@ -49,26 +50,31 @@ pub fn add_target(
              dashes and underscores"
         ));
     }
-    let known = state.target(name);
-    if known.is_some_and(|known| known.is_confirmed) {
+
+    let existing = state.target(name);
+    if existing.is_some_and(|existing| existing.is_confirmed) {
         let text = format!("backup target {name:?} already exists");
         return Err(ControlError::Exists(text));
     }
-    if known.is_none() && state.targets().len() >= TARGETS_MAX {
+    if existing.is_none() && state.targets().len() >= TARGETS_MAX {
         return invalid(format!("a cluster can have {TARGETS_MAX} backup targets"));
     }
-    let password = match (&request.password[..], known) {
-        ([], Some(known)) => known.password.clone(),
-        ([], None) => SecretBytes::new(format!("{:032x}", entropy.next_u128()).into_bytes()),
-        (given, _) => SecretBytes::new(given),
+
+    let password = if !request.password.is_empty() {
+        SecretBytes::new(&request.password[..])
+    } else if let Some(existing) = existing {
+        existing.password.clone()
+    } else {
+        SecretBytes::new(format!("{:032x}", entropy.next_u128()).into_bytes())
     };
     check_value("the password", &password)?;
-    let target = Target {
+
+    let defaults = Target {
         id: TargetId::random(entropy),
         meta: Meta::default(),
         annotations: Annotations::named(name),
-        location: location(&request.location)?,
-        credentials: <_>::default(),
+        location: parse_location(&request.location)?,
+        credentials: BTreeMap::new(),
         password,
         cron: CRON_DEFAULT.to_owned(),
         check_cron: String::new(),
@@ -78,14 +84,15 @@ pub fn add_target(
         is_confirmed: false,
         is_read_only: false,
     };
-    let target = apply_changes(&state, target, request.settings.clone().unwrap_or_default())?;
-    if let Some(known) = known {
-        crud::run(draft, Action::Remove(Key::Target(known.id)))?;
+    let target = apply_changes(&state, defaults, request.settings.clone().unwrap_or_default())?;
+
+    if let Some(existing) = existing {
+        crud::run(draft, Action::Remove(Key::Target(existing.id)))?;
     }
     crud::run(draft, Action::Create(target.into()))
 }
 
-fn location(text: &str) -> Result<String> {
+fn parse_location(text: &str) -> Result<String> {
     let text = text.trim().trim_end_matches('/');
     let is_plain = text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control);
     let Some(url) = text.strip_prefix("s3:") else {
@@ -95,12 +102,14 @@ fn location(text: &str) -> Result<String> {
             invalid("the location must be s3:URL/BUCKET or an absolute path".to_owned())
         };
     };
-    let rest = ["https://", "http://"].iter().find_map(|s| url.strip_prefix(s));
+
+    let rest = ["https://", "http://"].iter().find_map(|scheme| url.strip_prefix(scheme));
     let (host, path) = rest.unwrap_or(url).split_once('/').unwrap_or_default();
     if host.contains('@') {
         let cause = "the location must not contain credentials".to_owned();
         return refuse(cause, "pass them with --credentials-file");
     }
+
     if is_plain && !host.is_empty() && !path.is_empty() && !url.contains([' ', '?', '#']) {
         Ok(text.to_owned())
     } else {
@@ -122,6 +131,7 @@ fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
     }
 }
 
+/// Returns the target with the changed settings, if the result is valid.
 fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
     if let Some(cron) = changes.check_cron {
         crud::require_level(state, BACKUP_CHECKS, "a schedule of checks")?;
@@ -131,18 +141,29 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
         target.credentials = wire::operation::read_credentials(&changes.credentials);
     }
     if let Some(text) = changes.retention {
-        let retention = text.parse();
-        target.retention = retention.or_else(|why| invalid(format!("invalid retention: {why}")))?;
+        target.retention =
+            text.parse().or_else(|why| invalid(format!("invalid retention: {why}")))?;
     }
     target.cron = changes.cron.unwrap_or(target.cron);
     target.time_zone = changes.time_zone.unwrap_or(target.time_zone);
-    target.has_cluster_state = (changes.has_cluster_state).unwrap_or(target.has_cluster_state);
+    target.has_cluster_state = changes.has_cluster_state.unwrap_or(target.has_cluster_state);
     target.is_read_only = changes.read_only.unwrap_or(target.is_read_only);
+
+    check_schedules(&target)?;
+    check_credentials(&target)?;
+    Ok(target)
+}
+
+fn check_schedules(target: &Target) -> Result<()> {
     volume_operations::calendar(&target.cron, &target.time_zone).map_err(ControlError::Argument)?;
     if let Some(cron) = target.check_schedule() {
-        let checked = volume_operations::calendar(cron, &target.time_zone);
-        checked.or_else(|why| invalid(format!("invalid schedule of checks: {why}")))?;
+        volume_operations::calendar(cron, &target.time_zone)
+            .or_else(|why| invalid(format!("invalid schedule of checks: {why}")))?;
     }
+    Ok(())
+}
+
+fn check_credentials(target: &Target) -> Result<()> {
     for (name, value) in &target.credentials {
         if !CREDENTIALS.contains(&name.as_str()) {
             let known = CREDENTIALS.join(", ");
@@ -150,22 +171,24 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
         }
         check_value(name, value)?;
     }
-    let is_missing = |name: &&&str| !target.credentials.contains_key(**name);
-    let missing = CREDENTIALS[..2].iter().find(is_missing);
-    match missing.filter(|_| target.location.starts_with("s3:")) {
-        Some(name) => refuse(
-            format!("an S3 target needs {name}"),
-            "put it in a file as NAME=VALUE, and pass that with --credentials-file",
-        ),
-        None => Ok(target),
+
+    let [key_id, secret_key, ..] = CREDENTIALS;
+    for name in [key_id, secret_key] {
+        if target.location.starts_with("s3:") && !target.credentials.contains_key(name) {
+            return refuse(
+                format!("an S3 target needs {name}"),
+                "put it in a file as NAME=VALUE, and pass that with --credentials-file",
+            );
+        }
     }
+    Ok(())
 }
 
 /// Changes the settings of a target. Its location and its password never change.
 pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
-    let known = Target::clone(find(draft.state(), &request.name)?);
+    let stored = Target::clone(find_target(draft.state(), &request.name)?);
     let mut target =
-        apply_changes(draft.state(), known, request.settings.clone().unwrap_or_default())?;
+        apply_changes(draft.state(), stored, request.settings.clone().unwrap_or_default())?;
     target.is_confirmed |= request.confirm;
     crud::run(draft, Action::Update(target.into()))
 }
@@ -173,32 +196,38 @@ pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Re
 /// Removes a target that is not in use.
 pub fn remove_target(draft: &mut Draft, name: &str) -> Result<()> {
     let state = draft.state().clone();
-    let target = find(&state, name)?;
+    let target = find_target(&state, name)?;
+
     let users = volume_operations::users_of(&state, name);
-    if let Some(service) = users.first().filter(|_| target.is_confirmed) {
+    if target.is_confirmed
+        && let Some(service) = users.first()
+    {
         let cause = format!("service {service} backs up a volume to it");
         return refuse(cause, "remove x-backup from the volume first");
     }
-    let mut all = state.operations().iter();
-    if let Some(active) = all.find(|one| one.is_active() && one.target == target.name()) {
+    let mut operations = state.operations().iter();
+    if let Some(active) =
+        operations.find(|operation| operation.is_active() && operation.target == target.name())
+    {
         let cause = format!("{} {} uses it", active.work.name(), active.id);
         return refuse(cause, "wait for the operation, or cancel it");
     }
+
     crud::run(draft, Action::Remove(Key::Target(target.id)))
 }
 
 /// The targets by name, without their credentials and passwords.
 pub fn list_targets(state: &State) -> pb::ListTargetsResponse {
-    let all = state.targets().iter();
-    let mut targets: Vec<_> = all.map(|t| wire::operation::public_settings(t)).collect();
+    let mut targets: Vec<_> =
+        state.targets().iter().map(|target| wire::operation::public_settings(target)).collect();
     targets.sort_by(|a, b| a.name.cmp(&b.name));
     pb::ListTargetsResponse { targets }
 }
 
 /// The address and the password of one repository.
 pub fn repository(state: &State, request: &pb::GetRepositoryRequest) -> Result<pb::Repository> {
-    let target = find(state, &request.target)?;
-    let volume = volume_name(&request.volume)?.unwrap_or_default();
+    let target = find_target(state, &request.target)?;
+    let volume = parse_volume_name(&request.volume)?.unwrap_or_default();
     Ok(repository_of(target, &volume, request.slot.max(1)))
 }
 
@@ -208,16 +237,18 @@ pub fn repository(state: &State, request: &pb::GetRepositoryRequest) -> Result<p
 /// A volume's password is the HMAC-SHA256 of the repository's path, keyed with the target's
 /// password. So a node that learns one volume's password cannot open other repositories.
 pub(super) fn repository_of(target: &Target, volume: &str, slot: u64) -> pb::Repository {
-    let (path, secret) = (backup::repository(volume, slot), target.password.expose());
-    let password = match volume {
-        "" => String::from_utf8_lossy(secret).into_owned(),
-        _ => {
-            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), path.as_bytes());
-            tag.as_ref().iter().fold(String::new(), |mut hex, byte| {
-                let _infallible = write!(hex, "{byte:02x}");
-                hex
-            })
-        }
+    let path = backup::repository(volume, slot);
+    let secret = target.password.expose();
+
+    let password = if volume.is_empty() {
+        String::from_utf8_lossy(secret).into_owned()
+    } else {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), path.as_bytes());
+        tag.as_ref().iter().fold(String::new(), |mut hex, byte| {
+            let _infallible = write!(hex, "{byte:02x}");
+            hex
+        })
     };
+
     pb::Repository { address: format!("{}/{path}", target.location), password }
 }

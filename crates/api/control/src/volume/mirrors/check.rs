@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
-use types::claim::Copies;
+use types::claim::{Copies, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
 use types::container::Mount;
 use types::level::REPLICATED_VOLUMES;
 use types::mirror::{MANAGERS_MIN, MirrorPhase, REPLICATED_LABEL, Replication, SIZE_MAX};
@@ -19,25 +19,29 @@ use crate::error::ControlError;
 pub(in crate::volume) fn check(state: &State, task: &Task) -> Result<()> {
     let spec = &task.service_spec;
     volume_claims::named_volumes(spec).try_for_each(|mount| check_mount(state, spec, mount))?;
-    let all = uses(state, task);
-    all.iter().try_for_each(|one| check_use(state, one))?;
-    let Some(first) = all.iter().find(|one| one.mount.is_replicated()) else {
+
+    let volumes = uses(state, task);
+    volumes.iter().try_for_each(|used| check_use(state, used))?;
+    let Some(first) = volumes.iter().find(|used| used.mount.is_replicated()) else {
         return Ok(());
     };
-    let mirrors = all.iter().filter_map(|one| state.mirror_of(&one.volume));
-    if mirrors.map(|m| m.id).collect::<BTreeSet<_>>().len() > 1 {
+
+    // A task can fail over only if one mirror has all of its data.
+    let mirror_ids: BTreeSet<_> = volumes
+        .iter()
+        .filter_map(|used| state.mirror_of(&used.volume))
+        .map(|mirror| mirror.id)
+        .collect();
+    if mirror_ids.len() > 1 {
         return refuse(
             "the service mounts replicated volumes that were created apart, and could fail over \
              to different nodes",
             "set x-replicated: false for one of them, deploy, and then replicate it again",
         );
     }
-    let is_local = |one: &&VolumeUse<'_>| match one.mount.replication() {
-        Some(wanted) => wanted == Replication::Off,
-        None => one.waits && !one.is_image() && state.mirror_of(&one.volume).is_none(),
-    };
-    if let Some(local) = all.iter().find(is_local) {
-        let (replicated, local) = (&first.volume, local.mount.host_path().unwrap_or(&local.volume));
+    if let Some(used) = volumes.iter().find(|used| stays_local(state, used)) {
+        let replicated = &first.volume;
+        let local = used.mount.host_path().unwrap_or(&used.volume);
         return refuse(
             &format!(
                 "volume {replicated:?} could not fail over, because {local:?} is not replicated"
@@ -45,82 +49,101 @@ pub(in crate::volume) fn check(state: &State, task: &Task) -> Result<()> {
             "make both replicated volumes, or set x-copies: per-node for data that may be lost",
         );
     }
-    check_cluster(state, task, &all)
+
+    check_cluster(state, task, &volumes)
+}
+
+/// Whether a task needs a volume that will be on only one node.
+fn stays_local(state: &State, used: &VolumeUse<'_>) -> bool {
+    match used.mount.replication() {
+        Some(wanted) => wanted == Replication::Off,
+        None => used.waits && !used.is_image() && state.mirror_of(&used.volume).is_none(),
+    }
 }
 
 fn check_mount(state: &State, spec: &ServiceSpec, mount: &Mount) -> Result<()> {
     let Some(text) = mount.volume_label(REPLICATED_LABEL) else {
         return Ok(());
     };
+
     let name = &mount.source;
     let wanted: Replication = text.parse().map_err(|why| {
         let label = REPLICATED_LABEL;
         ControlError::Argument(format!("label {label} of volume {name:?} is {text:?}: {why}"))
     })?;
     crud::require_level(state, REPLICATED_VOLUMES, "a replicated volume")?;
-    let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
-    let why = match driver {
-        _ if wanted == Replication::Off => return Ok(()),
-        _ if spec.mode.is_global() => "a global service mounts it",
-        Some(d) if !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty() => {
-            "it has a driver or driver options"
-        }
-        _ if mount.volume_flag(types::claim::EXTERNAL_LABEL) == Some(true) => "it is external",
-        _ if mount.volume_flag(types::claim::PIN_LABEL) == Some(false) => "it is not pinned",
-        _ if mount.copies() != Some(Copies::One) => "its mount asks for several copies",
+
+    if wanted != Replication::Off
+        && let Some(why) = replication_obstacle(spec, mount)
+    {
+        return refuse(
+            &format!("volume {name:?} cannot be replicated, because {why}"),
+            "replicate only plain named volumes of replicated services",
+        );
+    }
+    Ok(())
+}
+
+/// Why the volume of a mount cannot be replicated in any cluster.
+fn replication_obstacle(spec: &ServiceSpec, mount: &Mount) -> Option<&'static str> {
+    let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+    let has_driver = driver.is_some_and(|driver| {
+        !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
+    });
+
+    if spec.mode.is_global() {
+        Some("a global service mounts it")
+    } else if has_driver {
+        Some("it has a driver or driver options")
+    } else if mount.volume_flag(EXTERNAL_LABEL) == Some(true) {
+        Some("it is external")
+    } else if mount.volume_flag(PIN_LABEL) == Some(false) {
+        Some("it is not pinned")
+    } else if mount.copies() != Some(Copies::One) {
+        Some("its mount asks for several copies")
+    } else if !is_volume_name(&mount.source) && !mount.source.contains(".Task.Slot") {
         // The name of such a volume would change with each task or node.
-        _ if !types::claim::is_volume_name(name) && !name.contains(".Task.Slot") => {
-            "its name is not fixed"
-        }
-        _ => return Ok(()),
-    };
-    refuse(
-        &format!("volume {name:?} cannot be replicated, because {why}"),
-        "replicate only plain named volumes of replicated services",
-    )
+        Some("its name is not fixed")
+    } else {
+        None
+    }
 }
 
 /// Refuses a mount that would use a replicated volume's name on other nodes too.
-fn check_use(state: &State, one: &VolumeUse<'_>) -> Result<()> {
-    if one.mount.is_replicated() && one.slot.is_none() {
-        let cause = format!("volume {:?} exists with a driver or with options", one.volume);
+fn check_use(state: &State, used: &VolumeUse<'_>) -> Result<()> {
+    if used.mount.is_replicated() && used.slot.is_none() {
+        let cause = format!("volume {:?} exists with a driver or with options", used.volume);
         return refuse(&cause, "give the replicated volume another name");
     }
-    if state.mirror_of(&one.volume).is_some() && !one.waits {
-        refuse(
-            &format!("volume {:?} is replicated, but this mount does not follow it", one.volume),
+
+    if state.mirror_of(&used.volume).is_some() && !used.waits {
+        return refuse(
+            &format!("volume {:?} is replicated, but this mount does not follow it", used.volume),
             "set x-replicated or x-copies: one for the volume",
-        )
-    } else {
-        Ok(())
+        );
     }
+    Ok(())
 }
 
 /// Refuses new replicated volumes, and larger ones, for which the cluster has no nodes.
-fn check_cluster(state: &State, task: &Task, all: &[VolumeUse<'_>]) -> Result<()> {
-    let growth = |one: &VolumeUse<'_>| {
-        let Replication::Size(size) = one.mount.replication()? else {
-            return None;
-        };
-        Some(size.saturating_sub(current_size(state, &one.volume).unwrap_or(0)))
-    };
-    let growth: u64 = all.iter().filter_map(growth).sum();
+fn check_cluster(state: &State, task: &Task, volumes: &[VolumeUse<'_>]) -> Result<()> {
+    let growth: u64 = volumes.iter().map(|used| growth_bytes(state, used)).sum();
+
     // A dry run without a cluster has no nodes.
     if growth == 0 || state.nodes().is_empty() {
         return Ok(());
     }
-    let mirror = all.iter().find_map(|one| state.mirror_of(&one.volume));
+
+    let mirror = volumes.iter().find_map(|used| state.mirror_of(&used.volume));
     if mirror.map_or(0, |mirror| mirror.spec.size) + growth > SIZE_MAX {
         let cause = "volumes that fail over together can have at most 4T in all";
         return refuse(cause, "reduce their sizes");
     }
+
     let Some(mirror) = mirror else {
-        check_managers(state)?;
-        let (service, mut groups) = (task.service_id.unwrap_or(ServiceId::MAX), Groups::of(state));
-        groups.put(state, service, &task.service_spec);
-        let pair = mirrors::choose_pair(state, &groups.of_service(service), growth);
-        return pair.map(drop).map_err(refused);
+        return check_new_mirror(state, task, growth);
     };
+
     let nodes = mirror.spec.standby.into_iter().chain([mirror.spec.primary]);
     for node in nodes.filter(|node| !state.is_node_lost(*node)) {
         if let Some(why) = mirrors::lacks_space(state, node, growth) {
@@ -131,21 +154,37 @@ fn check_cluster(state: &State, task: &Task, all: &[VolumeUse<'_>]) -> Result<()
     Ok(())
 }
 
-fn check_managers(state: &State) -> Result<()> {
-    let managers = state.nodes().iter().filter(|n| n.role == NodeRole::Manager);
-    match managers.count() {
-        count @ ..MANAGERS_MIN => refuse(
+/// Refuses a new mirror that could not fail over, or for which no two nodes have room.
+fn check_new_mirror(state: &State, task: &Task, size: u64) -> Result<()> {
+    let count = state.nodes().iter().filter(|node| node.role == NodeRole::Manager).count();
+    if count < MANAGERS_MIN {
+        return refuse(
             &format!(
                 "a replicated volume needs {MANAGERS_MIN} managers, and the cluster has {count}"
             ),
             "add or promote managers, so that a quorum survives the loss of a machine",
-        ),
-        _ if !state.pins_volumes() => refuse(
+        );
+    }
+    if !state.pins_volumes() {
+        return refuse(
             "a replicated volume needs volume pinning",
             "run `swarmctl cluster update --volumes pin`",
-        ),
-        _ => Ok(()),
+        );
     }
+
+    let service = task.service_id.unwrap_or(ServiceId::MAX);
+    let mut groups = Groups::of(state);
+    groups.put(state, service, &task.service_spec);
+    mirrors::choose_pair(state, &groups.of_service(service), size).map_err(refused)?;
+    Ok(())
+}
+
+/// How much more replicated space a mount asks for than its volume has.
+fn growth_bytes(state: &State, used: &VolumeUse<'_>) -> u64 {
+    let Some(Replication::Size(size)) = used.mount.replication() else {
+        return 0;
+    };
+    size.saturating_sub(current_size(state, &used.volume).unwrap_or(0))
 }
 
 fn current_size(state: &State, volume: &str) -> Option<u64> {
@@ -156,19 +195,21 @@ fn current_size(state: &State, volume: &str) -> Option<u64> {
 pub(crate) fn check_size(state: &State, old: &types::Service, spec: &ServiceSpec) -> Result<()> {
     let task = first_task(Some(old.id), spec);
     let is_new = |mount: &Mount| {
-        let mut before = volume_claims::named_volumes(&old.spec);
-        !before.any(|m| m.source == mount.source && m.replication() == mount.replication())
+        !volume_claims::named_volumes(&old.spec).any(|earlier| {
+            earlier.source == mount.source && earlier.replication() == mount.replication()
+        })
     };
-    for one in uses(state, &task).iter().filter(|one| is_new(one.mount)) {
-        let current = current_size(state, &one.volume).map(Replication::Size);
-        if let Some((wanted, current)) = one.mount.replication().zip(current)
+
+    for used in uses(state, &task).iter().filter(|used| is_new(used.mount)) {
+        if let Some(current) = current_size(state, &used.volume).map(Replication::Size)
+            && let Some(wanted) = used.mount.replication()
             && wanted != Replication::Off
             && wanted < current
         {
             return refuse(
                 &format!(
                     "replicated volume {:?} cannot shrink from {current} to {wanted}",
-                    one.volume
+                    used.volume
                 ),
                 "keep its size; or set x-replicated: false, deploy, and then replicate it again",
             );
@@ -178,23 +219,30 @@ pub(crate) fn check_size(state: &State, old: &types::Service, spec: &ServiceSpec
 }
 
 /// Tells users that removing the label changes nothing.
-pub(in crate::volume) fn warnings(state: &State, all: &[VolumeUse<'_>]) -> Vec<String> {
-    let unlabeled = all.iter().filter(|one| one.mount.replication().is_none());
-    let kept = unlabeled.filter(|one| state.mirror_of(&one.volume).is_some());
-    let warning = |one: &VolumeUse<'_>| {
-        let name = &one.volume;
-        format!("volume {name:?} stays replicated; to convert it back, set x-replicated: false")
-    };
-    kept.map(warning).collect()
+pub(in crate::volume) fn warnings(state: &State, volumes: &[VolumeUse<'_>]) -> Vec<String> {
+    volumes
+        .iter()
+        .filter(|used| {
+            used.mount.replication().is_none() && state.mirror_of(&used.volume).is_some()
+        })
+        .map(|used| {
+            let name = &used.volume;
+            format!("volume {name:?} stays replicated; to convert it back, set x-replicated: false")
+        })
+        .collect()
 }
 
-/// Refuses to remove a node that is up, and is the primary or the standby of a volume.
+/// Refuses to remove the primary of a volume, or a standby that is up.
 pub(in crate::volume) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
-    let live = state.mirrors().iter().map(|mirror| &mirror.spec);
-    let mut live = live.filter(|spec| spec.phase != MirrorPhase::Deleting);
-    let needed = live.find(|spec| {
-        spec.primary == node.id || (spec.involves(node.id) && !state.is_node_lost(node.id))
-    });
+    let needed = state
+        .mirrors()
+        .iter()
+        .map(|mirror| &mirror.spec)
+        .filter(|spec| spec.phase != MirrorPhase::Deleting)
+        .find(|spec| {
+            spec.primary == node.id || (spec.involves(node.id) && !state.is_node_lost(node.id))
+        });
+
     match needed.and_then(|spec| spec.volumes.keys().next()) {
         Some(volume) => refuse(
             &format!("the node holds a copy of replicated volume {volume:?}"),

@@ -41,11 +41,13 @@ pub(super) fn spec(name: &str, volumes: &[&str]) -> ServiceSpec {
             ..Mount::default()
         }
     };
+
     let container = ContainerSpec {
         image: "app".to_owned(),
         mounts: volumes.iter().map(mount).collect(),
         ..<_>::default()
     };
+
     let mut spec = ServiceSpec {
         annotations: Annotations::named(name),
         mode: ServiceMode::Replicated { replicas: 1 },
@@ -71,6 +73,7 @@ impl World {
         let now = Timestamp::from_secs(1_800_000_000);
         let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
         (cluster.feature_level, cluster.volume_policy) = (types::level::NEWEST, VolumePolicy::Pin);
+
         let nodes = (1..=3).map(|number| {
             let mut node = Node::new(id(number), <_>::default());
             let mut description = NodeDescription::default();
@@ -80,9 +83,11 @@ impl World {
             (node.status.state, node.role) = (NodeState::Ready, NodeRole::Manager);
             node.into()
         });
+
         let state = crate::testing::state_with(now, nodes.chain([cluster.into()]));
         let entropy = SeededEntropy::new(u64::MAX);
         let mut world = Self { state, is_primary_late: false, is_mount_late: false, entropy, now };
+
         for node in (1..=3).map(id) {
             let reported = world.edit(|draft, _| volume::report(draft, node, <_>::default()));
             reported.unwrap();
@@ -156,6 +161,7 @@ impl World {
             (true, false) => (LinkState::Connecting, DiskState::Unknown),
             (false, _) => (LinkState::StandAlone, DiskState::Unknown),
         };
+
         let finished = spec.volumes.keys().filter(|_| is_primary);
         CopyReport {
             size: spec.size,

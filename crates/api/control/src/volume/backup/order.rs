@@ -1,0 +1,120 @@
+//! Builds the work orders that tell a node how to carry out its backups, restores and moves.
+
+use cluster_state::State;
+use types::operation::OperationKind;
+use types::{ContainerSpec, NodeId, Operation};
+use wire::swarm::v1 as pb;
+
+use super::target::repository_of;
+
+/// Returns the work orders for a node's active operations. An order contains the password of only
+/// the repository that it uses.
+pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
+    let orders = state
+        .operations()
+        .iter()
+        .filter(|operation| operation.involves(node) && operation.is_active())
+        .filter_map(|operation| order_for(state, operation, node))
+        .collect();
+    pb::OperationOrders { orders }
+}
+
+/// The containers that a node will run once the active moves to it are done.
+pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
+    state
+        .operations()
+        .iter()
+        .filter(|operation| operation.is_active() && operation.node == node)
+        .flat_map(|operation| moving_containers(state, operation))
+        .collect()
+}
+
+fn order_for(state: &State, operation: &Operation, node: NodeId) -> Option<pb::OperationOrder> {
+    let mut order = if operation.as_move().is_some() {
+        move_order(state, operation, node)
+    } else {
+        repository_order(state, operation)?
+    };
+    order.definitions = host_path_definitions(state, operation);
+    Some(order)
+}
+
+fn move_order(state: &State, operation: &Operation, node: NodeId) -> pb::OperationOrder {
+    // Only the destination needs the images of the tasks.
+    let is_source = node != operation.node;
+    let containers = if is_source { Vec::new() } else { moving_containers(state, operation) };
+    let images = containers.into_iter().map(|container| pb::OperationImage {
+        name: container.image.clone(),
+        registry_auth: container.pull_options.clone().unwrap_or_default().registry_auth,
+    });
+
+    pb::OperationOrder {
+        operation: Some(operation.into()),
+        hostname: state.node_name(node),
+        is_source,
+        images: images.collect(),
+        ..pb::OperationOrder::default()
+    }
+}
+
+/// Returns the order for an operation on a backup target, unless that target is gone.
+fn repository_order(state: &State, operation: &Operation) -> Option<pb::OperationOrder> {
+    let target = state.target(&operation.target)?;
+
+    // A restore may read the repository of another volume.
+    let (volume, slot) = match &operation.work {
+        OperationKind::Restore(restore) => (&restore.source, restore.source_slot),
+        _ => (&operation.volume, operation.slot),
+    };
+    let origin = match state.claim(volume, slot) {
+        Some(claim) => claim.origin(),
+        None => state.cluster()?.id.to_string(),
+    };
+
+    let together = volume_operations::captured_together(state, operation);
+    Some(pb::OperationOrder {
+        operation: Some(operation.into()),
+        captured_together: together.iter().map(ToString::to_string).collect(),
+        is_read_only: target.is_read_only,
+        has_predecessor: volume_operations::has_predecessor(state, operation),
+        location: target.location.clone(),
+        credentials: wire::operation::credentials(target),
+        repository: Some(repository_of(target, volume, slot)),
+        hostname: state.node_name(operation.node),
+        origin,
+        ..pb::OperationOrder::default()
+    })
+}
+
+/// Returns the driver options of those volumes of an operation that stand for host paths.
+fn host_path_definitions(state: &State, operation: &Operation) -> Vec<pb::VolumeDefinition> {
+    let volumes = match operation.as_move() {
+        Some(moved) => moved.volumes(),
+        None => [operation.volume.as_str()].into(),
+    };
+
+    volumes
+        .into_iter()
+        .filter_map(|volume| {
+            let options = volume_operations::host_paths::definition(state, volume)?.clone();
+            Some(pb::VolumeDefinition { volume: volume.to_owned(), options })
+        })
+        .collect()
+}
+
+/// Returns the container specs of the tasks that follow a moved volume.
+fn moving_containers<'a>(state: &'a State, operation: &Operation) -> Vec<&'a ContainerSpec> {
+    let Some(moved) = operation.as_move() else {
+        return Vec::new();
+    };
+
+    state
+        .tasks()
+        .on_node(moved.from)
+        .filter(|task| task.is_runnable())
+        .filter(|task| {
+            volume_claims::uses(state, task).iter().any(|used| operation.concerns(&used.volume))
+        })
+        .filter_map(|task| task.spec().container())
+        .collect()
+}
