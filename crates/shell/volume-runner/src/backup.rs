@@ -46,26 +46,33 @@ pub(crate) async fn run(
     method: &Method,
     retention: Option<Retention>,
 ) -> Result<OperationOutcome> {
-    let (id, seat) = (job.operation.id, job.take_seat().await);
+    let id = job.operation.id;
+    let seat = job.take_seat().await;
     if !job.operation.outcome.message.is_empty() {
         // What the job waited for before a restart is out of date.
         job.say("").await;
     }
+
     let address = job.order.repository.clone().unwrap_or_default().address;
     let _repository = job.turn(Resource::Repository(address), id).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
     let was_lost = restic.create(false).await? && job.order.has_predecessor;
+
+    // Capture the data. A snapshot needs disk space for a copy, so it waits for its turn.
     let _space = match (&source, method) {
         (Some(_), Method::Snapshot(_)) => Some(job.turn(Resource::Copy, seat.group_id).await?),
         _ => None,
     };
     let (dir, moment) = capture(job, journal, source.as_deref(), method, seat).await?;
+
+    // Repair any damage first, so that the new snapshot does not build on it.
     let _upload = job.turn(Resource::Upload, id).await?;
     let checked = restic.check(Reading::Structure).await;
     if let Ok(Some(damage)) = &checked {
         verify::repair(job, journal, damage).await?;
     }
+
     let tags = Tags {
         is_scheduled: retention.is_some(),
         is_dump: matches!(method, Method::Command { .. }),
@@ -73,13 +80,14 @@ pub(crate) async fn run(
     // The inodes and change times of a copy do not show whether the original has changed, and a
     // damaged repository may lack the data of files that have not.
     let reads_all = *method != Method::Live || !matches!(checked, Ok(None));
-    let (id, bytes) = restic.backup(&dir, tags, moment.time, reads_all).await?;
+    let (snapshot_id, bytes) = restic.backup(&dir, tags, moment.time, reads_all).await?;
+
     let mut outcome = OperationOutcome {
         paused_millis: u64::try_from(moment.paused.as_millis()).unwrap_or(u64::MAX),
         ..OperationOutcome::default()
     };
     outcome.snapshots.push(Snapshot {
-        id,
+        id: snapshot_id,
         time: moment.time,
         bytes,
         host: job.order.hostname.clone(),
@@ -87,12 +95,15 @@ pub(crate) async fn run(
         is_scheduled: tags.is_scheduled,
         origin: job.order.origin.clone(),
     });
+
+    // The backup is stored. What fails from here on is only noted in the outcome.
     job.clean_up(journal).await;
     if let Some(retention) = retention
         && let Err(why) = apply_retention(job, &restic, retention, bytes).await
     {
         outcome.message = format!("old backups were not removed: {why}");
     }
+
     record_integrity(&restic, checked, &mut outcome).await;
     if was_lost {
         outcome.integrity = Integrity::Damaged;
@@ -132,18 +143,20 @@ async fn capture(
     method: &Method,
     seat: Seat,
 ) -> Result<(PathBuf, Moment)> {
-    let (mut moment, volume) = (Moment::now(), &job.operation.volume);
+    let volume = &job.operation.volume;
+    let mut moment = Moment::now();
     if let (Some(source), Method::Live) = (source, method)
         && let Some(dir) = job.host_paths().live_directory(volume, source).await?
     {
         return Ok((dir, moment));
     }
+
     // The staging directory is next to the volume's files, so that they can be cloned. The engine
     // ignores it.
-    let elsewhere = job.host_paths().staging_home(volume).await?;
-    let home = elsewhere.as_deref().or(source.and_then(Path::parent));
-    let home = home.unwrap_or(&job.node.dir);
+    let host_path_home = job.host_paths().staging_home(volume).await?;
+    let home = host_path_home.as_deref().or(source.and_then(Path::parent)).unwrap_or(&job.node.dir);
     let staging = home.join(format!("swarmd-backup-{}", job.operation.id));
+
     match (source, method) {
         (Some(source), Method::Live | Method::Snapshot(_)) => {
             // A host path that is a file or empty cannot be read in place.
@@ -168,6 +181,7 @@ async fn capture(
             job.unless_canceled(cluster_state(job, &data)).await??;
         }
     }
+
     Ok((staging, moment))
 }
 
@@ -181,7 +195,8 @@ async fn blocking<T: Send + 'static>(
 /// Copies files into the [pool](crate::snapshot) while tasks still run. Makes at most two passes,
 /// because each pass may add another copy of every file that is being written.
 async fn prefetch(copier: &Copier) -> io::Result<()> {
-    let (first, second) = (copier.clone(), copier.clone());
+    let first = copier.clone();
+    let second = copier.clone();
     if let Some(wait) = blocking(move || first.prefetch()).await? {
         tokio::time::sleep(wait).await;
         blocking(move || second.prefetch()).await?;
@@ -221,20 +236,24 @@ async fn dump(
     // Dumps start side by side, so they are all of one group.
     let unpaused = job.turn(Resource::Pause, OperationId::MIN).await?;
     let users = job.node.volumes().users(&job.operation.volume).await?;
-    let mut own = users.iter().filter(|user| user.service_name.as_deref() == Some(service));
-    let task = own.find_map(|user| user.task);
-    let task = task.ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
+    let task = users
+        .iter()
+        .filter(|user| user.service_name.as_deref() == Some(service))
+        .find_map(|user| user.task)
+        .ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
+
     let command = ExecCommand {
         args: ["sh", "-c", line].map(str::to_owned).into(),
         ..ExecCommand::default()
     };
-    let running = job.node.executor.command(task, command).await;
-    let running = running.cannot("run the dump command")?;
+    let running = job.node.executor.command(task, command).await.cannot("run the dump command")?;
+
     let allow_pauses = async {
         tokio::time::sleep(DUMP_START_TIME).await;
         drop(unpaused);
     };
-    tokio::join!(store_dump(running, service, timeout, dir), allow_pauses).0
+    let (stored, ()) = tokio::join!(store_dump(running, service, timeout, dir), allow_pauses);
+    stored
 }
 
 /// Stores the output of a command. One that exceeds its timeout is ended.
@@ -258,9 +277,11 @@ async fn store_dump(
 async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) -> Result<()> {
     disk::create_private(dir)?;
     let path = dir.join(DUMP_FILE);
-    let file = tokio::fs::File::create(&path).await;
-    let mut file = file.cannot_at("create", &path)?;
-    let (mut is_empty, mut errors) = (true, Vec::new());
+    let mut file = tokio::fs::File::create(&path).await.cannot_at("create", &path)?;
+
+    // Standard output is the dump. Of standard error, only the end is kept.
+    let mut is_empty = true;
+    let mut stderr = Vec::new();
     let code = loop {
         let output = running.output.recv().await;
         match output.ok_or("the dump broke off")?.cannot("run the dump command")? {
@@ -270,21 +291,21 @@ async fn store_output(mut running: RunningCommand, service: &str, dir: &Path) ->
                 is_empty &= data.is_empty();
             }
             CommandOutput::Data(Output::Stderr, data) => {
-                errors.extend_from_slice(&data);
-                errors.drain(..errors.len().saturating_sub(STDERR_BYTES_MAX));
+                stderr.extend_from_slice(&data);
+                stderr.drain(..stderr.len().saturating_sub(STDERR_BYTES_MAX));
             }
             CommandOutput::Exit(code) => break code,
             CommandOutput::Response(..) | CommandOutput::InputAck => {}
         }
     };
     file.flush().await.cannot("store the dump")?;
+
     let fault = match code {
         0 if !is_empty => return Ok(()),
         0 => "wrote nothing to standard output".to_owned(),
         _ => format!("exited with code {code}"),
     };
-    let errors = String::from_utf8_lossy(&errors);
-    let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
+    let errors = String::from_utf8_lossy(&stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     let text = format!("the dump command in service {service} {fault}: {errors}");
     Err(text.trim_end_matches([':', ' ']).to_owned())
 }
@@ -294,18 +315,25 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     let failed =
         |status: tonic::Status| format!("cannot read the cluster state: {}", status.message());
     let mut client = ClusterClient::new(job.node.channel().await);
-    let chunks = client.backup(BackupRequest {}).await;
-    let (mut chunks, mut bytes) = (chunks.map_err(failed)?.into_inner(), Vec::new());
+    let mut chunks = client.backup(BackupRequest {}).await.map_err(failed)?.into_inner();
+
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
         bytes.extend_from_slice(&chunk.data);
     }
     wire::state_backup::verify_checksum(&bytes).ok_or("the cluster state broke off")?;
+
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
     disk::ensure_free_space(dir, bytes.len() as u64).cannot_at("write", &path)?;
-    let mut options = tokio::fs::File::options();
-    let file = options.write(true).create_new(true).mode(0o600).open(&path);
-    let mut file = file.await.cannot_at("create", &path)?;
+
+    let mut file = tokio::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path)
+        .await
+        .cannot_at("create", &path)?;
     file.write_all(&bytes).await.cannot_at("write", &path)?;
     file.flush().await.cannot_at("write", &path)
 }

@@ -10,20 +10,28 @@ use crate::{backup, moves, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
-    let (id, kind) = (job.operation.id, job.operation.work.name());
-    let volume = job.operation.volume.as_str();
     if job.operation.phase == Phase::Assigned && !job.order.is_source {
         job.report(Phase::Running, &OperationOutcome::default()).await;
     }
-    let result = match job.operation.as_move().filter(|_| job.order.is_source) {
-        Some(moved) => (Box::pin(moves::send::run(&job, moved)).await).map(|never| match never {}),
-        None => run_journaled(&job).await,
+
+    let result = if job.order.is_source
+        && let Some(moved) = job.operation.as_move()
+    {
+        // The source of a move only ever fails. Its destination reports the success.
+        Box::pin(moves::send::run(&job, moved)).await.map(|never| match never {})
+    } else {
+        run_journaled(&job).await
     };
+
     // Let the rest of its group continue, even if the report has to wait for a leader.
     drop(job.take_seat().await);
     if job.cancel.is_cancelled() {
         return;
     }
+
+    let id = job.operation.id;
+    let kind = job.operation.work.name();
+    let volume = job.operation.volume.as_str();
     match result {
         Ok(outcome) if verify::has_failed(&job.operation.work, &outcome) => {
             tracing::warn!(%id, kind, volume, error = ?outcome.message, "operation failed");
@@ -66,8 +74,8 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
         }
         OperationKind::List => {
             let restic = job.restic(journal)?;
-            let mut all = restic.snapshots(&job.operation.volume).await?;
-            outcome.snapshots = all.split_off(all.len().saturating_sub(SNAPSHOTS_MAX));
+            let mut snapshots = restic.snapshots(&job.operation.volume).await?;
+            outcome.snapshots = snapshots.split_off(snapshots.len().saturating_sub(SNAPSHOTS_MAX));
         }
         OperationKind::Backup { method, retention } => {
             outcome = Box::pin(backup::run(job, journal, method, *retention)).await?;

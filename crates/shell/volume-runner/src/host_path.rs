@@ -91,6 +91,7 @@ impl<'a> HostPaths<'a> {
         if volume.is_empty() {
             return Ok(None);
         }
+
         // A copy inside a mirror would take the volume's space, and be replicated.
         if let Some(mirrored) = self.volumes.mirrored(volume).await? {
             return Ok(Some(mirrored.home));
@@ -99,7 +100,9 @@ impl<'a> HostPaths<'a> {
         else {
             return Ok(None);
         };
-        let (path, mounts) = (resolve(&path)?, MountTable::read(self.mount_table)?);
+
+        let path = resolve(&path)?;
+        let mounts = MountTable::read(self.mount_table)?;
         if layout::is_same_device(&path, &home) || mounts.is_mount_point(&path) {
             return Ok(Some(home));
         }
@@ -153,16 +156,22 @@ impl<'a> HostPaths<'a> {
     pub(crate) async fn check_source(self, volume: &str) -> Result<()> {
         self.adopt(volume).await?;
         self.check_record(volume).await?;
+
         let Some(path) = self.path(volume).await? else {
             return Ok(());
         };
         MountTable::read(self.mount_table)?.check_none_below(&path)?;
+
+        // The host paths below this one move with it, so none of them may lead elsewhere.
         let Some(declared) = self.declared_path(volume) else {
             return Ok(());
         };
-        let definitions = self.order.definitions.iter();
-        let all = definitions.filter_map(|one| host_path::device(&one.options));
-        for inner in all.filter(|inner| host_path::contains(declared, inner)) {
+        let paths = self
+            .order
+            .definitions
+            .iter()
+            .filter_map(|definition| host_path::device(&definition.options));
+        for inner in paths.filter(|inner| host_path::contains(declared, inner)) {
             let real = resolve(Path::new(inner))?;
             if !real.starts_with(&path) {
                 return Err(format!(

@@ -102,16 +102,21 @@ impl Job {
         obstacle: impl Fn() -> Option<String>,
         event: impl Future<Output = T>,
     ) -> Result<T> {
-        let (mut event, mut said) = (Box::pin(event), String::new());
+        let mut event = Box::pin(event);
+        let mut said = String::new();
         loop {
             let waited = self.unless_canceled(timeout(NOTICE_DELAY, &mut event));
             let happened = waited.await?.ok();
-            let obstacle = obstacle().filter(|_| happened.is_none());
-            let text = obstacle.map_or_else(String::new, |it| format!("waiting for {it}"));
+
+            let text = match obstacle() {
+                Some(obstacle) if happened.is_none() => format!("waiting for {obstacle}"),
+                _ => String::new(),
+            };
             if text != said {
                 self.say(&text).await;
                 said = text;
             }
+
             if let Some(result) = happened {
                 return Ok(result);
             }

@@ -140,10 +140,12 @@ impl Journal {
     pub(crate) async fn update(&mut self, change: impl FnOnce(&mut UndoRecord)) -> Result<()> {
         change(&mut self.record);
         let bytes = serde_json::to_vec(&self.record).cannot_at("write", &self.path)?;
+
         let path = self.path.clone();
-        let written = tokio::task::spawn_blocking(move || replace(&path, &bytes)).await;
-        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.cannot_at("write", &self.path)
+        tokio::task::spawn_blocking(move || replace(&path, &bytes))
+            .await
+            .unwrap_or_else(|error| Err(io::Error::other(error)))
+            .cannot_at("write", &self.path)
     }
 
     /// Creates an empty directory of temporary files.
@@ -170,6 +172,7 @@ impl Journal {
     /// that were never put to use.
     pub(crate) async fn clean_up(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
         self.resume(volumes).await?;
+
         if let Some(staging) = &self.record.staging {
             disk::remove(staging).await?;
         }
@@ -179,8 +182,10 @@ impl Journal {
         for incoming in &self.record.incoming {
             incoming.clean_up(volumes).await?;
         }
-        let created = self.record.created.iter().filter(|_| !self.is_swapped());
-        for name in created.chain(&self.record.spare) {
+
+        // After the swap, a volume that the operation has created is in use, even if it is empty.
+        let created = if self.is_swapped() { None } else { self.record.created.as_ref() };
+        for name in created.into_iter().chain(&self.record.spare) {
             let Some(dir) = volumes.directory(name).await? else {
                 continue;
             };

@@ -108,25 +108,32 @@ async fn capture_all(
     journal: &mut Journal,
     parts: &[Part],
 ) -> Result<Vec<Result<Moment>>> {
-    let (volumes, turn) = (job.node.volumes(), job.join(Resource::Pause, job.operation.id));
+    let volumes = job.node.volumes();
+    let turn = job.join(Resource::Pause, job.operation.id);
     turn.admitted().await;
-    let mut containers = BTreeSet::new();
+
+    let mut all_writers = BTreeSet::new();
     for part in parts {
-        containers.extend(writers(volumes, &part.volume).await?);
+        all_writers.extend(writers(volumes, &part.volume).await?);
     }
-    let containers = Vec::from_iter(containers);
+    let containers = Vec::from_iter(all_writers);
+
+    // The journal and the guard resume the containers if this process dies during the pause.
     journal.update(|record| record.paused.clone_from(&containers)).await?;
     let longest = parts.iter().map(|part| part.limit).max();
     let docker_host = job.node.docker_host.as_deref();
     let guard = PauseGuard::start(docker_host, &containers, longest.unwrap_or_default())?;
-    let (mut moment, began) = (Moment::now(), Instant::now());
+
+    let mut moment = Moment::now();
+    let began = Instant::now();
     let copied = copy_paused(volumes, &containers, parts, began).await;
     if !containers.is_empty() {
         moment.paused = began.elapsed();
     }
+
     journal.resume(volumes).await?;
     drop(guard);
-    Ok(copied?.into_iter().map(|one| one.map(|()| moment)).collect())
+    Ok(copied?.into_iter().map(|result| result.map(|()| moment)).collect())
 }
 
 async fn writers(volumes: LocalVolumes<'_>, volume: &str) -> Result<Vec<String>> {
@@ -145,6 +152,7 @@ async fn copy_paused(
     for container in containers {
         volumes.pause(container).await.cannot("pause a container")?;
     }
+
     let start = |part: &Part| {
         let copier = Copier {
             deadline: (!containers.is_empty()).then(|| began + part.limit),
@@ -152,10 +160,13 @@ async fn copy_paused(
         };
         tokio::task::spawn_blocking(move || copier.capture())
     };
-    let (mut copies, mut results) = (Vec::new(), Vec::new());
-    for copy in parts.iter().map(start).collect::<Vec<_>>() {
-        copies.push(copy.await.unwrap_or_else(|e| Err(io::Error::other(e))));
+    let running: Vec<_> = parts.iter().map(start).collect();
+    let mut copies = Vec::new();
+    for copy in running {
+        copies.push(copy.await.unwrap_or_else(|error| Err(io::Error::other(error))));
     }
+
+    let mut results = Vec::new();
     for (part, copy) in parts.iter().zip(copies) {
         results.push(confirm(volumes, part, copy).await);
     }

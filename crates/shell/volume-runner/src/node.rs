@@ -42,8 +42,8 @@ impl Node {
     /// Waits for a session, and returns its connection.
     pub(crate) async fn channel(&self) -> Channel {
         let mut session = self.session.clone();
-        let found = session.wait_for(Option::is_some).await;
-        let found = found.ok().and_then(|channel| channel.clone());
+        let found =
+            session.wait_for(Option::is_some).await.ok().and_then(|channel| channel.clone());
         match found {
             Some(channel) => channel,
             None => std::future::pending().await,

@@ -150,12 +150,17 @@ impl Restic<'_> {
         reads_all: bool,
     ) -> Result<(String, u64)> {
         let mut names = vec![self.origin()];
-        names.extend(tags.is_scheduled.then(|| TAG_SCHEDULED.to_owned()));
-        names.extend(tags.is_dump.then(|| TAG_DUMP.to_owned()));
+        if tags.is_scheduled {
+            names.push(TAG_SCHEDULED.to_owned());
+        }
+        if tags.is_dump {
+            names.push(TAG_DUMP.to_owned());
+        }
         let tags = format!("--tag={}", names.join(","));
         let host = format!("--host={}", self.order.hostname);
         let time = format!("--time={time}").replace('T', " ").replace('Z', "");
         let targets = crate::host_path::backup_targets(dir)?;
+
         let command = || {
             let mut command = self.command(&["backup", "--json", &tags, &host, &time]);
             // The targets of a host path change, and must not select the previous snapshot.
@@ -165,9 +170,12 @@ impl Restic<'_> {
             command
         };
         let exit = self.run_locking(command).await?;
-        let lines = exit.output.split(|byte| *byte == b'\n');
-        let mut summaries = lines.filter_map(|line| serde_json::from_slice::<Summary>(line).ok());
-        let summary = summaries.rfind(|summary| !summary.snapshot_id.is_empty());
+        let summary = exit
+            .output
+            .split(|byte| *byte == b'\n')
+            .filter_map(|line| serde_json::from_slice::<Summary>(line).ok())
+            .rfind(|summary| !summary.snapshot_id.is_empty());
+
         // restic skips files that vanish, so the snapshot is incomplete if the volume was removed
         // during the upload.
         let is_gone = !dir.join(DATA).is_dir();
@@ -178,10 +186,11 @@ impl Restic<'_> {
             let forgotten = self.run_locking(forget).await.and_then(Exit::ok);
             forgotten.cannot(&format!("remove the incomplete snapshot {}", summary.snapshot_id))?;
         }
+
         exit.ok().cannot("upload")?;
-        match summary.filter(|_| !is_gone) {
-            Some(summary) => Ok((summary.snapshot_id, summary.total_bytes_processed)),
-            None => Err("the files were removed during the upload".to_owned()),
+        match summary {
+            Some(summary) if !is_gone => Ok((summary.snapshot_id, summary.total_bytes_processed)),
+            _ => Err("the files were removed during the upload".to_owned()),
         }
     }
 
@@ -264,6 +273,7 @@ impl Restic<'_> {
         // unset.
         let temporary = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
         writable.push(temporary.map_or_else(|| "/tmp".into(), PathBuf::from));
+
         command.stdin(self.lock.try_clone().cannot("start restic")?);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let (mut child, _group) = match sandbox::spawn(command, &Writable::Below(writable)) {
@@ -275,7 +285,10 @@ impl Restic<'_> {
         let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
             return Err("cannot read the output of restic".to_owned());
         };
-        let (mut output, mut errors) = (Vec::new(), Diagnostics::default());
+
+        // Read both pipes until restic exits. A probe gives up early on an unreachable location.
+        let mut output = Vec::new();
+        let mut errors = Diagnostics::default();
         let gives_up = self.cancel.child_token();
         let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
         let retries_max = if is_probe { PROBE_RETRIES_MAX } else { usize::MAX };
@@ -289,12 +302,14 @@ impl Restic<'_> {
             () = gives_up.cancelled() => None,
             () = sleep(PROBE_TIMEOUT), if is_probe => None,
         };
+
         if status.is_none() {
             interrupt(child).await;
         }
         if self.cancel.is_cancelled() {
             return Err(CANCELED.to_owned());
         }
+
         let code = status.map(|status| status.code().unwrap_or(-1));
         Ok(Exit { code, output, errors })
     }
@@ -335,13 +350,15 @@ async fn read_errors(
     retries_max: usize,
     gives_up: &CancellationToken,
 ) {
-    let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
+    let mut stderr = BufReader::new(stderr);
+    let mut line = Vec::new();
     loop {
         line.clear();
         let mut bounded = (&mut stderr).take(LINE_BYTES_MAX);
         if !matches!(bounded.read_until(b'\n', &mut line).await, Ok(1..)) {
             return;
         }
+
         errors.read(&String::from_utf8_lossy(&line));
         if errors.retries >= retries_max {
             gives_up.cancel();
@@ -383,25 +400,27 @@ fn check_directory(location: &Path, is_check: bool) -> Result<()> {
 
 fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
     let listed: Vec<ListedSnapshot> = serde_json::from_slice(json).cannot("read the snapshots")?;
-    let mut all = Vec::new();
-    for one in listed {
-        let time = one.time.parse::<prost_types::Timestamp>();
-        let time = time.cannot("read the time of a snapshot")?;
-        let has = |wanted: &str| one.tags.iter().flatten().any(|tag| tag == wanted);
-        let mut tags = one.tags.iter().flatten();
-        let origin = tags.find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
-        all.push(Snapshot {
+
+    let mut snapshots = Vec::new();
+    for entry in listed {
+        let time =
+            entry.time.parse::<prost_types::Timestamp>().cannot("read the time of a snapshot")?;
+        let has_tag = |wanted: &str| entry.tags.iter().flatten().any(|tag| tag == wanted);
+        let origin = entry.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
+
+        snapshots.push(Snapshot {
             time: Timestamp::from_parts(time.seconds, time.nanos),
-            bytes: one.summary.map_or(0, |summary| summary.total_bytes_processed),
-            is_dump: has(TAG_DUMP),
-            is_scheduled: has(TAG_SCHEDULED),
+            bytes: entry.summary.map_or(0, |summary| summary.total_bytes_processed),
+            is_dump: has_tag(TAG_DUMP),
+            is_scheduled: has_tag(TAG_SCHEDULED),
             origin: origin.unwrap_or_default().to_owned(),
-            host: one.hostname,
-            id: one.id,
+            host: entry.hostname,
+            id: entry.id,
         });
     }
-    all.sort_by_key(|snapshot| snapshot.time);
-    Ok(all)
+
+    snapshots.sort_by_key(|snapshot| snapshot.time);
+    Ok(snapshots)
 }
 
 #[cfg(test)]

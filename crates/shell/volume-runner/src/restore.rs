@@ -51,13 +51,16 @@ pub(crate) async fn run(
 
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
 async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<OperationOutcome> {
-    let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
+    let volumes = job.node.volumes();
+    let restic = job.restic(journal)?;
+
     // Refuses a volume that is not local.
     volumes.directory(&job.operation.volume).await?;
     let host_paths = job.host_paths();
     host_paths.check_restore(&job.operation.volume).await?;
-    let all = restic.snapshots(&restore.source).await?;
-    let snapshot = choose(all, &restore.snapshot, &job.order.origin)?;
+
+    let snapshots = restic.snapshots(&restore.source).await?;
+    let snapshot = choose(snapshots, &restore.snapshot, &job.order.origin)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
             "snapshot {:.8} holds the output of a command, not the files of the volume\nhint: \
@@ -65,13 +68,18 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
             snapshot.id
         ));
     }
+
     // Discard any attempt from before a restart. It cannot have swapped the data in, because the
     // leader has not allowed the swap yet.
     journal.clean_up(volumes).await?;
     let spare = spare_name(&job.operation);
-    let begun =
-        journal.update(|record| (record.spare, record.restored) = (Some(spare.clone()), None));
-    begun.await?;
+    journal
+        .update(|record| {
+            record.spare = Some(spare.clone());
+            record.restored = None;
+        })
+        .await?;
+
     let data = host_paths.create_spare(&job.operation.volume, &spare).await?;
     let staging = journal.stage(data.with_file_name(STAGING)).await?;
     crate::download::run(job, journal, &snapshot, &staging).await??;
@@ -79,15 +87,19 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Ope
     if !restored.symlink_metadata().is_ok_and(|found| found.is_dir()) {
         return Err(format!("snapshot {:.8} was not taken by swarmd", snapshot.id));
     }
+
+    // The journal recognizes the restored data by its inode, which changes if it is a single file.
     journal.update(|record| record.restored = disk::inode(&restored)).await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
     host_paths.unwrap_file(&job.operation.volume, &data).await?;
     journal.update(|record| record.restored = disk::inode(&data)).await?;
     disk::sync(&data).await?;
+
     if volumes.mirrored(&job.operation.volume).await?.is_some() {
         let volume = mirror::await_bound(job).await?;
         Box::pin(mirror::stage(job, journal, &volume, &data)).await?;
     }
+
     Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
 }
 
@@ -120,19 +132,21 @@ async fn swap_in_mirror(job: &Job, journal: &mut Journal, spare: &str) -> Result
 }
 
 async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
-    let (volumes, volume) = (job.node.volumes(), &job.operation.volume);
-    let restored = volumes.directory(spare).await?;
-    let restored = restored.filter(|dir| journal.is_restored(dir));
-    let lost = || format!("the restored data is no longer in volume {spare:?}");
-    let restored = restored.ok_or_else(lost)?;
+    let volumes = job.node.volumes();
+    let volume = &job.operation.volume;
+    let Some(restored) = volumes.directory(spare).await?.filter(|dir| journal.is_restored(dir))
+    else {
+        return Err(format!("the restored data is no longer in volume {spare:?}"));
+    };
+
     job.host_paths().check_restore(volume).await?;
     if volumes.directory(volume).await?.is_none() {
         journal.update(|record| record.created = Some(volume.clone())).await?;
     }
     let destination = job.host_paths().create_destination(volume).await?;
     await_release(job).await?;
-    let recorded = journal.update(|record| record.destination = Some(destination.clone()));
-    recorded.await?;
+
+    journal.update(|record| record.destination = Some(destination.clone())).await?;
     disk::exchange_directories(&restored, &destination)?;
     if let Err(error) = disk::sync_parents(restored, destination).await {
         tracing::warn!(%error, volume, "cannot sync a restored volume");

@@ -137,8 +137,10 @@ impl Runner {
     }
 
     fn apply_orders(&mut self, orders: Vec<OperationOrder>) {
+        // An operation that is not in the list has ended.
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
+
         // The backups of one moment arrive in one list. These seats keep each group open until all
         // of its jobs have started.
         let mut groups = BTreeMap::new();
@@ -148,26 +150,28 @@ impl Runner {
                 continue;
             };
             ended.remove(&operation.id);
-            match self.jobs.get(&operation.id) {
-                Some(running) => _ = running.phase.send_replace(operation.phase),
-                None => {
-                    let together = &order.captured_together;
-                    let seat = (!together.is_empty()).then(|| {
-                        let group = groups.entry(together.clone());
-                        group.or_insert_with(|| Seat::first(operation.id)).clone()
-                    });
-                    self.start(operation, order, seat);
-                }
+            if let Some(running) = self.jobs.get(&operation.id) {
+                running.phase.send_replace(operation.phase);
+                continue;
             }
+
+            let together = &order.captured_together;
+            let seat = (!together.is_empty()).then(|| {
+                let group = groups.entry(together.clone());
+                group.or_insert_with(|| Seat::first(operation.id)).clone()
+            });
+            self.start(operation, order, seat);
         }
+
         for id in ended {
-            let (node, job) = (self.node.clone(), self.jobs.remove(&id));
-            self.tasks.spawn(retire(node, id, job, self.stop.clone()));
+            let job = self.jobs.remove(&id);
+            self.tasks.spawn(retire(self.node.clone(), id, job, self.stop.clone()));
         }
     }
 
     fn start(&mut self, operation: Operation, order: OperationOrder, seat: Option<Seat>) {
-        let (id, cancel) = (operation.id, self.stop.child_token());
+        let id = operation.id;
+        let cancel = self.stop.child_token();
         let (phase, seen) = watch::channel(operation.phase);
         let job = Job {
             node: self.node.clone(),
@@ -177,6 +181,7 @@ impl Runner {
             phase: seen,
             cancel: cancel.clone(),
         };
+
         let task = self.tasks.spawn(Box::pin(execute(job)));
         let running = Running { phase, cancel, task };
         self.jobs.insert(id, running);

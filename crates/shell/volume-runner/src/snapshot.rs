@@ -89,9 +89,7 @@ fn changed_at(meta: &Metadata) -> SystemTime {
 
 /// The name of this version of an entry in the pool.
 fn version(meta: &Metadata) -> String {
-    let (secs, nanos) = (meta.ctime(), meta.ctime_nsec());
-    let (device, inode) = (meta.dev(), meta.ino());
-    format!("{device}-{inode}-{secs}-{nanos}-{}", meta.len())
+    format!("{}-{}-{}-{}-{}", meta.dev(), meta.ino(), meta.ctime(), meta.ctime_nsec(), meta.len())
 }
 
 /// Whether an entry has changed since `at`. A time in the future is from before the clock was set
@@ -110,11 +108,14 @@ impl Copier {
     /// Copies the entries that have not changed recently into the pool. If that may leave much work
     /// for the pause, returns how long to wait before a second pass.
     pub(crate) fn prefetch(&self) -> io::Result<Option<Duration>> {
-        let (began, settled) = (Instant::now(), SystemTime::now() - SETTLE_TIME);
+        let began = Instant::now();
+        let settled = SystemTime::now() - SETTLE_TIME;
+
         // Flush dirty pages, so that later writes are detected: a write through a memory mapping
         // updates the change time only if its page was clean.
         rustix::fs::syncfs(File::open(&self.source)?)?;
         let unsettled = self.prefetch_entry(&self.source, settled, 0)?;
+
         let wait = SETTLE_TIME.saturating_sub(began.elapsed());
         Ok((wait.is_zero() || unsettled > UNSETTLED_MAX).then_some(wait))
     }
@@ -155,10 +156,12 @@ impl Copier {
     fn capture_entry(&self, path: &Path, capture: &mut Capture, depth: usize) -> io::Result<()> {
         self.check(depth)?;
         let entry = Handle::open(path)?;
-        let (meta, name) = (&entry.meta, path.file_name().unwrap_or_default());
+        let meta = &entry.meta;
+        let name = path.file_name().unwrap_or_default();
         if meta.file_type().is_socket() {
             return Ok(());
         }
+
         self.add_to_pool(path, &entry)?;
         if meta.is_dir() {
             capture.manifest.enter(&version(meta), name)?;
@@ -167,6 +170,7 @@ impl Copier {
         } else {
             capture.manifest.link(&version(meta), name)?;
         }
+
         if version(&entry.file.metadata()?) != version(meta) || is_newer(meta, capture.paused_at) {
             let text = format!("{name:?} changed while the volume's containers were paused");
             return Err(io::Error::other(text));
@@ -253,10 +257,12 @@ impl Copier {
 
     /// Copies this version of an entry into the pool, unless it is there. Sockets are not copied.
     fn add_to_pool(&self, path: &Path, entry: &Handle) -> io::Result<()> {
-        let (meta, version) = (&entry.meta, version(&entry.meta));
+        let meta = &entry.meta;
+        let version = version(meta);
         if meta.file_type().is_socket() || self.has(&version) {
             return Ok(());
         }
+
         let copy = self.pool.join(version);
         let created = self.create(entry, &copy);
         let copied = created.and_then(|()| copy_metadata(path, meta, &copy));
@@ -291,22 +297,27 @@ impl Copier {
         if rustix::fs::ioctl_ficlone(to, from).is_ok() {
             return Ok(());
         }
+
         ensure_free_space(&self.pool, meta.blocks() * 512)?;
         let mut offset = 0;
         while offset < meta.len() {
             self.check(0)?;
+
+            // Find the next range of data. `ENXIO` means that only a hole is left.
             let extent = rustix::fs::seek(from, SeekFrom::Data(offset))
                 .and_then(|start| Ok((start, rustix::fs::seek(from, SeekFrom::Hole(start))?)));
             let (start, end) = match extent {
                 Err(Errno::NXIO) => break,
                 found => found?,
             };
+
             let length = (end - start).clamp(1, CHUNK_BYTES);
             from.seek(io::SeekFrom::Start(start))?;
             to.seek(io::SeekFrom::Start(start))?;
             io::copy(&mut from.take(length), &mut to)?;
             offset = start + length;
         }
+
         to.set_len(meta.len())
     }
 }
@@ -331,7 +342,9 @@ fn copy_attributes(path: &Path, copy: &Path) -> io::Result<()> {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(()),
         Ok(_) | Err(_) => {}
     }
-    let (mut names, mut value) = (vec![0u8; XATTR_BYTES_MAX], vec![0u8; XATTR_BYTES_MAX]);
+
+    let mut names = vec![0u8; XATTR_BYTES_MAX];
+    let mut value = vec![0u8; XATTR_BYTES_MAX];
     let length = rustix::fs::llistxattr(path, &mut names[..])?;
     for name in names[..length].split(|byte| *byte == 0) {
         let name = OsStr::from_bytes(name);

@@ -22,15 +22,15 @@ pub(crate) fn choose(all: Vec<Snapshot>, prefix: &str, own: &str) -> Result<Snap
     }
 }
 
-fn newest<'a>(all: &'a [Snapshot], own: &str) -> Result<&'a Snapshot> {
+fn newest<'a>(snapshots: &'a [Snapshot], current_origin: &str) -> Result<&'a Snapshot> {
     // Of equal snapshots, `max_by_key` returns the last.
-    let rank = |one: &&Snapshot| {
-        let is_related = is_same_claim(&one.origin, own);
-        (is_related, one.bytes > 0, one.origin == own)
+    let rank = |snapshot: &&Snapshot| {
+        let is_related = is_same_claim(&snapshot.origin, current_origin);
+        (is_related, snapshot.bytes > 0, snapshot.origin == current_origin)
     };
-    let best = all.iter().max_by_key(rank);
-    let best = best.ok_or("the repository has no snapshot")?;
-    match rival(all, best, own) {
+    let best = snapshots.iter().max_by_key(rank).ok_or("the repository has no snapshot")?;
+
+    match rival(snapshots, best, current_origin) {
         None => Ok(best),
         Some(rival) => Err(format!(
             "snapshot {:.8} ({} bytes) may not have the data, because snapshot {:.8} ({} bytes) is \
@@ -41,20 +41,30 @@ fn newest<'a>(all: &'a [Snapshot], own: &str) -> Result<&'a Snapshot> {
 }
 
 /// Returns the last snapshot of another origin that may have the data instead of `best`.
-fn rival<'a>(all: &'a [Snapshot], best: &Snapshot, own: &str) -> Option<&'a Snapshot> {
-    let began = all.iter().find(|one| one.origin == best.origin)?.time;
+fn rival<'a>(
+    snapshots: &'a [Snapshot],
+    best: &Snapshot,
+    current_origin: &str,
+) -> Option<&'a Snapshot> {
+    let began = snapshots.iter().find(|snapshot| snapshot.origin == best.origin)?.time;
     let mut origins = std::collections::BTreeSet::from([best.origin.as_str()]);
-    let with_data = all.iter().rev().filter(|one| one.bytes > 0);
-    let mut last_of_each = with_data.filter(|one| origins.insert(one.origin.as_str()));
-    last_of_each.find(|other| match other.time < began {
-        _ if best.bytes == 0 => true,
-        // A program fills an empty volume with its initial files, so only growth beyond the earlier
-        // data shows that a new copy has data of its own.
-        true => !is_restored(&best.origin) && other.bytes >= best.bytes,
-        // A restored cluster state may not know that the claim has gone to other data since.
-        false if is_same_claim(&best.origin, &other.origin) => other.time > best.time,
-        // Two clusters have written at the same time, and neither is this one.
-        false => !is_same_claim(&best.origin, own),
+    let with_data = snapshots.iter().rev().filter(|snapshot| snapshot.bytes > 0);
+    let mut last_of_each = with_data.filter(|snapshot| origins.insert(snapshot.origin.as_str()));
+
+    last_of_each.find(|other| {
+        if best.bytes == 0 {
+            true
+        } else if other.time < began {
+            // A program fills an empty volume with its initial files, so only growth beyond the
+            // earlier data shows that a new copy has data of its own.
+            !is_restored(&best.origin) && other.bytes >= best.bytes
+        } else if is_same_claim(&best.origin, &other.origin) {
+            // A restored cluster state may not know that the claim has gone to other data since.
+            other.time > best.time
+        } else {
+            // Two clusters have written at the same time, and neither is this one.
+            !is_same_claim(&best.origin, current_origin)
+        }
     })
 }
 

@@ -70,8 +70,10 @@ fn damaged(finding: &str) -> OperationOutcome {
 
 /// Restores a snapshot into temporary files, which the journal removes.
 async fn trial(job: &Job, journal: &mut Journal, prefix: &str) -> Result<OperationOutcome> {
-    let (restic, volume) = (job.restic(journal)?, &job.operation.volume);
+    let restic = job.restic(journal)?;
+    let volume = &job.operation.volume;
     let snapshot = choose(restic.snapshots(volume).await?, prefix, &job.order.origin)?;
+
     let staging = stage(job, journal).await?;
     if let Err(why) = download::run(job, journal, &snapshot, &staging).await? {
         job.clean_up(journal).await;
@@ -79,10 +81,13 @@ async fn trial(job: &Job, journal: &mut Journal, prefix: &str) -> Result<Operati
         let Ok(Some(damage)) = restic.check(Reading::All).await else {
             return Err(why);
         };
+
         let unrepaired = repair(job, journal, &damage).await.err();
-        let (id, cause) = (snapshot.id, unrepaired.unwrap_or(damage.finding));
+        let id = snapshot.id;
+        let cause = unrepaired.unwrap_or(damage.finding);
         return Ok(damaged(&format!("snapshot {id:.8} cannot be restored: {cause}")));
     }
+
     check_content(&staging.join(DATA), volume.is_empty())
         .map_err(|fault| format!("snapshot {:.8} {fault}", snapshot.id))?;
     Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
@@ -91,10 +96,12 @@ async fn trial(job: &Job, journal: &mut Journal, prefix: &str) -> Result<Operati
 /// Creates the directory of the temporary files. Those of a volume lie on the disk that a restore
 /// would use, beside the data of an empty volume.
 async fn stage(job: &Job, journal: &mut Journal) -> Result<PathBuf> {
-    let (volume, id) = (&job.operation.volume, job.operation.id);
+    let volume = &job.operation.volume;
+    let id = job.operation.id;
     if volume.is_empty() {
         return journal.stage(job.node.dir.join(id.to_string())).await;
     }
+
     let spare = format!("{volume:.200}.verify-{id:.8}");
     journal.update(|record| record.spare = Some(spare.clone())).await?;
     let data = job.host_paths().create_spare(volume, &spare).await?;

@@ -84,10 +84,12 @@ fn follow(path: &Path) -> io::Result<PathBuf> {
         found => return found,
     };
     if let Ok(target) = path.read_link() {
-        let (path, target) = (path.display(), target.display());
+        let path = path.display();
+        let target = target.display();
         let text = format!("{path} is a symbolic link to {target}, which does not exist");
         return Err(io::Error::other(text));
     }
+
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(missing)?;
     Ok(follow(parent)?.join(name))
 }
@@ -104,6 +106,7 @@ pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool
     if !path.exists() {
         return Ok(());
     }
+
     if mounts.is_mount_point(path) {
         return Err(format!(
             "{shown} is a mount point, so it cannot be replaced\nhint: keep the data in a \
@@ -111,11 +114,11 @@ pub(super) fn check_replaceable(path: &Path, mounts: &MountTable, is_known: bool
         ));
     }
     mounts.check_none_below(path)?;
-    let what = match path.is_dir() {
-        _ if is_known || disk::is_empty(path) => return Ok(()),
-        true => "a directory that is not empty",
-        false => "a file",
-    };
+    if is_known || disk::is_empty(path) {
+        return Ok(());
+    }
+
+    let what = if path.is_dir() { "a directory that is not empty" } else { "a file" };
     Err(format!(
         "{shown} already exists, as {what}\nhint: move it out of the way, or select another node"
     ))
@@ -160,19 +163,23 @@ fn is_spare(path: &Path) -> bool {
 
 /// Deletes the files of a spare. Any other host path is left as it is.
 pub(crate) async fn remove_spare(path: &Path) -> Result<()> {
-    match path.parent().filter(|_| is_spare(path)) {
-        Some(own) => disk::remove(own).await,
-        None => Ok(()),
+    if is_spare(path)
+        && let Some(parent) = path.parent()
+    {
+        disk::remove(parent).await?;
     }
+    Ok(())
 }
 
 /// Replaces a directory with its [`FILE_ENTRY`], if that is a file and its only entry.
 pub(super) fn unwrap_file(dir: &Path) -> io::Result<()> {
-    let (inside, beside) = (dir.join(FILE_ENTRY), dir.with_file_name(FILE_ENTRY));
+    let inside = dir.join(FILE_ENTRY);
     let is_file = inside.symlink_metadata().is_ok_and(|found| found.is_file());
     if !is_file || dir.read_dir()?.nth(1).is_some() {
         return Ok(());
     }
+
+    let beside = dir.with_file_name(FILE_ENTRY);
     fs::rename(inside, &beside)?;
     fs::remove_dir(dir)?;
     fs::rename(beside, dir)

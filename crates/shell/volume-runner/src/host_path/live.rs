@@ -28,10 +28,14 @@ pub(crate) fn backup_targets(dir: &Path) -> Result<Vec<PathBuf>> {
     let Ok(source) = data.read_link() else {
         return Ok(vec![DATA.into()]);
     };
+
     let entries = data.read_dir().cannot_at("read", &source)?;
-    let targets = entries.map(|entry| Ok(Path::new(DATA).join(entry?.file_name())));
-    let targets: std::io::Result<Vec<_>> = targets.take(ENTRIES_MAX + 1).collect();
-    let targets = targets.cannot_at("read", &source)?;
+    let targets = entries
+        .map(|entry| Ok(Path::new(DATA).join(entry?.file_name())))
+        .take(ENTRIES_MAX + 1)
+        .collect::<std::io::Result<Vec<_>>>()
+        .cannot_at("read", &source)?;
+
     match targets.len() {
         1..=ENTRIES_MAX => Ok(targets),
         0 => Err("the files were removed before the upload".to_owned()),

@@ -94,27 +94,34 @@ impl Walk<'_> {
             let text = format!("directories are nested more than {DEPTH_MAX} levels deep");
             return Err(io::Error::other(text));
         }
+
         // Read the directory through a descriptor, so that a symlink that replaces it is never
         // followed.
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let dir = File::from(rustix::fs::open(path, flags, Mode::empty())?);
         let meta = dir.metadata()?;
+
         let identity = hash((name, meta.ino()));
-        let is_new = is_new || (self.earlier).is_some_and(|e| !e.directories.contains(&identity));
+        let is_new =
+            is_new || self.earlier.is_some_and(|earlier| !earlier.directories.contains(&identity));
         self.found.directories.insert(identity);
         self.count(name, &meta);
+
         for child in fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd()))? {
             let child = child?;
             let name = name.join(child.file_name());
-            let seen = child.metadata().and_then(|meta| {
+            let scanned = child.metadata().and_then(|meta| {
                 if meta.is_dir() {
                     self.directory(&child.path(), &name, is_new, depth + 1)
                 } else {
                     self.file(&name, &meta, is_new)
                 }
             });
-            match seen {
-                Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+
+            // Tasks may remove or replace an entry during the scan.
+            match scanned {
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
                 other => other?,
             }
         }

@@ -87,7 +87,9 @@ impl Link {
     /// Connects a socket to the other node until both have closed it. Counts what is sent.
     pub(super) async fn relay(self, socket: UnixStream, sent: &AtomicU64) {
         let (mut reader, mut writer) = socket.into_split();
-        let (outgoing, mut incoming) = (self.outgoing, self.incoming);
+        let outgoing = self.outgoing;
+        let mut incoming = self.incoming;
+
         let send = async move {
             loop {
                 let mut data = BytesMut::with_capacity(FRAME_BYTES);
@@ -95,15 +97,17 @@ impl Link {
                     break;
                 };
                 sent.fetch_add(count as u64, Ordering::Relaxed);
-                let frame = TransferFrame { data: data.freeze(), ..<_>::default() };
+                let frame = TransferFrame { data: data.freeze(), ..TransferFrame::default() };
                 if outgoing.send(frame).await.is_err() {
                     break;
                 }
             }
+
             // The leader ends both streams once it has forwarded the last frame.
             drop(outgoing);
             std::future::pending::<()>().await;
         };
+
         let receive = async {
             while let Ok(Some(frame)) = incoming.message().await {
                 // Ignore write errors: the program may have exited while its last output, such as
@@ -111,6 +115,7 @@ impl Link {
                 let _discarded = writer.write_all(&frame.data).await;
             }
         };
+
         tokio::select! {
             () = send => {}
             () = receive => {}

@@ -36,20 +36,24 @@ pub(crate) async fn run(
     if job.operation.phase != Phase::Assigned {
         return Err("swarmd was restarted during the move".to_owned());
     }
+
     rsync::check().await?;
     job.unless_canceled(Box::pin(pull_images(job))).await??;
-    let work = job.node.dir.join(job.operation.id.to_string());
-    let work = journal.stage(work).await?;
+
+    // Receive each volume into a spare one, so that a failure leaves any earlier copy intact.
+    let work = journal.stage(job.node.dir.join(job.operation.id.to_string())).await?;
     let mut spares = BTreeMap::new();
     for volume in job.host_paths().copied(moved) {
         spares.insert(volume, prepare(job, journal, volume).await?);
     }
     let served = Box::pin(serve(job, &work, &spares));
     job.unless_canceled(served).await??;
+
     let mut previous = Vec::new();
     for index in 0..spares.len() {
         previous.extend(exchange(job, journal, index).await?);
     }
+
     job.host_paths().record_others(moved).await?;
     Ok(OperationOutcome { previous: previous.join(", "), ..OperationOutcome::default() })
 }
@@ -70,11 +74,13 @@ async fn pull_images(job: &Job) -> Result<()> {
 
 /// Creates the spare volume, and returns its directory.
 async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathBuf> {
-    let (volumes, index) = (job.node.volumes(), journal.record.incoming.len());
+    let volumes = job.node.volumes();
+    let index = journal.record.incoming.len();
     let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
-    if journal.record.incoming.iter().any(|one| one.spare == spare) {
+    if journal.record.incoming.iter().any(|incoming| incoming.spare == spare) {
         return Err("two volume names begin with the same 200 characters".to_owned());
     }
+
     let incoming = IncomingVolume {
         is_new: volumes.directory(volume).await?.is_none(),
         volume: volume.to_owned(),
@@ -83,10 +89,11 @@ async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathB
     };
     check_unused(job, volume).await?;
     job.host_paths().check_destination(volume).await?;
+
     journal.update(|record| record.incoming.push(incoming)).await?;
     let dir = job.host_paths().create_spare(volume, &spare).await?;
-    let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&dir));
-    recorded.await.map(|()| dir)
+    journal.update(|record| record.incoming[index].inode = disk::inode(&dir)).await?;
+    Ok(dir)
 }
 
 async fn check_unused(job: &Job, volume: &str) -> Result<()> {
@@ -101,16 +108,19 @@ async fn check_unused(job: &Job, volume: &str) -> Result<()> {
 
 /// Serves the source's requests until it declares the copy final.
 async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
-    let (mut connector, mut begun) = (Connector::new(job), BTreeSet::new());
+    let mut connector = Connector::new(job);
+    let mut begun = BTreeSet::new();
     loop {
         let Some((mut link, request)) = connector.connect(None).await else {
             continue;
         };
         link.confirm().await;
+
         match request.step() {
             Step::Copy => {
-                let dir = spares.get(request.volume.as_str());
-                let dir = dir.ok_or("the source sent a volume that is not being moved")?;
+                let dir = spares
+                    .get(request.volume.as_str())
+                    .ok_or("the source sent a volume that is not being moved")?;
                 if begun.insert(dir) {
                     disk::ensure_free_space(dir, request.size_bytes)
                         .cannot("receive the volume")?;
@@ -127,8 +137,10 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
             Step::Unspecified => return Err("the source asked for an unknown step".to_owned()),
         }
     }
+
+    // Only the leader can allow the exchange.
     let mut phase = job.phase.clone();
-    if phase.wait_for(|now| *now == Phase::Swapping).await.is_err() {
+    if phase.wait_for(|current| *current == Phase::Swapping).await.is_err() {
         return Err(CANCELED.to_owned());
     }
     sync(spares).await
@@ -143,8 +155,10 @@ async fn sync(spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
 
 /// Runs the receiving rsync once. The source checks whether the run succeeded.
 async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
-    let ((mut child, socket), sent) = (rsync::receiver(work, dir)?, AtomicU64::new(0));
-    let is_full = async {
+    let (mut child, socket) = rsync::receiver(work, dir)?;
+    let sent = AtomicU64::new(0);
+
+    let watch_free_space = async {
         loop {
             sleep(SPACE_CHECK_INTERVAL).await;
             disk::ensure_free_space(dir, 0).cannot("receive the volume")?;
@@ -152,25 +166,30 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
     };
     let result = tokio::select! {
         () = link.relay(socket, &sent) => Ok(()),
-        full = is_full => full,
+        full = watch_free_space => full,
     };
+
     let ended = timeout(EXIT_TIMEOUT, child.wait()).await;
     result.and(ended.map(drop).cannot("wait for rsync"))
 }
 
 /// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
 async fn exchange(job: &Job, journal: &mut Journal, index: usize) -> Result<Option<String>> {
-    let (volumes, incoming) = (job.node.volumes(), &journal.record.incoming[index]);
-    let (volume, spare) = (&incoming.volume.clone(), &incoming.spare.clone());
+    let volumes = job.node.volumes();
+    let incoming = &journal.record.incoming[index];
+    let volume = &incoming.volume.clone();
+    let spare = &incoming.spare.clone();
+
     // A volume that was pruned and created again must not be mistaken for the complete copy.
-    let received = volumes.directory(spare).await?;
-    let received = received.filter(|dir| incoming.is_received(dir));
-    let lost = || format!("the received data is no longer in volume {spare:?}");
-    let received = received.ok_or_else(lost)?;
+    let Some(received) = volumes.directory(spare).await?.filter(|dir| incoming.is_received(dir))
+    else {
+        return Err(format!("the received data is no longer in volume {spare:?}"));
+    };
+
     let host_paths = job.host_paths();
     host_paths.unwrap_file(volume, &received).await?;
-    let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&received));
-    recorded.await?;
+    journal.update(|record| record.incoming[index].inode = disk::inode(&received)).await?;
+
     host_paths.check_destination(volume).await?;
     // The users of a host path are found through its record, so that is created first.
     let destination = host_paths.create_destination(volume).await?;
@@ -178,8 +197,8 @@ async fn exchange(job: &Job, journal: &mut Journal, index: usize) -> Result<Opti
     if job.cancel.is_cancelled() {
         return Err(CANCELED.to_owned());
     }
+
     disk::exchange_directories(&received, &destination)?;
-    let synced = disk::sync_parents(received.clone(), destination).await;
-    synced.cannot("sync the volume")?;
+    disk::sync_parents(received.clone(), destination).await.cannot("sync the volume")?;
     Ok((!disk::is_empty(&received)).then(|| spare.clone()))
 }

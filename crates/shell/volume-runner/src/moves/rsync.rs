@@ -106,8 +106,7 @@ fn install(problem: &str) -> String {
 
 fn check_version(output: &str) -> Result<()> {
     let version = output.split_whitespace().nth(2).unwrap_or_default();
-    let numbers = version.trim_start_matches('v').split('.');
-    let mut numbers = numbers.map(str::parse::<u32>);
+    let mut numbers = version.trim_start_matches('v').split('.').map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= VERSION_MIN => Ok(()),
         _ => Err(install(&format!("has version {version:?}"))),

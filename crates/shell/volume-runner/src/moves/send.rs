@@ -103,16 +103,22 @@ fn step(step: Step) -> TransferFrame {
 
 impl Sender<'_> {
     async fn run(&mut self, moved: &Move) -> Result<Infallible> {
-        let (job, progress, mut volumes) = (self.job, self.progress, Vec::new());
+        let job = self.job;
+        let progress = self.progress;
+        let mut volumes = Vec::new();
         for name in job.host_paths().copied(moved) {
-            let (name, dir, copied) = (name.to_owned(), self.check(name).await?, None);
-            volumes.push(Volume { name, dir, copied });
+            let dir = self.check(name).await?;
+            volumes.push(Volume { name: name.to_owned(), dir, copied: None });
         }
+
+        // Copy most of the data while the tasks still run.
         self.wait_for_phase(Phase::Running).await?;
         tokio::select! {
             copied = Box::pin(self.copy_live(&mut volumes)) => copied?,
             never = Box::pin(progress.report(job)) => match never {},
         }
+
+        // Let the leader stop the tasks, and copy what has changed since.
         job.report(Phase::Stopping, &progress.outcome()).await;
         self.wait_for_phase(Phase::Swapping).await?;
         self.is_final = true;
@@ -123,6 +129,7 @@ impl Sender<'_> {
         for volume in &volumes {
             self.check_unchanged(volume).await?;
         }
+
         loop {
             // The operation ends, and this job with it, once the destination has reported.
             self.request_step(step(Step::Commit)).await?.next().await;
@@ -179,7 +186,8 @@ impl Sender<'_> {
     }
 
     async fn scan(&self, dir: &Path, earlier: Option<Arc<Scan>>) -> Result<Scan> {
-        let (dir, list) = (dir.to_owned(), self.work.join("list"));
+        let dir = dir.to_owned();
+        let list = self.work.join("list");
         let walk = move || changes::scan(&dir, earlier.as_deref(), &list);
         let walked = tokio::task::spawn_blocking(walk).await;
         walked.cannot("read the volume")?.cannot("read the volume")
@@ -195,10 +203,13 @@ impl Sender<'_> {
                 // memory mapping updates the change time only if its page was clean.
                 disk::sync(&volume.dir).await?;
             }
-            if volume.copied.is_none() && failure.is_empty() {
+
+            let is_first_attempt = volume.copied.is_none() && failure.is_empty();
+            if is_first_attempt {
                 let total = &self.progress.total;
                 total.fetch_add(scan.file_bytes.min(scan.disk_bytes), Ordering::Relaxed);
             }
+
             match self.copy(volume, &scan).await? {
                 Some(why) => failure = why,
                 None => {
@@ -206,9 +217,11 @@ impl Sender<'_> {
                     return Ok(());
                 }
             }
+
             tracing::warn!(volume = volume.name, error = failure, "cannot copy a volume");
             sleep(RETRY_DELAY).await;
         }
+
         Err(format!("cannot copy volume {:?}: {failure}", volume.name))
     }
 
@@ -219,18 +232,23 @@ impl Sender<'_> {
             (Some(_), 0) => &[Scope::Different],
             (Some(_), _) => &[Scope::Listed, Scope::Different],
         };
+
         for scope in scopes {
             let request = TransferFrame {
                 volume: volume.name.clone(),
                 size_bytes: scan.disk_bytes,
                 ..step(Step::Copy)
             };
-            let (link, list) = (self.request_step(request).await?, self.work.join("list"));
+            let link = self.request_step(request).await?;
+
+            let list = self.work.join("list");
             let files = (self.work.as_path(), list.as_path());
             let (child, socket) = rsync::sender(files, &volume.dir, *scope, scan.is_sparse())?;
             let relayed = link.relay(socket, &self.progress.sent);
-            let (ended, ()) = tokio::join!(child.wait_with_output(), Box::pin(relayed));
-            let ended = ended.cannot("wait for rsync")?;
+            let (waited, ()) = tokio::join!(child.wait_with_output(), Box::pin(relayed));
+
+            // Files may vanish while the tasks run, but not in the final pass.
+            let ended = waited.cannot("wait for rsync")?;
             let has_vanished = ended.status.code() == Some(rsync::VANISHED);
             if !ended.status.success() && (self.is_final || !has_vanished) {
                 return Ok(Some(rsync::failure(&ended)));

@@ -51,11 +51,13 @@ impl Restic<'_> {
             if !exit.errors.has_damage {
                 return exit.ok().map(|_| None).cannot("check the repository");
             }
+
             // Only reading all data finds every file that the fault has changed.
             if exit.errors.has_corruption && reading != Reading::All {
                 reading = Reading::All;
                 continue;
             }
+
             let finding = exit.errors.first.unwrap_or_default();
             return Ok(Some(Damage {
                 finding: finding.chars().take(FINDING_MAX).collect(),

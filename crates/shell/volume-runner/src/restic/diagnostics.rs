@@ -47,8 +47,8 @@ impl Diagnostics {
     /// Reads one line. With `--json`, that may be an object whose message has several lines.
     pub(super) fn read(&mut self, line: &str) {
         let object: Value = serde_json::from_str(line).unwrap_or_default();
-        let message = object["message"].as_str();
-        let message = message.or(object["error"]["message"].as_str());
+        let message = object["message"].as_str().or(object["error"]["message"].as_str());
+
         // restic 0.17 omits the message of some errors.
         let item = object["item"].as_str().map(|item| format!("cannot read {item}"));
         for line in message.or(item.as_deref()).unwrap_or(line).lines() {
@@ -60,14 +60,20 @@ impl Diagnostics {
         let retried = line.split_once("retrying after ");
         self.retries += usize::from(retried.is_some());
         let cause = retried.and_then(|(_, rest)| rest.split_once(": "));
-        let text = cause.map_or(line, |(_, cause)| cause);
-        let text = text.trim_start_matches("Fatal: ").trim_start_matches("Warning: ");
+        let text = cause
+            .map_or(line, |(_, cause)| cause)
+            .trim_start_matches("Fatal: ")
+            .trim_start_matches("Warning: ");
+
         self.has_damage |= text == HAS_ERRORS;
         self.has_corruption |= CORRUPTION.iter().any(|part| text.contains(part));
-        if let Some(pack) = corrupt_pack(text).filter(|_| self.corrupt_packs.len() < PACKS_MAX) {
+        if let Some(pack) = corrupt_pack(text)
+            && self.corrupt_packs.len() < PACKS_MAX
+        {
             self.has_corruption = true;
             self.corrupt_packs.insert(pack.to_owned());
         }
+
         let is_noise = text.is_empty() || NOISE.iter().any(|start| text.starts_with(start));
         if !is_noise && self.lines.back().is_none_or(|last| last != text) {
             self.first.get_or_insert_with(|| text.to_owned());
@@ -85,8 +91,7 @@ impl Diagnostics {
     /// is alive, so it waits until that has not renewed its lock for 30 minutes.
     pub(super) fn lock(&self) -> String {
         let text = self.text();
-        let holder = text.split_once(" by PID ").map(|(_, holder)| holder);
-        let holder = holder.map(|rest| format!(" by process {rest}"));
+        let holder = text.split_once(" by PID ").map(|(_, rest)| format!(" by process {rest}"));
         format!(
             "the repository is locked{}\nhint: try again when that restic has ended; if it was \
              killed, its lock expires 30 minutes later",

@@ -45,8 +45,9 @@ pub(super) async fn stage(
 pub(super) async fn await_bound(job: &Job) -> Result<MirrorVolume> {
     let name = &job.operation.volume;
     loop {
-        let volume = job.node.volumes().mirrored(name).await?;
-        let volume = volume.ok_or_else(|| format!("volume {name:?} is no longer replicated"))?;
+        let Some(volume) = job.node.volumes().mirrored(name).await? else {
+            return Err(format!("volume {name:?} is no longer replicated"));
+        };
         if volume.is_bound() {
             return Ok(volume);
         }
@@ -67,18 +68,21 @@ pub(super) async fn exchange(
     volume: &MirrorVolume,
     spare: &Path,
 ) -> Result<()> {
-    let staged = journal.record.mirror_staging.as_ref();
-    let staged = staged.map(|dir| dir.join(DATA));
     let inode = journal.record.mirror_restored;
-    let staged = staged.filter(|dir| inode.is_some() && disk::inode(dir) == inode);
-    let staged = staged.ok_or("the restored data is no longer in the replicated volume")?;
+    let staged = journal
+        .record
+        .mirror_staging
+        .as_ref()
+        .map(|dir| dir.join(DATA))
+        .filter(|dir| inode.is_some() && disk::inode(dir) == inode)
+        .ok_or("the restored data is no longer in the replicated volume")?;
+
     let data = volume.mirror_data();
-    let previous = journal.stage(spare.with_file_name(STAGING)).await?;
-    let (previous, hint) = (previous.join(DATA), "free space for the previous data");
-    programs.copy(&data, &previous, hint).await?;
+    let previous = journal.stage(spare.with_file_name(STAGING)).await?.join(DATA);
+    programs.copy(&data, &previous, "free space for the previous data").await?;
     disk::exchange_directories(&previous, spare)?;
-    let synced = disk::sync_parents(previous, spare.to_owned()).await;
-    synced.cannot_at("sync", spare)?;
+    disk::sync_parents(previous, spare.to_owned()).await.cannot_at("sync", spare)?;
+
     // From now on, the spare volume is kept.
     journal.update(|record| record.restored = None).await?;
     let exchanged = tokio::task::spawn_blocking(move || disk::exchange_directories(&staged, &data));

@@ -64,7 +64,9 @@ impl Reader {
     pub(super) fn read(&mut self) -> io::Result<Record> {
         let mut tag = [0];
         self.0.read_exact(&mut tag)?;
-        let (version, name) = (self.name()?, self.name()?);
+        let version = self.name()?;
+        let name = self.name()?;
+
         match tag {
             [LINK] => Ok(Record::Link { version, name }),
             [ENTER] => Ok(Record::Enter { version, name }),
