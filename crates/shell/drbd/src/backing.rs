@@ -127,11 +127,11 @@ impl Backing {
 /// Allocates the first `bytes` of a file, and then extends it to `length`. It never shrinks.
 fn allocate(path: &Path, bytes: u64, length: u64) -> Result<()> {
     let extend = || {
-        let mut options = File::options();
-        let options = options.write(true).create(true).truncate(false);
-        let file = options.mode(0o600).open(path)?;
+        let file =
+            File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
         let old_length = file.metadata()?.len();
         let allocated = rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes);
+
         // After a failure, this frees what was allocated beyond the end.
         file.set_len(allocated.map_or(old_length, |()| length.max(old_length)))?;
         allocated?;
@@ -189,8 +189,11 @@ async fn attach(programs: &Programs, file: &Path) -> Result<String> {
         let mode = direct_io_option(&release);
         programs.run("losetup", &[&"--find", &mode, &file]).await?;
     }
-    let name = loop_devices(file)?.pop();
-    let name = name.ok_or_else(|| format!("{} has no loop device", file.display()))?;
+
+    let name = loop_devices(file)?
+        .pop()
+        .ok_or_else(|| format!("{} has no loop device", file.display()))?;
+
     // A discard, as by `fstrim`, would give the file's blocks back to the node's disk.
     let _best_effort = fs::write(format!("{BLOCK_DEVICES}/{name}/queue/discard_max_bytes"), "0");
     Ok(format!("/dev/{name}"))

@@ -33,14 +33,17 @@ fn mounts_volume(mountinfo: &str, device: &str) -> bool {
 /// The processes in containers, with the IDs of all containers around each, outermost first. The
 /// containers around the daemon itself are left out.
 fn processes() -> Result<Vec<(i32, Vec<String>)>> {
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let daemon_cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let process = |name: String| {
         let pid = name.parse().ok()?;
         let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        let ids = container_ids(&cgroups).filter(|id| !own.contains(id));
-        let ids: Vec<_> = ids.map(str::to_owned).collect();
+        let ids: Vec<_> = container_ids(&cgroups)
+            .filter(|id| !daemon_cgroups.contains(id))
+            .map(str::to_owned)
+            .collect();
         (!ids.is_empty()).then_some((pid, ids))
     };
+
     let names = files::names(Path::new("/proc"))?;
     Ok(names.into_iter().filter_map(process).collect())
 }
@@ -50,10 +53,11 @@ fn processes() -> Result<Vec<(i32, Vec<String>)>> {
 pub(crate) fn using(device: &Path) -> Result<BTreeSet<String>> {
     let number = device.metadata().cannot("read", device)?.rdev();
     let device = format!("{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
+
     let user = |(pid, ids): (i32, Vec<String>)| {
         let mounts = fs::read(format!("/proc/{pid}/mountinfo")).ok()?;
         let is_user = mounts_volume(&String::from_utf8_lossy(&mounts), &device);
-        ids.into_iter().next().filter(|_| is_user)
+        if is_user { ids.into_iter().next() } else { None }
     };
     Ok(processes()?.into_iter().filter_map(user).collect())
 }

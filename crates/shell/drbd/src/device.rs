@@ -85,10 +85,11 @@ pub(crate) fn check_loaded_driver() -> Result<bool> {
         return Ok(false);
     };
     check_version(status::version(&text).unwrap_or_default())?;
+
     // The kernel takes a handler that it cannot start for one that agrees.
-    let helper = fs::read_to_string(HELPER_PARAMETER);
-    let helper = helper.cannot("read", Path::new(HELPER_PARAMETER))?;
-    let helper = Path::new(helper.trim());
+    let parameter =
+        fs::read_to_string(HELPER_PARAMETER).cannot("read", Path::new(HELPER_PARAMETER))?;
+    let helper = Path::new(parameter.trim());
     if !helper.ends_with("drbdadm") || !helper.is_file() {
         return Err(format!(
             "DRBD runs its handlers with {}, which is not an installed drbdadm\nhint: install \
@@ -105,12 +106,15 @@ pub(crate) async fn check_module(programs: &Programs) -> Result<()> {
     if IS_FOUND.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let version = programs.run("modinfo", &[&"-F", &"version", &"drbd"]).await;
-    let version = version.map_err(|_| {
+
+    let version = programs.run("modinfo", &[&"-F", &"version", &"drbd"]).await.map_err(|_| {
         "the kernel has no drbd module\nhint: use a kernel of Debian or Ubuntu; on Ubuntu, \
          install linux-modules-extra-$(uname -r)"
     })?;
-    check_version(version.trim()).inspect(|()| IS_FOUND.store(true, Ordering::Relaxed))
+    check_version(version.trim())?;
+
+    IS_FOUND.store(true, Ordering::Relaxed);
+    Ok(())
 }
 
 fn check_version(version: &str) -> Result<()> {
@@ -126,8 +130,7 @@ fn check_version(version: &str) -> Result<()> {
 
 /// Writes the metadata of a new copy to an empty device.
 pub(crate) async fn create_metadata(programs: &Programs, device: &Path) -> Result<()> {
-    let (format, kind) = ("v08", "flex-external");
-    let args: [Arg<'_>; 6] = [&"--force", &"-", &format, &device, &kind, &"create-md"];
+    let args: [Arg<'_>; 6] = [&"--force", &"-", &"v08", &device, &"flex-external", &"create-md"];
     programs.run("drbdmeta", &args).await.map(drop)
 }
 
@@ -189,15 +192,17 @@ impl Drbd {
             programs.run("modprobe", &[&"drbd"]).await?;
             check_loaded_driver()?;
         }
+
         let resource = self.resource();
         let config = handlers::install(&self.dirs, &resource, self.minor())?;
         if self.status()?.is_some() {
             return Ok(());
         }
+
         let is_taken = self.any_status()?.is_some();
         // Both commands accept what exists, unless the minor belongs to another resource.
         for command in ["new-resource", "new-minor"] {
-            let created = (programs.run("drbdadm", &[&"-c", &config, &command, &resource])).await;
+            let created = programs.run("drbdadm", &[&"-c", &config, &command, &resource]).await;
             if created.is_err() && is_taken {
                 let _only_if_it_is_empty = setup(programs, &["del-resource", &resource]).await;
                 return Err(format!(
@@ -208,10 +213,11 @@ impl Drbd {
             }
             created?;
         }
-        match self.status()? {
-            Some(_) => Ok(()),
-            None => Err("drbdadm has not registered the handlers of the device".to_owned()),
+
+        if self.status()?.is_none() {
+            return Err("drbdadm has not registered the handlers of the device".to_owned());
         }
+        Ok(())
     }
 
     pub(crate) async fn attach(&self, programs: &Programs, [data, meta]: [&str; 2]) -> Result<()> {
@@ -315,7 +321,8 @@ impl Drbd {
     /// `resize` and `verify` wait for all pending writes, uninterruptibly and with a lock that all
     /// commands need. If the peer has just died, those writes freeze, and only a reboot helps.
     async fn await_answer(&self) -> Result<()> {
-        let (deadline, mut before) = (Instant::now() + ANSWER_TIMEOUT, 0);
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let mut before = 0;
         while let Some(status) = self.status()?.filter(|status| status.device.is_in_sync()) {
             if status.pending == 0 || status.pending < before {
                 return Ok(());
@@ -323,6 +330,7 @@ impl Drbd {
             if Instant::now() >= deadline {
                 break;
             }
+
             before = status.pending;
             sleep(ANSWER_POLL_PERIOD).await;
         }

@@ -75,8 +75,13 @@ pub async fn run(config: Config) -> Infallible {
     if config.executor.volumes().is_none() {
         return std::future::pending().await;
     }
-    let (orders, report) = (watch::Sender::default(), watch::Sender::default());
-    let (cluster, channels) = (config.cluster, config.session.clone());
+
+    let cluster = config.cluster;
+    let channels = config.session.clone();
+
+    // The session receives orders from the leader and sends reports. The driver does the rest.
+    let orders = watch::Sender::default();
+    let report = watch::Sender::default();
     let reports = report.subscribe();
     let driver = Driver {
         layout: Layout::new(&config.state_dir, cluster),
@@ -91,6 +96,7 @@ pub async fn run(config: Config) -> Infallible {
         free_bytes: 0,
     };
     let session = Session { cluster, orders, report: reports };
+
     tokio::select! {
         never = Box::pin(driver.run()) => never,
         never = Box::pin(session.run(channels)) => never,
@@ -99,21 +105,26 @@ pub async fn run(config: Config) -> Infallible {
 
 impl Driver {
     async fn run(mut self) -> Infallible {
-        let (mut copies, mut delays) = (self.copies.subscribe(), FIRST_CHECKS);
+        let mut copies = self.copies.subscribe();
+        let mut delays = FIRST_CHECKS;
         let mut next_check = Instant::now();
+
         // A report without a copy would tell the leader that the copy is gone.
         while let Err(error) = self.adopt_stored().await {
             tracing::warn!(error, "cannot list the copies of replicated volumes");
             tokio::time::sleep(CHECK_PERIOD).await;
         }
+
         loop {
             if Instant::now() >= next_check {
                 self.check().await;
                 next_check = Instant::now() + delays.next_delay();
             }
+
             self.follow_ordered().await;
             let current = copies.borrow_and_update().clone();
             self.publish(current);
+
             tokio::select! {
                 Ok(()) = self.orders.changed() => {}
                 Ok(()) = copies.changed() => {}
@@ -148,7 +159,9 @@ impl Driver {
         if self.followed.values().any(|followed| *followed == id) {
             return;
         }
-        let (dirs, cluster, node) = (self.layout.copy(id), self.layout.cluster, self.config.node);
+
+        let dirs = self.layout.copy(id);
+        let cluster = self.layout.cluster;
         let dir = dirs.storage.clone();
         let stored = match blocking(move || Stored::load(&dir, cluster)).await {
             Ok(stored) => stored,
@@ -160,6 +173,8 @@ impl Driver {
             }
         };
         self.unreadable.remove(&id);
+
+        let node = self.config.node;
         let host = Arc::new(Machine {
             cluster,
             dirs,
@@ -168,6 +183,7 @@ impl Driver {
         });
         let mut follower = Follower::new((id, node), host, stored, self.copies.clone());
         follower.report().await;
+
         let task = self.followers.spawn(follower.run(self.orders.clone()));
         self.followed.insert(task.id(), id);
     }
@@ -198,11 +214,14 @@ impl Driver {
             let peers = copies.values().filter_map(|copy| copy.spec.peer_of(node));
             self.config.plane.set_mirror_peers(node, peers.collect());
         }
+
+        // Measure the free space again whenever the copies have changed in size.
         let allocated = |copies: &Reports| copies.values().map(|copy| copy.size).sum::<u64>();
-        let before = (self.report.borrow().as_ref()).map(|report| allocated(&report.copies));
+        let before = self.report.borrow().as_ref().map(|report| allocated(&report.copies));
         if before != Some(allocated(&copies)) {
             self.free_bytes = self.measure();
         }
+
         let damaged = self.unreadable.values().next().map(|error| {
             format!("{error}\nhint: upgrade swarmd, or move the file's directory away")
         });

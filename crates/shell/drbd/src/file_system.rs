@@ -34,7 +34,8 @@ impl FileSystem {
     }
 
     pub(crate) async fn format(&self, programs: &Programs) -> Result<()> {
-        let (features, options) = (format!("-O{FEATURES}"), format!("-E{FORMAT_OPTIONS}"));
+        let features = format!("-O{FEATURES}");
+        let options = format!("-E{FORMAT_OPTIONS}");
         let device = &self.device;
         let args: [Arg<'_>; 8] =
             [&"-qF", &"-b4096", &"-I256", &"-i16384", &"-m0", &features, &options, device];
@@ -45,12 +46,13 @@ impl FileSystem {
         if self.is_mounted() {
             return Ok(());
         }
-        let (device, dir) = (&self.device, &self.mount_point);
+
+        let dir = &self.mount_point;
         files::create_private(dir)?;
+
         // Without `-w`, a device that is not writable would be mounted read-only.
         let options = format!("-o{MOUNT_OPTIONS}");
-        let mounted = (programs.run("mount", &[&"-w", &"-text4", &options, device, dir])).await;
-        mounted.map(drop)
+        programs.run("mount", &[&"-w", &"-text4", &options, &self.device, dir]).await.map(drop)
     }
 
     pub(crate) async fn grow(&self, programs: &Programs) -> Result<()> {

@@ -19,7 +19,7 @@ use types::mirror::{CopyReport, LinkState, MemberStage, MirrorPhase, MirrorSpec,
 
 use self::lane::Lane;
 use crate::files::Result;
-use crate::host::{Facts, Host, Job, Step, VolumeFacts};
+use crate::host::{Facts, Host, Job, Step};
 use crate::record::Stored;
 
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -107,19 +107,25 @@ impl Follower {
         if self.stored.is_none() && order.as_ref().is_none_or(|order| order.is_obsolete) {
             return Next::End;
         }
+
+        // An order that is not admitted starts no step, but the copy is still reported.
         if let Some(given) = &order
             && !self.admit(given).await
         {
             order = None;
         }
-        let (Some((facts, seen)), Some(order)) = (self.report().await, order) else {
+        let Some((facts, observed)) = self.report().await else {
             return Next::Wait;
         };
-        if lifecycle::is_gone(&order, &seen) {
+        let Some(order) = order else {
+            return Next::Wait;
+        };
+        if lifecycle::is_gone(&order, &observed) {
             return self.forget().await;
         }
+
         // The two lanes never start from the same observation, which either step may outdate.
-        match self.next_control(&order, &facts, &seen) {
+        match self.next_control(&order, &facts, &observed) {
             Some(step) if self.is_due(step) => {
                 self.run_control(step, &order).await;
                 return Next::Repeat;
@@ -127,8 +133,8 @@ impl Follower {
             Some(_) => {}
             None => self.control.rest(),
         }
-        if !seen.is_busy {
-            self.start_work(order, &facts, &seen);
+        if !observed.is_busy {
+            self.start_work(order, &facts, &observed);
         }
         Next::Wait
     }
@@ -156,15 +162,17 @@ impl Follower {
 
     async fn begin_term(&mut self, spec: &MirrorSpec) -> Result<()> {
         self.host.revoke_permits().await?;
+
         let advanced = self.stored.clone().map(|mut old| {
             old.record.advance(&old.spec, spec);
             old.record
         });
-        let (spec, record) = (spec.clone(), advanced.unwrap_or_default());
-        let (mirror, term, phase) = (self.id, spec.term, spec.phase.name());
-        self.store(Stored { spec, record }).await?;
-        tracing::info!(%mirror, term, phase, "the mirror has a new spec");
-        (self.term, self.connected_at) = (TermProgress::default(), None);
+        self.store(Stored { spec: spec.clone(), record: advanced.unwrap_or_default() }).await?;
+        let phase = spec.phase.name();
+        tracing::info!(mirror = %self.id, term = spec.term, phase, "the mirror has a new spec");
+
+        self.term = TermProgress::default();
+        self.connected_at = None;
         self.control.rest();
         self.work.rest();
         if let Some((job, _)) = &self.running {
@@ -184,27 +192,30 @@ impl Follower {
     /// Observes the copy, and publishes its report. If that fails, the last report stays.
     pub(crate) async fn report(&mut self) -> Option<(Facts, Observed)> {
         let stored = self.stored.clone()?;
-        let (report, seen) = match self.host.observe(&stored.spec).await {
+        let (report, observed) = match self.host.observe(&stored.spec).await {
             Ok(facts) => {
                 self.watch_comparison(&facts);
-                let seen = self.interpret(&stored, &facts);
+                let observed = self.interpret(&stored, &facts);
                 let errors = [&self.admission.error, &self.control.error, &self.work.error];
-                let error = errors.into_iter().find(|error| !error.is_empty());
-                let error = error.cloned().unwrap_or_default();
-                let report = lifecycle::report(&stored.spec, &seen, error);
-                (report, Some((facts, seen)))
+                let error =
+                    errors.into_iter().find(|error| !error.is_empty()).cloned().unwrap_or_default();
+                let report = lifecycle::report(&stored.spec, &observed, error);
+                (report, Some((facts, observed)))
             }
             Err(error) => {
-                let last = self.reports.borrow().get(&self.id).cloned();
-                let unknown = Observed { record: stored.record, ..Observed::default() };
-                let first = || lifecycle::report(&stored.spec, &unknown, String::new());
-                let last = last.unwrap_or_else(first);
+                let published = self.reports.borrow().get(&self.id).cloned();
+                let last = published.unwrap_or_else(|| {
+                    let unknown = Observed { record: stored.record, ..Observed::default() };
+                    lifecycle::report(&stored.spec, &unknown, String::new())
+                });
                 (CopyReport { error, ..last }, None)
             }
         };
-        let update = |all: &mut Reports| all.insert(self.id, report.clone()) != Some(report);
+
+        let update =
+            |reports: &mut Reports| reports.insert(self.id, report.clone()) != Some(report);
         self.reports.send_if_modified(update);
-        seen
+        observed
     }
 
     fn watch_comparison(&mut self, facts: &Facts) {
@@ -219,20 +230,22 @@ impl Follower {
     }
 
     fn interpret(&self, stored: &Stored, facts: &Facts) -> Observed {
-        let names = |is_included: &dyn Fn(&str, &VolumeFacts) -> bool| {
-            let all = facts.volumes.iter();
-            let included = all.filter(|(name, volume)| is_included(name, volume));
-            included.map(|(name, _)| name.clone()).collect()
-        };
-        let is_wanted = |name: &str| {
-            let is_replicated = stage(&stored.spec, name).is_some_and(MemberStage::is_replicated);
-            let is_kept = stored.spec.phase != MirrorPhase::Deleting;
-            is_replicated && is_kept && stored.spec.involves(self.node)
-        };
+        let spec = &stored.spec;
+        let keeps_copy = spec.phase != MirrorPhase::Deleting && spec.involves(self.node);
+
+        // An incomplete guard must be finished if it is wanted, and else be released.
+        let guarded = facts.volumes.iter().filter(|(name, volume)| {
+            let is_wanted = keeps_copy && stage(spec, name).is_some_and(MemberStage::is_replicated);
+            volume.is_guarded || !is_wanted
+        });
+        let bound = facts.volumes.iter().filter(|(_, volume)| volume.is_bound);
+
+        // A copy whose files have vanished no longer counts as allocated.
         let mut record = stored.record.clone();
         if !facts.has_files && facts.status.is_none() {
             record.size = 0;
         }
+
         Observed {
             record,
             device: facts.status.map(|status| status.device),
@@ -240,9 +253,8 @@ impl Follower {
             has_write_permit: facts.has_write_permit,
             has_resync_permit: facts.has_resync_permit,
             is_mounted: facts.is_mounted,
-            // An incomplete guard must be finished if it is wanted, and else be released.
-            guarded: names(&|name, volume| volume.is_guarded || !is_wanted(name)),
-            bound: names(&|_, volume| volume.is_bound),
+            guarded: guarded.map(|(name, _)| name.clone()).collect(),
+            bound: bound.map(|(name, _)| name.clone()).collect(),
             is_busy: self.running.is_some(),
             term: self.term,
         }
@@ -266,45 +278,53 @@ impl Follower {
 
     async fn run_control(&mut self, step: Control, order: &Order) {
         let result = self.host.control(step, order).await;
-        match step {
-            _ if result.is_err() => {}
-            Control::Connect { .. } => {
-                self.term.connects = self.term.connects.saturating_add(1);
-                self.connected_at = Some(Instant::now());
+        if result.is_ok() {
+            match step {
+                Control::Connect { .. } => {
+                    self.term.connects = self.term.connects.saturating_add(1);
+                    self.connected_at = Some(Instant::now());
+                }
+                Control::KillUsers => self.term.are_users_killed = true,
+                Control::Promote { .. } => self.term.are_users_killed = false,
+                Control::Verify => self.term.is_verify_started = true,
+                _ => {}
             }
-            Control::KillUsers => self.term.are_users_killed = true,
-            Control::Promote { .. } => self.term.are_users_killed = false,
-            Control::Verify => self.term.is_verify_started = true,
-            _ => {}
         }
+
         self.control.record(step, result, RETRY_DELAY_MAX);
     }
 
-    fn start_work(&mut self, order: Order, facts: &Facts, seen: &Observed) {
+    fn start_work(&mut self, order: Order, facts: &Facts, observed: &Observed) {
         let is_exported = |name: &str| {
             let stage = stage(&order.spec, name);
             let is_due = matches!(stage, Some(MemberStage::Exporting | MemberStage::Exported));
             is_due && order.spec.primary == self.node
         };
-        let mut volumes = facts.volumes.iter();
-        let stale = volumes.find(|(name, volume)| volume.has_export && !is_exported(name));
-        let tidy = stale.map(|(name, _)| Step::DropExport(name.clone()));
-        let work = lifecycle::work(&order, self.node, seen).map(Step::Work);
-        let Some(step) = work.or(tidy) else {
+        let cleanup = facts
+            .volumes
+            .iter()
+            .find(|(name, volume)| volume.has_export && !is_exported(name))
+            .map(|(name, _)| Step::DropExport(name.clone()));
+
+        // A leftover export is deleted only when there is nothing else to do.
+        let work = lifecycle::work(&order, self.node, observed).map(Step::Work);
+        let Some(step) = work.or(cleanup) else {
             return self.work.rest();
         };
         if !self.work.is_due(&step) {
             return;
         }
+
         let job = Job {
             step,
             spec: order.spec,
-            has_copy: seen.record.size > 0,
-            device_size: seen.device_size,
+            has_copy: observed.record.size > 0,
+            device_size: observed.device_size,
             cancel: CancellationToken::new(),
         };
-        let (host, copy) = (self.host.clone(), job.clone());
-        let task = tokio::spawn(async move { host.work(&copy).await });
+        let host = self.host.clone();
+        let spawned_job = job.clone();
+        let task = tokio::spawn(async move { host.work(&spawned_job).await });
         self.running = Some((job, AbortOnDropHandle::new(task)));
     }
 
@@ -312,15 +332,18 @@ impl Follower {
         let (Some((job, _)), Some(mut stored)) = (self.running.take(), self.stored.clone()) else {
             return;
         };
+
         let is_current = job.spec.term == stored.spec.term;
         if !is_current && matches!(job.step, Step::Work(Work::Bind(_))) {
             // The volume may have been opened to containers after they were killed.
             self.term.are_users_killed = false;
         }
+
         if result.is_ok() {
             note_effect(&mut stored.record, &job, is_current);
             result = self.store(stored).await;
         }
+
         let delay_max = match job.step {
             Step::Work(Work::Import(_) | Work::Export(_) | Work::Allocate) => BULK_RETRY_DELAY_MAX,
             _ => RETRY_DELAY_MAX,

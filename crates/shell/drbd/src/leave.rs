@@ -42,9 +42,10 @@ pub struct StoredCopy {
 /// # Errors
 /// If their directory cannot be read.
 pub fn stored_copies(state_dir: &Path, cluster: ClusterId) -> Result<Vec<StoredCopy>> {
-    let (layout, mut copies) = (Layout::new(state_dir, cluster), Vec::new());
+    let layout = Layout::new(state_dir, cluster);
+    let mut copies = Vec::new();
     for dir in layout.mirrors()?.into_iter().map(|id| layout.copy(id).storage) {
-        let spec = Stored::load(&dir, cluster).ok().flatten().map(|it| it.spec);
+        let spec = Stored::load(&dir, cluster).ok().flatten().map(|stored| stored.spec);
         let volumes = spec.iter().flat_map(|spec| spec.volumes.keys().cloned());
         if files::exists(&dir.join(DATA_FILE))? {
             copies.push(StoredCopy {
@@ -66,7 +67,8 @@ pub async fn release_copies(
     cluster: ClusterId,
     executor: Option<Arc<dyn Executor>>,
 ) -> Result<()> {
-    let (layout, mut result) = (Layout::new(state_dir, cluster), Ok(()));
+    let layout = Layout::new(state_dir, cluster);
+    let mut result = Ok(());
     for id in layout.mirrors()? {
         let machine =
             Machine { cluster, dirs: layout.copy(id), executor: executor.clone(), link: None };
@@ -76,6 +78,7 @@ pub async fn release_copies(
             }
             remove_run_dir(&machine.dirs)
         };
+
         let released = timeout(RELEASE_TIMEOUT, Box::pin(release)).await;
         let slow = |_| Err(format!("the device of mirror {id} does not stop"));
         result = result.and(released.unwrap_or_else(slow));
@@ -86,7 +89,9 @@ pub async fn release_copies(
 pub(crate) async fn release(host: &dyn Host, id: MirrorId, spec: MirrorSpec) -> Result<()> {
     let order = Order { id, spec, secret: SecretBytes::default(), is_obsolete: false };
     host.revoke_permits().await?;
-    let (mut failures, mut are_users_killed) = (0, false);
+
+    let mut failures = 0;
+    let mut are_users_killed = false;
     while let Some(action) = next(&host.observe(&order.spec).await?, are_users_killed) {
         let result = match action {
             Action::Control(step) => {
@@ -105,6 +110,7 @@ pub(crate) async fn release(host: &dyn Host, id: MirrorId, spec: MirrorSpec) -> 
                 host.work(&job).await
             }
         };
+
         if result.is_err() {
             failures += 1;
             if failures == FAILURES_MAX {
@@ -127,14 +133,21 @@ fn next(facts: &Facts, are_users_killed: bool) -> Option<Action> {
         let guarded = facts.volumes.keys().next();
         return guarded.map(|name| Action::Work(Work::Unguard(name.clone())));
     };
+
     let has_link = device.link != LinkState::StandAlone;
-    Some(Action::Control(match device.is_primary {
-        true if !are_users_killed => Control::KillUsers,
-        true if device.is_frozen && has_link => Control::Disconnect,
-        true if device.is_frozen => Control::Unfreeze,
-        true if facts.is_mounted => return Some(Action::Work(Work::Unmount)),
-        true => Control::Demote,
-        false if has_link => Control::Disconnect,
-        false => Control::Down,
-    }))
+    if !device.is_primary {
+        return Some(Action::Control(if has_link { Control::Disconnect } else { Control::Down }));
+    }
+
+    Some(if !are_users_killed {
+        Action::Control(Control::KillUsers)
+    } else if device.is_frozen && has_link {
+        Action::Control(Control::Disconnect)
+    } else if device.is_frozen {
+        Action::Control(Control::Unfreeze)
+    } else if facts.is_mounted {
+        Action::Work(Work::Unmount)
+    } else {
+        Action::Control(Control::Demote)
+    })
 }

@@ -54,9 +54,11 @@ impl Machine {
     }
 
     async fn run_control(&self, step: Control, order: &Order) -> Result<()> {
-        let (programs, spec) = (&self.lock("control").await?, &order.spec);
+        let programs = &self.lock("control").await?;
+        let spec = &order.spec;
         let drbd = Drbd::new(&self.dirs, spec.index);
         let backing = Backing::new(&self.dirs.storage);
+
         match step {
             Control::Attach => {
                 drbd.create(programs).await?;
@@ -65,7 +67,7 @@ impl Machine {
             }
             Control::Connect { discards_changes } => {
                 let ends = self.ends(spec)?;
-                (drbd.connect(programs, ends, &order.secret, discards_changes)).await
+                drbd.connect(programs, ends, &order.secret, discards_changes).await
             }
             Control::Disconnect => drbd.disconnect(programs).await,
             Control::PermitWrites => drbd.permit_writes(programs).await,
@@ -106,6 +108,7 @@ impl Machine {
             Step::Work(work) => work,
             Step::DropExport(name) => return volumes.drop_export(name).await,
         };
+
         match work {
             Work::Allocate if job.has_copy => backing.grow(programs, job.spec.size).await,
             Work::Allocate => {
@@ -158,12 +161,15 @@ pub(crate) fn remove_run_dir(dirs: &CopyDirs) -> Result<()> {
 
 impl Host for Machine {
     fn observe<'a>(&'a self, spec: &'a MirrorSpec) -> BoxFuture<'a, Result<Facts>> {
-        let (dirs, index) = (self.dirs.clone(), spec.index);
+        let dirs = self.dirs.clone();
+        let index = spec.index;
         Box::pin(blocking(move || observe(&dirs, index)))
     }
 
     fn store<'a>(&'a self, stored: &'a Stored) -> BoxFuture<'a, Result<()>> {
-        let (stored, dir, cluster) = (stored.clone(), self.dirs.storage.clone(), self.cluster);
+        let stored = stored.clone();
+        let dir = self.dirs.storage.clone();
+        let cluster = self.cluster;
         Box::pin(blocking(move || stored.save(&dir, cluster)))
     }
 

@@ -56,21 +56,24 @@ impl Stored {
 
     /// Replaces the record durably.
     pub(crate) fn save(&self, dir: &Path, cluster: ClusterId) -> Result<()> {
-        let (path, spare, bytes) = (dir.join(FILE), dir.join(SPARE_FILE), self.encode(cluster));
+        let path = dir.join(FILE);
+        let spare = dir.join(SPARE_FILE);
+        let bytes = self.encode(cluster);
         let write_spare = || {
-            let mut options = File::options();
-            let options = options.write(true).create(true).truncate(false);
-            let mut file = options.open(&spare)?;
+            let mut file = File::options().write(true).create(true).truncate(false).open(&spare)?;
             file.write_all(&bytes)?;
             file.sync_all()
         };
+
         if files::exists(&path)? {
             write_spare().cannot("write", &spare)?;
             return files::exchange(&spare, &path);
         }
+
         files::create_private(dir)?;
         let created = write_spare().and_then(|()| fs::rename(&spare, &path));
         created.and_then(|()| write_spare()).cannot("write", &path)?;
+
         // The directories of the copy, of the cluster and of all copies may be new too.
         path.ancestors().take(4).try_for_each(files::sync_parent)
     }
@@ -90,14 +93,14 @@ impl Stored {
     }
 
     fn decode(bytes: &[u8], cluster: ClusterId) -> Result<Self> {
-        let body = bytes.strip_prefix(HEADER);
-        let body = body.ok_or("it is damaged, or from a newer release")?;
-        let message = Version1::decode_length_delimited(body).map_err(|e| e.to_string())?;
+        let body = bytes.strip_prefix(HEADER).ok_or("it is damaged, or from a newer release")?;
+        let message = Version1::decode_length_delimited(body).map_err(|error| error.to_string())?;
         if message.cluster_id != cluster.to_string() {
             return Err(format!("it belongs to cluster {:?}", message.cluster_id));
         }
+
         Ok(Self {
-            spec: wire::mirror::read_spec(message.spec).map_err(|e| e.to_string())?,
+            spec: wire::mirror::read_spec(message.spec).map_err(|error| error.to_string())?,
             record: Record {
                 size: message.size,
                 created_term: message.created_term,

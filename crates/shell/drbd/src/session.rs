@@ -84,7 +84,8 @@ impl Session {
     }
 
     async fn send_reports(&self, mut client: MirrorsClient<Channel>) {
-        let (mut reports, mut backoff) = (self.report.clone(), RETRY);
+        let mut reports = self.report.clone();
+        let mut backoff = RETRY;
         let mut is_first = true;
         loop {
             let report = reports.borrow_and_update().as_ref().map(wire::mirror::report);
@@ -95,8 +96,9 @@ impl Session {
                 if std::mem::take(&mut is_first) && takes_no_part {
                     delay = Duration::MAX;
                 }
-                let sent = client.report(ReportMirrorsRequest { report });
-                let sent = timeout(REPORT_TIMEOUT, Box::pin(sent)).await;
+
+                let request = client.report(ReportMirrorsRequest { report });
+                let sent = timeout(REPORT_TIMEOUT, Box::pin(request)).await;
                 match sent.unwrap_or_else(|_| Err(Status::unavailable("it did not answer"))) {
                     Ok(_) => backoff.reset(),
                     Err(status) if status.code() == Code::Unimplemented => return,
@@ -106,6 +108,7 @@ impl Session {
                     }
                 }
             }
+
             if let Ok(Err(_driver_has_ended)) = timeout(delay, reports.changed()).await {
                 return;
             }

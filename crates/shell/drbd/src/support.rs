@@ -82,16 +82,22 @@ async fn check_driver() -> Result<()> {
 /// them one deploy at a time.
 fn combine(checks: impl Iterator<Item = Result<()>>) -> Result<()> {
     let errors: Vec<_> = checks.filter_map(Result::err).collect();
-    let (mut causes, mut hints) = (Vec::new(), Vec::new());
+    let mut causes = Vec::new();
+    let mut hints = Vec::new();
     for error in &errors {
         let mut parts = error.splitn(2, HINT);
         causes.extend(parts.next());
         hints.extend(parts.next());
     }
-    match (causes.join(", and "), hints.join("; ")) {
-        (causes, _) if causes.is_empty() => Ok(()),
-        (causes, hints) if hints.is_empty() => Err(causes),
-        (causes, hints) => Err(format!("{causes}{HINT}{hints}")),
+
+    let cause = causes.join(", and ");
+    let hint = hints.join("; ");
+    if cause.is_empty() {
+        Ok(())
+    } else if hint.is_empty() {
+        Err(cause)
+    } else {
+        Err(format!("{cause}{HINT}{hint}"))
     }
 }
 

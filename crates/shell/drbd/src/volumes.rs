@@ -46,7 +46,8 @@ fn link(dirs: &CopyDirs, name: &str) -> PathBuf {
 
 /// Returns a volume that the node has begun to guard.
 fn find(dirs: &CopyDirs, name: &str) -> Result<Option<MirrorVolume>> {
-    let (link, mirror_home) = (link(dirs, name), dirs.mirror_home(name));
+    let link = link(dirs, name);
+    let mirror_home = dirs.mirror_home(name);
     let home = files::if_present(fs::read_link(&link)).cannot("read", &link)?;
     Ok(home.map(|home| MirrorVolume { home, mirror_home }))
 }
@@ -163,17 +164,19 @@ impl MirrorVolumes<'_> {
 
     /// Fails while a container can write to a volume.
     async fn require_unwritten(&self, name: &str) -> Result<()> {
-        let users = self.engine()?.users(name).await;
-        let mut users = users.map_err(|error| error.to_string())?.into_iter();
-        users.find(|user| user.can_write).map_or(Ok(()), |user| {
-            Err(format!("container {:.12} uses volume {name:?}\nhint: stop the container", user.id))
-        })
+        let users = self.engine()?.users(name).await.map_err(|error| error.to_string())?;
+        let Some(writer) = users.iter().find(|user| user.can_write) else {
+            return Ok(());
+        };
+        Err(format!("container {:.12} uses volume {name:?}\nhint: stop the container", writer.id))
     }
 
     pub(crate) async fn guard(&self, name: &str) -> Result<()> {
-        let (home, mirror_home) = (self.create(name).await?, self.dirs.mirror_home(name));
-        let volume = MirrorVolume { home, mirror_home };
-        let (data, earlier) = (volume.data(), read_marker(&volume.home)?);
+        let home = self.create(name).await?;
+        let volume = MirrorVolume { home, mirror_home: self.dirs.mirror_home(name) };
+        let data = volume.data();
+
+        let earlier = read_marker(&volume.home)?;
         if earlier.is_some_and(|earlier| self.dirs.is_of_neighbor(&earlier.mirror_home)) {
             return Err(format!("volume {name:?} still belongs to another mirror"));
         }
@@ -181,8 +184,10 @@ impl MirrorVolumes<'_> {
             let data = data.display();
             return Err(format!("a file system is mounted on {data}\nhint: unmount it"));
         }
+
         // The marker comes first, because it keeps tasks from starting.
-        let (guards, link) = (self.dirs.storage.join(GUARDS), link(self.dirs, name));
+        let guards = self.dirs.storage.join(GUARDS);
+        let link = link(self.dirs, name);
         blocking(move || {
             files::create_private(&guards)?;
             files::sync_parent(&guards)?;
@@ -190,6 +195,8 @@ impl MirrorVolumes<'_> {
             set_link(&volume.home.join(MARKER), &volume.mirror_home)
         })
         .await?;
+
+        // Any local data is set aside in a spare volume.
         self.require_unwritten(name).await?;
         let spare =
             if files::is_empty(&data)? { None } else { Some(self.empty_spare(name).await?) };
@@ -211,10 +218,12 @@ impl MirrorVolumes<'_> {
     }
 
     pub(crate) async fn bind(&self, name: &str) -> Result<()> {
-        let volume = marked(self.dirs)?.remove(name);
-        let volume = volume.ok_or_else(|| format!("volume {name:?} is not guarded"))?;
+        let volume = marked(self.dirs)?
+            .remove(name)
+            .ok_or_else(|| format!("volume {name:?} is not guarded"))?;
         self.file_system.mount(self.programs).await?;
         file_system::unmount(self.programs, &volume.data()).await?;
+
         // A missing directory is an error. An empty one in its place would hide a loss of data.
         file_system::bind(self.programs, &volume.mirror_data(), &volume.data()).await
     }
@@ -227,6 +236,7 @@ impl MirrorVolumes<'_> {
             if files::exists(&data)? {
                 set_immutable(&data, false)?;
             }
+
             // A guard that was never completed may still have the volume's own data.
             if !files::exists(&data)? || files::is_empty(&data)? {
                 match self.engine()?.remove(name).await {
@@ -235,8 +245,10 @@ impl MirrorVolumes<'_> {
                     Err(error) => return Err(error.to_string()),
                 }
             }
+
             blocking(move || remove_link(&volume.home.join(MARKER))).await?;
         }
+
         let link = link(self.dirs, name);
         blocking(move || remove_link(&link)).await
     }
@@ -255,12 +267,16 @@ impl MirrorVolumes<'_> {
     /// Closes the volumes to new containers, and kills those that use them.
     pub(crate) async fn kill_users(&self) -> Result<()> {
         let volumes = marked(self.dirs)?;
-        let (dirs, device) = (volumes.clone(), self.file_system.device.clone());
+        let to_detach = volumes.clone();
+        let device = self.file_system.device.clone();
         blocking(move || {
-            (dirs.values()).try_for_each(|volume| file_system::detach(&volume.data()))?;
+            for volume in to_detach.values() {
+                file_system::detach(&volume.data())?;
+            }
             containers::kill_all(&containers::using(&device)?)
         })
         .await?;
+
         let Some(engine) = self.engine else {
             return Ok(());
         };
@@ -274,6 +290,7 @@ impl MirrorVolumes<'_> {
         }
         let ids = users.iter().map(|user| user.id.clone()).collect();
         blocking(move || containers::kill_all(&ids)).await?;
+
         // With cgroup v1, a paused process acts on the signal only when it is resumed.
         users.retain(|user| !user.is_running);
         for user in users {

@@ -57,8 +57,11 @@ fn config_path(dirs: &CopyDirs) -> PathBuf {
 pub(super) fn install(dirs: &CopyDirs, resource: &str, minor: u32) -> Result<PathBuf> {
     let script = dirs.run.join("fence-peer");
     files::replace(&script, FENCE_PEER)?;
-    let (write, resync) = (Permit::Write.path(dirs)?, Permit::Resync.path(dirs)?);
+
+    let write = Permit::Write.path(dirs)?;
+    let resync = Permit::Resync.path(dirs)?;
     let [script, write, resync] = [&script, &write, &resync].map(|path| path.display());
+
     // `_this_host` is independent of the host name, which may change. The shell reads the script,
     // because `/run` may be mounted with `noexec`. Without `suspend-io`, a primary whose disk has
     // failed would complete its pending writes when it also loses the peer.

@@ -58,6 +58,7 @@ fn parse_device(line: &str, details: &str) -> Option<Status> {
     if connection == "Unconfigured" {
         return Some(UNCONFIGURED);
     }
+
     let (disk, peer_disk) = field(line, "ds:")?.split_once('/')?;
     let flags = line.split_whitespace().next_back()?;
     let device = Device {
@@ -68,6 +69,7 @@ fn parse_device(line: &str, details: &str) -> Option<Status> {
         is_frozen: either(flags, "s", "r")?,
         percent: percent(details).map_or(0, |percent| percent.min(100) / 5 * 5),
     };
+
     let kibibytes: u64 = field(details, "oos:")?.parse().ok()?;
     Some(Status {
         device,

@@ -35,14 +35,21 @@ impl<S: Debug + PartialEq> Lane<S> {
     pub(super) fn record(&mut self, step: S, result: Result<()>, delay_max: Duration) {
         let is_repeated = self.last.as_ref().is_some_and(|(last, _)| *last == step);
         self.repetitions = if is_repeated { self.repetitions.saturating_add(1) } else { 0 };
-        let (mirror, error) = (self.mirror, result.err().unwrap_or_default());
-        match error.is_empty() {
-            _ if is_repeated && error == self.error => {}
-            true => tracing::info!(%mirror, ?step, "finished a step of a mirror"),
-            false => tracing::warn!(%mirror, ?step, error, "a step of a mirror failed; retrying"),
+
+        // The same outcome of the same step is logged only once.
+        let mirror = self.mirror;
+        let error = result.err().unwrap_or_default();
+        if !is_repeated || error != self.error {
+            if error.is_empty() {
+                tracing::info!(%mirror, ?step, "finished a step of a mirror");
+            } else {
+                tracing::warn!(%mirror, ?step, error, "a step of a mirror failed; retrying");
+            }
         }
+
         let delay = Backoff::new(FIRST_DELAY, delay_max).delay(self.repetitions);
-        (self.last, self.error) = (Some((step, Instant::now() + delay)), error);
+        self.last = Some((step, Instant::now() + delay));
+        self.error = error;
     }
 
     /// Forgets the last step, because it is no longer needed.

@@ -30,39 +30,49 @@ impl MirrorVolumes<'_> {
     }
 
     pub(crate) async fn import(&self, name: &str) -> Result<()> {
-        let (programs, mirror_home) = (self.programs, self.mirror_home(name)?);
-        let local = self.engine()?.inspect(name).await;
-        let home = local.map_err(|error| error.to_string())?.map(home_of);
-        let (home, data) = (home.transpose()?, mirror_home.join(DATA));
+        let programs = self.programs;
+        let mirror_home = self.mirror_home(name)?;
+        let data = mirror_home.join(DATA);
+
+        let local = self.engine()?.inspect(name).await.map_err(|error| error.to_string())?;
+        let home = local.map(home_of).transpose()?;
         if let Some(home) = &home {
             if read_marker(home)?.is_some() {
                 return Err(format!("volume {name:?} still belongs to another mirror"));
             }
             self.require_unwritten(name).await?;
         }
+
+        // Discard an earlier attempt. Without a local volume, the new one begins empty.
         programs.remove(&mirror_home).await?;
         let Some(home) = home else {
             programs.run("mkdir", &[&"-p", &"-m755", &data]).await?;
             return programs.sync(&data).await;
         };
+
         if files::exists(&home.join(SEEDED))? {
             programs.run("mkdir", &[&"-p", &mirror_home]).await?;
             programs.run("touch", &[&mirror_home.join(SEEDED)]).await?;
         }
         let hint = format!("raise the replicated size of volume {name}");
         programs.copy(&home.join(DATA), &data, &hint).await?;
+
+        // A container may have started during the copy.
         self.require_unwritten(name).await
     }
 
     pub(crate) async fn export(&self, name: &str) -> Result<()> {
-        let volume = find(self.dirs, name)?;
-        let volume = volume.ok_or_else(|| format!("volume {name:?} is not guarded"))?;
-        let (from, dir) = (self.mirror_home(name)?.join(DATA), export_dir(&volume));
+        let volume =
+            find(self.dirs, name)?.ok_or_else(|| format!("volume {name:?} is not guarded"))?;
+        let from = self.mirror_home(name)?.join(DATA);
+        let dir = export_dir(&volume);
+
         self.require_unwritten(name).await?;
         self.drop_export(name).await?;
         let hint = "free some space on the disk of the node's volumes";
         self.programs.copy(&from, &dir.join(DATA), hint).await?;
         self.require_unwritten(name).await?;
+
         let complete = dir.join(COMPLETE);
         blocking(move || {
             File::create(&complete).cannot("create", &complete)?;
@@ -83,12 +93,14 @@ impl MirrorVolumes<'_> {
 
     pub(crate) async fn install(&self, name: &str) -> Result<()> {
         if let Some(volume) = marked(self.dirs)?.remove(name) {
-            let (dir, data) = (export_dir(&volume), volume.data());
+            let dir = export_dir(&volume);
+            let data = volume.data();
             if !files::exists(&dir.join(COMPLETE))? {
                 // The export was made by an earlier primary.
                 self.file_system.mount(self.programs).await?;
                 self.export(name).await?;
             }
+
             file_system::unmount(self.programs, &data).await?;
             blocking(move || {
                 if files::exists(&dir.join(DATA))? {
@@ -100,6 +112,7 @@ impl MirrorVolumes<'_> {
             })
             .await?;
         }
+
         self.drop_export(name).await?;
         let link = link(self.dirs, name);
         blocking(move || remove_link(&link)).await
