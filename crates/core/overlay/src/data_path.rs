@@ -10,9 +10,10 @@ pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
 
 /// The UDP port of the cluster's VXLAN traffic.
 pub fn data_path_port(view: &State) -> u16 {
-    let port = view.cluster().map(|cluster| cluster.vxlan_udp_port);
-    let port = port.and_then(|port| u16::try_from(port).ok());
-    port.filter(|port| *port != 0).unwrap_or(VXLAN_PORT_DEFAULT)
+    view.cluster()
+        .and_then(|cluster| u16::try_from(cluster.vxlan_udp_port).ok())
+        .filter(|port| *port != 0)
+        .unwrap_or(VXLAN_PORT_DEFAULT)
 }
 
 /// Whether a task should get new connections: it is running and not asked to stop.

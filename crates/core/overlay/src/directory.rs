@@ -145,25 +145,30 @@ impl DirectoryEntry {
     pub(crate) fn names(&self, network: &Network) -> Vec<(String, NameKind)> {
         let mut names = Vec::new();
         let mut add = |name: &str, kind| {
-            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), kind)));
+            if !name.is_empty() {
+                names.push((name.to_lowercase(), kind));
+            }
         };
+
         add(&self.hostname, NameKind::Host);
         add(&self.container, NameKind::Host);
+
         if self.is_attachment() {
-            for own in self.aliases.iter().chain([&self.name]) {
-                add(own, NameKind::Service);
+            for name in self.aliases.iter().chain([&self.name]) {
+                add(name, NameKind::Service);
             }
             add(&self.reverse_name(network), NameKind::Task);
             return names;
         }
+
         let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
         add(&self.compose_name(slot).unwrap_or_default(), NameKind::Task);
         for service in self.aliases.iter().chain([&self.service]) {
             add(service, NameKind::Service);
             add(&format!("tasks.{service}"), NameKind::AllTasks);
         }
-        for own in [slot, &self.name, &self.reverse_name(network)] {
-            add(own, NameKind::Task);
+        for name in [slot, &self.name, &self.reverse_name(network)] {
+            add(name, NameKind::Task);
         }
         names
     }

@@ -35,6 +35,18 @@ struct Match<'a> {
     kind: NameKind,
 }
 
+/// How well a match fits the client. The lowest rank wins, and the fields count in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Whether it is outside the stack of the client.
+    is_foreign: bool,
+    is_host: bool,
+    is_idle_host: bool,
+    /// Whether one of the two is a task, and the other a standalone container.
+    is_other_kind: bool,
+    network_order: usize,
+}
+
 /// The DNS servers that resolve external names for a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Upstream {
@@ -58,41 +70,53 @@ impl NodeNetworks {
         name: &str,
     ) -> Option<Vec<Ipv4Addr>> {
         let name = name.trim_end_matches('.').to_lowercase();
-        let own = self.networks.get(&network)?.entries.get(&client);
-        let stack = own.map(|own| &own.stack).filter(|stack| !stack.is_empty());
-        let is_attached = own.is_some_and(DirectoryEntry::is_attachment);
-        let mut ranked = Vec::new();
-        for (order, directory) in self.networks_of(network, client).enumerate() {
-            ranked.extend(directory.lookup(&name).map(|found| {
-                let is_foreign = Some(&found.entry.stack) != stack;
+        let client_entry = self.networks.get(&network)?.entries.get(&client);
+        let stack = client_entry.map(|entry| &entry.stack).filter(|stack| !stack.is_empty());
+        let is_attached = client_entry.is_some_and(DirectoryEntry::is_attachment);
+
+        let mut candidates = Vec::new();
+        for (network_order, directory) in self.networks_of(network, client).enumerate() {
+            candidates.extend(directory.lookup(&name).map(|found| {
                 let is_host = found.kind == NameKind::Host;
-                let is_idle_host = is_host && !found.entry.serves;
-                let is_other_kind = found.entry.is_attachment() != is_attached;
-                let rank = (is_foreign, is_host, is_idle_host, is_other_kind, order);
-                let is_client = own.is_some_and(|own| own.task == found.entry.task);
-                let fallback = found.fallback(is_client);
-                (rank, (found.answer(), fallback))
+                let rank = Rank {
+                    is_foreign: Some(&found.entry.stack) != stack,
+                    is_host,
+                    is_idle_host: is_host && !found.entry.serves,
+                    is_other_kind: found.entry.is_attachment() != is_attached,
+                    network_order,
+                };
+                (rank, found)
             }));
         }
-        let best = ranked.iter().map(|(rank, _)| *rank).min();
-        let is_foreign = best.is_none_or(|(is_foreign, ..)| is_foreign);
-        let reserves = |stack| self.networks_of(network, client).any(|d| d.reserves(stack, &name));
-        if is_foreign && stack.map(String::as_str).is_some_and(reserves) {
+        let best_rank = candidates.iter().map(|(rank, _)| *rank).min();
+
+        // A name that the client's stack has reserved never leads to another stack.
+        if best_rank.is_none_or(|rank| rank.is_foreign)
+            && let Some(stack) = stack
+            && self.networks_of(network, client).any(|directory| directory.reserves(stack, &name))
+        {
             return Some(Vec::new());
         }
-        let best = best?;
-        let meant = ranked.into_iter().filter(|(rank, _)| *rank == best);
-        let (serving, fallbacks): (Vec<_>, Vec<_>) = meant.map(|(_, answers)| answers).unzip();
-        let serving: BTreeSet<_> = serving.into_iter().flatten().collect();
-        let fallbacks: Vec<_> = fallbacks.into_iter().flatten().collect();
-        let has_client = fallbacks.iter().any(|(is_client, _)| *is_client);
-        let fallbacks = fallbacks.into_iter();
-        let fallbacks = fallbacks.filter(|(is_client, _)| *is_client == has_client);
-        Some(if serving.is_empty() {
-            fallbacks.map(|(_, address)| address).collect()
-        } else {
-            serving.into_iter().collect()
-        })
+
+        let best_rank = best_rank?;
+        candidates.retain(|(rank, _)| *rank == best_rank);
+        let serving: BTreeSet<_> =
+            candidates.iter().filter_map(|(_, found)| found.answer()).collect();
+        if !serving.is_empty() {
+            return Some(serving.into_iter().collect());
+        }
+
+        // Among the fallbacks, the client itself is preferred.
+        let mut fallbacks: Vec<_> = candidates
+            .iter()
+            .filter_map(|(_, found)| {
+                found.fallback(client_entry.is_some_and(|entry| entry.task == found.entry.task))
+            })
+            .collect();
+        if fallbacks.iter().any(|(is_client, _)| *is_client) {
+            fallbacks.retain(|(is_client, _)| *is_client);
+        }
+        Some(fallbacks.into_iter().map(|(_, address)| address).collect())
     }
 
     /// Returns the upstream servers of a client. An unknown address on an internal network gets
@@ -101,11 +125,11 @@ impl NodeNetworks {
         let Some(here) = self.networks.get(&network) else {
             return Upstream::Blocked;
         };
-        let entry = here.entries.get(&client);
-        let mut networks = self.networks_of(network, client);
-        let is_inside = networks.all(|directory| directory.network.spec.internal);
-        match entry {
-            _ if is_inside => Upstream::Blocked,
+        if self.networks_of(network, client).all(|directory| directory.network.spec.internal) {
+            return Upstream::Blocked;
+        }
+
+        match here.entries.get(&client) {
             Some(entry) if entry.has_nameservers => Upstream::Task,
             _ => Upstream::Node,
         }
@@ -195,11 +219,11 @@ impl Match<'_> {
 
     /// Returns the address that this endpoint adds to the answer.
     fn answer(&self) -> Option<Ipv4Addr> {
-        let serving = Some(self.address).filter(|_| self.entry.serves);
+        let serving = self.entry.serves.then_some(self.address);
         match self.kind {
             NameKind::Task | NameKind::Host => Some(self.address),
             NameKind::AllTasks => serving,
-            NameKind::Service => serving.map(|own| self.entry.virtual_ip.unwrap_or(own)),
+            NameKind::Service => serving.map(|address| self.entry.virtual_ip.unwrap_or(address)),
         }
     }
 }

@@ -69,12 +69,13 @@ impl Registry {
     pub fn senders(&self, view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         let networks = task.networks.iter();
-        for endpoints in networks.filter_map(|one| self.endpoints.get(&one.network.id)) {
+        for endpoints in networks.filter_map(|attached| self.endpoints.get(&attached.network.id)) {
             if endpoints.routes_to(task) {
                 return None;
             }
             nodes.extend(endpoints.nodes.keys());
         }
+
         if let Some(mesh) = &self.mesh
             && let Some(backend) = mesh.backends.get(&task.id)
         {
@@ -83,8 +84,10 @@ impl Registry {
             }
             nodes.extend(mesh.nodes.keys());
         }
-        let state = |id: NodeId| view.nodes().get(id).map(|node| node.status.state);
-        nodes.retain(|id| state(*id).is_some_and(|state| state != NodeState::Down));
+
+        nodes.retain(|id| {
+            view.nodes().get(*id).is_some_and(|node| node.status.state != NodeState::Down)
+        });
         Some(nodes)
     }
 }

@@ -11,7 +11,8 @@ pub const SHORT_ID_LEN: usize = 12;
 /// The engine resolves the host names on its networks before it queries the cluster. A service that
 /// sets a host name therefore gets a separate engine network.
 pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool) -> String {
-    let (name, id) = (&network.spec.annotations.name, network.id.to_string());
+    let name = &network.spec.annotations.name;
+    let id = network.id.to_string();
     let shared = format!("{name}.{id:.SHORT_ID_LEN$}");
     if has_hostname { format!("{shared}.{service}") } else { shared }
 }

@@ -105,13 +105,19 @@ impl Backend {
 
     /// Describes a task, if it is active and has ingress ports.
     pub(crate) fn of(task: &Task, view: &State) -> Option<Self> {
-        let endpoint = task.endpoint.as_ref().filter(|_| task.is_active())?;
-        ingress_ports(endpoint).next()?;
+        let endpoint = task.endpoint.as_ref()?;
+        if !task.is_active() || ingress_ports(endpoint).next().is_none() {
+            return None;
+        }
         let node = task.node_id?;
+
         // A range of ports shares one name.
-        let scoped = ingress_ports(endpoint).filter(|port| port.is_scoped());
-        let scoped: BTreeMap<_, _> = scoped.map(|port| (&port.name, port)).collect();
+        let scoped: BTreeMap<_, _> = ingress_ports(endpoint)
+            .filter(|port| port.is_scoped())
+            .map(|port| (&port.name, port))
+            .collect();
         let matching = |port: &PortConfig| Some((port.name.clone(), matching(port, view)?));
+
         Some(Self {
             node,
             endpoint: endpoint.clone(),

@@ -64,6 +64,7 @@ impl NodeNetworks {
     /// Applies an update from the leader.
     pub fn apply(&mut self, update: NetworkUpdate) {
         self.host = self.own_host(&update).or(self.host);
+
         match update {
             NetworkUpdate::Joined { network, vxlan_port } if network.spec.ingress => {
                 self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
@@ -77,8 +78,11 @@ impl NodeNetworks {
                 let Some(directory) = self.networks.get_mut(&network) else {
                     return;
                 };
+
                 let directory = Arc::make_mut(directory);
-                gone.iter().for_each(|address| directory.remove(*address));
+                for address in gone {
+                    directory.remove(address);
+                }
                 for (address, entry) in entries {
                     directory.insert(address, entry);
                 }
@@ -87,6 +91,7 @@ impl NodeNetworks {
                 let Some(directory) = self.networks.get_mut(&network) else {
                     return;
                 };
+
                 let reserved = &mut Arc::make_mut(directory).reserved;
                 for (service, names) in services {
                     match names {
@@ -96,8 +101,9 @@ impl NodeNetworks {
                 }
             }
             NetworkUpdate::Mesh(update) => {
-                let mesh = self.mesh.as_mut();
-                mesh.into_iter().for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
+                if let Some(mesh) = &mut self.mesh {
+                    Arc::make_mut(mesh).apply(update);
+                }
             }
             NetworkUpdate::Encryption(update) => {
                 self.encryption = Encryption::apply(self.encryption.take(), update);

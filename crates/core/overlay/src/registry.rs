@@ -81,6 +81,7 @@ impl Registry {
             constrained: OrdSet::new(),
             reserved: Reservations::default(),
         };
+
         for service in view.services().iter() {
             registry.reserved.set(service.id, Some(service), view);
         }
@@ -154,29 +155,36 @@ impl Registry {
             self.read_mesh(view);
             return true;
         }
+
         let Some(mesh) = &mut self.mesh else {
             return false;
         };
         match change {
             Change::Task(diff) => {
-                let task = diff.new.as_ref();
-                let (id, backend) = (diff.latest().id, task.and_then(|t| Backend::of(t, view)));
-                if backend.as_ref().is_some_and(|b| !b.matching.is_empty()) {
-                    self.constrained.insert(id)
+                let id = diff.latest().id;
+                let backend = diff.new.as_ref().and_then(|task| Backend::of(task, view));
+                if backend.as_ref().is_some_and(|backend| !backend.matching.is_empty()) {
+                    self.constrained.insert(id);
                 } else {
-                    self.constrained.remove(&id)
-                };
+                    self.constrained.remove(&id);
+                }
                 put(&mut mesh.backends, id, backend)
             }
             Change::Node(diff) => {
-                let (node, id) = (diff.latest().id, mesh.network.id);
-                let mesh_node = diff.new.as_ref().and_then(|node| MeshNode::of(node, id));
+                let node = diff.latest().id;
+                let mesh_node =
+                    diff.new.as_ref().and_then(|node| MeshNode::of(node, mesh.network.id));
                 let mut changed = put(&mut mesh.nodes, node, mesh_node);
-                let has_turned = is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref());
-                let its = has_turned.then(|| view.tasks().on_node(node));
-                let constrained = self.constrained.iter();
-                let constrained = constrained.filter_map(|id| view.tasks().get(*id));
-                for task in its.into_iter().flatten().chain(constrained) {
+
+                // The tasks of a node serve only while it is reachable.
+                if is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref()) {
+                    for task in view.tasks().on_node(node) {
+                        changed |= put(&mut mesh.backends, task.id, Backend::of(task, view));
+                    }
+                }
+
+                // The node may now match the constraints of other ports.
+                for task in self.constrained.iter().filter_map(|id| view.tasks().get(*id)) {
                     changed |= put(&mut mesh.backends, task.id, Backend::of(task, view));
                 }
                 changed
@@ -207,9 +215,11 @@ impl Registry {
     }
 
     fn put(&mut self, task: &Arc<Task>, view: &State) {
-        let Some(node) = task.node_id.filter(|_| is_placed(task)) else {
+        let Some(node) = task.node_id else { return };
+        if !is_placed(task) {
             return;
-        };
+        }
+
         let known = view.nodes().get(node).map(|node| &**node);
         let member = Member {
             task: task.clone(),
@@ -217,41 +227,49 @@ impl Registry {
             at: known.map(reachability).unwrap_or_default(),
             hostname: hostname(task, known).unwrap_or_default().into(),
         };
+
         for attached in task.networks.iter() {
-            let empty = || Endpoints::new(attached.network.clone());
-            let endpoints = self.endpoints.entry(attached.network.id);
-            let endpoints = Arc::make_mut(endpoints.or_insert_with(|| Arc::new(empty())));
-            for address in attached.addresses.iter().filter_map(|a| ipv4_without_prefix(a)) {
+            let shared = self
+                .endpoints
+                .entry(attached.network.id)
+                .or_insert_with(|| Arc::new(Endpoints::new(attached.network.clone())));
+            let endpoints = Arc::make_mut(shared);
+            for address in attached.addresses.iter().filter_map(|cidr| ipv4_without_prefix(cidr)) {
                 endpoints.change(address, |members| members.push(member.clone()));
                 *endpoints.nodes.entry(node).or_default() += 1;
             }
+
             let networks = self.networks_of.entry(node).or_default();
             networks.insert(attached.network.id);
         }
     }
 
     fn take(&mut self, task: &Task) {
-        let Some(node) = task.node_id.filter(|_| is_placed(task)) else {
+        let Some(node) = task.node_id else { return };
+        if !is_placed(task) {
             return;
-        };
+        }
+
         for attached in task.networks.iter() {
             let Some(endpoints) = self.endpoints.get_mut(&attached.network.id) else {
                 continue;
             };
             let endpoints = Arc::make_mut(endpoints);
-            for address in attached.addresses.iter().filter_map(|a| ipv4_without_prefix(a)) {
-                endpoints.change(address, |members| members.retain(|p| p.task.id != task.id));
+            for address in attached.addresses.iter().filter_map(|cidr| ipv4_without_prefix(cidr)) {
+                endpoints
+                    .change(address, |members| members.retain(|member| member.task.id != task.id));
                 endpoints.leave(node);
             }
-            let (is_left, is_empty) =
-                (!endpoints.nodes.contains_key(&node), endpoints.nodes.is_empty());
-            if let Some(networks) = self.networks_of.get_mut(&node).filter(|_| is_left) {
+
+            let has_node_left = !endpoints.nodes.contains_key(&node);
+            if has_node_left && let Some(networks) = self.networks_of.get_mut(&node) {
                 networks.remove(&attached.network.id);
                 if networks.is_empty() {
                     self.networks_of.remove(&node);
                 }
             }
-            if is_empty {
+
+            if endpoints.nodes.is_empty() {
                 debug_assert!(endpoints.members.is_empty(), "a network without nodes has no tasks");
                 self.endpoints.remove(&attached.network.id);
             }
@@ -259,19 +277,27 @@ impl Registry {
     }
 
     /// Updates the reachability of a node. Returns whether the node has tasks on any network.
-    fn update_node(&mut self, node: NodeId, at: Reachability) -> bool {
+    fn update_node(&mut self, node: NodeId, reachability: Reachability) -> bool {
         let networks = self.networks_of.get(&node).cloned().unwrap_or_default();
         for id in &networks {
             let Some(endpoints) = self.endpoints.get_mut(id) else {
                 continue;
             };
             let endpoints = Arc::make_mut(endpoints);
-            let its = endpoints.members.iter().filter(|(_, member)| member.node == node);
-            let its = its.map(|(address, _)| address).chain(endpoints.standby.keys());
-            for address in its.copied().collect::<Vec<_>>() {
+
+            let addresses: Vec<_> = endpoints
+                .members
+                .iter()
+                .filter(|(_, member)| member.node == node)
+                .map(|(address, _)| address)
+                .chain(endpoints.standby.keys())
+                .copied()
+                .collect();
+            for address in addresses {
                 endpoints.change(address, |members| {
-                    let its = members.iter_mut().filter(|member| member.node == node);
-                    its.for_each(|member| member.at = at);
+                    for member in members.iter_mut().filter(|member| member.node == node) {
+                        member.at = reachability;
+                    }
                 });
             }
         }
@@ -317,12 +343,18 @@ impl Endpoints {
 impl Member {
     /// Returns the task's directory entry, or `None` if it is not on this network.
     pub(crate) fn entry(&self, network: NetworkId) -> Option<DirectoryEntry> {
-        let (task, spec) = (&self.task, &self.task.service_spec);
-        let attached = task.networks.iter().find(|a| a.network.id == network)?;
-        let endpoint = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
-        let virtual_ip = endpoint.filter(|ip| ip.network_id == network);
-        let nameservers = spec.task.container().and_then(|c| c.dns.as_ref());
+        let task = &self.task;
+        let spec = &task.service_spec;
+        let attached = task.networks.iter().find(|attached| attached.network.id == network)?;
+        let virtual_ip = task
+            .endpoint
+            .iter()
+            .flat_map(|endpoint| &endpoint.virtual_ips)
+            .filter(|ip| ip.network_id == network)
+            .find_map(|ip| ipv4_without_prefix(&ip.addr));
+        let nameservers = spec.task.container().and_then(|container| container.dns.as_ref());
         let stack = spec.annotations.labels.get(STACK_LABEL);
+
         let entry = DirectoryEntry {
             node: self.node,
             host: self.at.host,
@@ -330,7 +362,7 @@ impl Member {
             name: types::naming::task_name(task),
             service: spec.annotations.name.clone(),
             aliases: attached.aliases.clone(),
-            virtual_ip: virtual_ip.filter_map(|ip| ipv4_without_prefix(&ip.addr)).next(),
+            virtual_ip,
             serves: self.serves(),
             is_fallback: self.is_fallback(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
@@ -340,14 +372,16 @@ impl Member {
             answers_probes: self.at.answers_probes,
             endpoint: String::new(),
         };
+
+        // A standalone container brings its own names.
         Some(match Attachment::of(task) {
             None => entry,
-            Some(own) => DirectoryEntry {
-                aliases: own.aliases,
-                has_nameservers: own.has_nameservers,
-                hostname: own.hostname,
-                container: own.container.chars().take(SHORT_ID_LEN).collect(),
-                endpoint: own.endpoint,
+            Some(attachment) => DirectoryEntry {
+                aliases: attachment.aliases,
+                has_nameservers: attachment.has_nameservers,
+                hostname: attachment.hostname,
+                container: attachment.container.chars().take(SHORT_ID_LEN).collect(),
+                endpoint: attachment.endpoint,
                 ..entry
             },
         })
@@ -356,9 +390,10 @@ impl Member {
     /// Returns the short container ID. It must be hexadecimal, or a node could claim any DNS name.
     fn container(&self) -> &str {
         let container = self.task.status.container.as_ref();
-        let id = container.and_then(|container| container.container_id.get(..SHORT_ID_LEN));
-        let id = id.filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        id.unwrap_or_default()
+        container
+            .and_then(|container| container.container_id.get(..SHORT_ID_LEN))
+            .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .unwrap_or_default()
     }
 
     /// Returns the sort key among tasks that share an address; the highest owns the address. A

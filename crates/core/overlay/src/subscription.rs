@@ -53,9 +53,9 @@ impl NodeSubscription {
     }
 
     fn encryption_update(&mut self, registry: &Registry) -> Option<NetworkUpdate> {
-        let known = registry.encryption.as_ref();
         let is_user = self.knows_encryption && registry.tunnel_users.contains(self.node);
-        let known = known.filter(|_| is_user);
+        let known = if is_user { registry.encryption.as_ref() } else { None };
+
         let sent = std::mem::replace(&mut self.encryption, known.cloned());
         Encryption::diff(sent.as_ref(), known).map(NetworkUpdate::Encryption)
     }
@@ -63,12 +63,14 @@ impl NodeSubscription {
     /// Returns the updates that bring the node up to date, and records them as sent.
     pub fn updates(&mut self, registry: &Registry) -> Vec<NetworkUpdate> {
         let mut updates = Vec::from_iter(self.encryption_update(registry));
-        let own = registry.networks_of.get(&self.node).into_iter().flatten();
+
+        let joined = registry.networks_of.get(&self.node).into_iter().flatten();
         let is_visible = |id: &&NetworkId| {
             let endpoints = registry.endpoints.get(*id);
             endpoints.is_some_and(|endpoints| self.may_know(registry, &endpoints.network))
         };
-        let networks: BTreeSet<_> = own.filter(is_visible).copied().collect();
+        let networks: BTreeSet<_> = joined.filter(is_visible).copied().collect();
+
         self.endpoints.retain(|id, _| {
             let stays = networks.contains(id);
             if !stays {
@@ -76,12 +78,14 @@ impl NodeSubscription {
             }
             stays
         });
+
         for (id, endpoints) in networks.iter().filter_map(|id| registry.endpoints.get_key_value(id))
         {
             let sent = self.endpoints.insert(*id, endpoints.clone());
             if sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, endpoints)) {
                 continue;
             }
+
             if sent.is_none() {
                 updates.push(NetworkUpdate::Joined {
                     network: endpoints.network.clone(),
@@ -91,6 +95,7 @@ impl NodeSubscription {
             let changes = changes(*id, sent.as_deref(), endpoints);
             updates.extend(chunked_updates(*id, &changes));
         }
+
         self.reserved_updates(registry, &mut updates);
         self.mesh_updates(registry, &mut updates);
         updates
@@ -111,19 +116,22 @@ impl NodeSubscription {
     }
 
     fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {
-        let mesh = registry.mesh.as_ref();
-        let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
-        let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
-        let id = |mesh: &Mesh| mesh.network.id;
-        if let Some(left) = self.mesh.take_if(|sent| Some(sent.network.id) != mesh.map(id)) {
+        let mesh = registry.mesh.as_ref().filter(|mesh| {
+            mesh.nodes.contains_key(&self.node) && self.may_know(registry, &mesh.network)
+        });
+        let network_id = mesh.map(|mesh| mesh.network.id);
+        if let Some(left) = self.mesh.take_if(|sent| Some(sent.network.id) != network_id) {
             updates.push(NetworkUpdate::Left(left.network.id));
         }
+
         let Some(mesh) = mesh else { return };
         let sent = self.mesh.take().unwrap_or_else(|| {
-            let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
+            let network = mesh.network.clone();
+            let vxlan_port = mesh.vxlan_port;
             updates.push(NetworkUpdate::Joined { network: network.clone(), vxlan_port });
             Mesh::new(network, vxlan_port)
         });
+
         let MeshUpdate { nodes, backends } = sent.diff(mesh);
         let nodes = nodes
             .chunks(UPDATE_ENTRIES_MAX)
