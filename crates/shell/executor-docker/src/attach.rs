@@ -197,8 +197,9 @@ impl Attachments {
         let unreadable = || format!("the option {option} cannot be read");
         let request: AttachmentRequest = serde_json::from_str(option).map_err(|_| unreadable())?;
         let row = self.listed("id", &request.container).await;
-        let wanted = request.attachment(endpoint, row.as_ref().and_then(name_of));
-        let wanted = wanted.ok_or_else(unreadable)?;
+        let wanted =
+            request.attachment(endpoint, row.as_ref().and_then(name_of)).ok_or_else(unreadable)?;
+
         let (task, addresses) = self.attach(&wanted).await.map_err(|error| {
             if !error.is_temporary() {
                 return error.to_string();
@@ -206,6 +207,7 @@ impl Attachments {
             self.deferred();
             format!("{error}; {TRY_AGAIN}")
         })?;
+
         let mut addresses = addresses.into_iter();
         let address = addresses.next().unwrap_or_default();
         if let Some(plain) = types::network::ipv4_without_prefix(&address)
@@ -213,6 +215,7 @@ impl Attachments {
         {
             self.hosts.attach(endpoint, wanted.container, plain);
         }
+
         Ok(GrantedAddress {
             network: wanted.network,
             task,
@@ -230,9 +233,15 @@ fn id_of(row: &ContainerSummary) -> &str {
 /// during a rename: the engine lists both names until after its event, and only an inspection shows
 /// the current one.
 fn name_of(row: &ContainerSummary) -> Option<&str> {
-    let names = row.names.iter().flatten();
-    let mut own = names.filter_map(|name| name.strip_prefix('/').filter(|n| !n.contains('/')));
-    own.next().filter(|_| own.next().is_none())
+    let mut names = row
+        .names
+        .iter()
+        .flatten()
+        .filter_map(|name| name.strip_prefix('/'))
+        .filter(|name| !name.contains('/'));
+
+    let first = names.next()?;
+    if names.next().is_some() { None } else { Some(first) }
 }
 
 /// The endpoints that a running container has on networks of the cluster.

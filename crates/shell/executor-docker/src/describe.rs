@@ -21,9 +21,11 @@ pub(crate) fn description(
     managed: Vec<PluginDescription>,
 ) -> NodeDescription {
     let nano_cpus = nano_cpus(&info);
-    let own = PluginDescription::overlay_networks();
+
+    let cluster_driver = PluginDescription::overlay_networks();
     let mut plugins = plugins(info.plugins.unwrap_or_default(), managed);
-    plugins.retain(|plugin| *plugin != own);
+    plugins.retain(|plugin| *plugin != cluster_driver);
+
     let mut labels = labels(info.labels.unwrap_or_default());
     let facts = [
         ("storagedriver", info.driver.unwrap_or_default()),
@@ -37,6 +39,7 @@ pub(crate) fn description(
     if !images.is_empty() {
         labels.insert(IMAGES_LABEL.to_owned(), images);
     }
+
     NodeDescription {
         hostname: info.name.unwrap_or_default(),
         platform: Platform {
@@ -60,13 +63,17 @@ pub(crate) fn description(
 /// The runtimes and the CDI devices of the engine.
 pub(crate) fn facts(info: &SystemInfo, api: ApiVersion) -> EngineFacts {
     let runtimes = info.runtimes.iter().flat_map(|runtimes| runtimes.keys());
-    let devices = info.discovered_devices.iter().flatten();
-    let devices = devices.filter(|device| device.source.as_deref() == Some("cdi"));
-    let has_cdi = info.cdi_spec_dirs.as_ref().is_some_and(|it| !it.is_empty());
+    let devices = info
+        .discovered_devices
+        .iter()
+        .flatten()
+        .filter(|device| device.source.as_deref() == Some("cdi"));
+    let has_cdi = info.cdi_spec_dirs.as_ref().is_some_and(|dirs| !dirs.is_empty());
     let is_listed = !has_cdi || api >= API_LISTS_DEVICES;
+
     EngineFacts {
         runtimes: runtimes.cloned().collect(),
-        cdi_devices: is_listed.then(|| devices.filter_map(|it| it.id.clone()).collect()),
+        cdi_devices: is_listed.then(|| devices.filter_map(|device| device.id.clone()).collect()),
     }
 }
 
@@ -115,12 +122,11 @@ fn labels(list: Vec<String>) -> Labels {
 /// Converts the engine's `node-generic-resources`.
 fn generic(list: Vec<GenericResourcesInner>) -> Vec<GenericResource> {
     let resource = |either: GenericResourcesInner| {
-        let (named, counted) = (either.named_resource_spec, either.discrete_resource_spec);
-        let named = named.map(|unit| GenericResource::Named {
+        let named = either.named_resource_spec.map(|unit| GenericResource::Named {
             kind: unit.kind.unwrap_or_default(),
             value: unit.value.unwrap_or_default(),
         });
-        let counted = counted.map(|units| GenericResource::Discrete {
+        let counted = either.discrete_resource_spec.map(|units| GenericResource::Discrete {
             kind: units.kind.unwrap_or_default(),
             value: units.value.unwrap_or_default(),
         });

@@ -11,33 +11,39 @@ pub(crate) fn node_resolv_conf() -> String {
 /// The search domains that a container on these networks needs instead of its own, if any.
 pub(crate) fn domains(
     networks: &[&str],
-    own: &[String],
+    given_domains: &[String],
     options: &[String],
-    of_node: &str,
+    resolv_conf: &str,
 ) -> Option<Vec<String>> {
-    let lines = |keys: &[&str]| -> Vec<Vec<String>> {
-        let line = |line: &str| {
-            let mut words = line.split_whitespace();
-            let is_wanted = keys.contains(&words.next()?);
-            is_wanted.then(|| words.map(str::to_owned).collect())
-        };
-        of_node.lines().filter_map(line).collect()
-    };
     let options = match options {
-        [] => lines(&["options"]).concat(),
+        [] => directives(resolv_conf, &["options"]).concat(),
         given => given.to_vec(),
     };
     if networks.is_empty() || !options.iter().any(|option| option.starts_with("ndots:")) {
         return None;
     }
-    let mut rest = match own {
-        [] => lines(&["search", "domain"]).pop().unwrap_or_default(),
+
+    let mut rest = match given_domains {
+        [] => directives(resolv_conf, &["search", "domain"]).pop().unwrap_or_default(),
         given => given.to_vec(),
     };
+
     // A single dot asks for no search domains.
     rest.retain(|domain| domain != "." && !networks.contains(&domain.as_str()));
-    let ours = networks.iter().map(|name| (*name).to_owned());
-    Some(ours.chain(rest).collect())
+    let network_domains = networks.iter().map(|name| (*name).to_owned());
+    Some(network_domains.chain(rest).collect())
+}
+
+/// Returns the arguments of each line of a `resolv.conf` that begins with one of the keywords.
+fn directives(resolv_conf: &str, keywords: &[&str]) -> Vec<Vec<String>> {
+    resolv_conf
+        .lines()
+        .filter_map(|line| {
+            let mut words = line.split_whitespace();
+            let is_wanted = keywords.contains(&words.next()?);
+            is_wanted.then(|| words.map(str::to_owned).collect())
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -79,15 +79,20 @@ impl Client {
             address: address.to_string(),
             why: root_cause(&error),
         };
+
         let version = bollard::API_DEFAULT_VERSION;
         let text = address.to_string();
-        let docker = match address {
+        let connected = match address {
             EngineAddress::Unix(_) => Docker::connect_with_unix(&text, CALL_TIMEOUT_SECS, version),
             EngineAddress::Tcp(_) => Docker::connect_with_http(&text, CALL_TIMEOUT_SECS, version),
         };
-        let docker = docker.map_err(unreachable)?;
-        let docker = docker.negotiate_version().await.map_err(unreachable)?;
-        let docker = docker.with_request_modifier(with_url_safe_auth);
+        let docker = connected
+            .map_err(unreachable)?
+            .negotiate_version()
+            .await
+            .map_err(unreachable)?
+            .with_request_modifier(with_url_safe_auth);
+
         let agreed = docker.client_version();
         let api = ApiVersion(agreed.major_version, agreed.minor_version);
         if api < API_MIN {
@@ -97,6 +102,7 @@ impl Client {
                 needed: format!("{}.{}", API_MIN.0, API_MIN.1),
             });
         }
+
         let quirks = Quirks::of(&docker.version().await.unwrap_or_default());
         Ok(Self { docker, api, quirks })
     }

@@ -45,11 +45,13 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
         tasks.mark_all_unwatched();
         return 0;
     }
+
     let mut events = Box::pin(engine.docker().events(Some(
         EventsOptionsBuilder::default().since(&since_parameter()).filters(&filters()).build(),
     )));
     tasks.notify_all();
     tasks.revived.notify_one();
+
     let mut count = 0;
     while let Some(event) = events.next().await {
         match event {
@@ -63,6 +65,7 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
             }
         }
     }
+
     // Whatever broke the stream may also have stopped containers.
     tasks.mark_all_unwatched();
     tasks.notify_all();
@@ -89,10 +92,14 @@ fn notify(tasks: &TaskTable, event: &EventMessage) {
     let Some(entry) = task.and_then(|task| tasks.get(task)) else {
         return;
     };
+
     let action = event.action.as_deref().unwrap_or_default();
-    match action {
+    if action.starts_with("exec_") {
         // Health checks run as `exec`, and would cause two inspections each.
-        _ if action.starts_with("exec_") => return,
+        return;
+    }
+
+    match action {
         "kill" => entry.observed().is_signalled = true,
         "stop" => {
             let nanos = event.time_nano.and_then(|nanos| u64::try_from(nanos).ok());
@@ -100,6 +107,7 @@ fn notify(tasks: &TaskTable, event: &EventMessage) {
         }
         _ => {}
     }
+
     // Notify first: a concurrent `mark_terminated` either sees the notification, or its flag is
     // seen here.
     entry.notify();

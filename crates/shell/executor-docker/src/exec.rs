@@ -41,9 +41,10 @@ pub(crate) async fn run(
     container: String,
     command: ExecCommand,
 ) -> Result<RunningCommand, ExecError> {
-    let (is_tty, is_attached) = (command.terminal.is_some(), !command.is_detached);
-    let some = |text: String| Some(text).filter(|text| !text.is_empty());
-    let size = command.terminal.filter(|_| engine.api() >= SIZE_API);
+    let is_tty = command.terminal.is_some();
+    let is_attached = !command.is_detached;
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+    let size = if engine.api() >= SIZE_API { command.terminal } else { None };
     let config = ExecConfig {
         attach_stdin: Some(is_attached && command.takes_input),
         attach_stdout: Some(is_attached),
@@ -54,9 +55,10 @@ pub(crate) async fn run(
         console_size: size.map(|size| vec![size.rows.into(), size.columns.into()]),
         env: Some(command.env),
         cmd: Some(command.args),
-        user: some(command.user),
-        working_dir: some(command.dir),
+        user: non_empty(command.user),
+        working_dir: non_empty(command.dir),
     };
+
     let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
     let id = docker.create_exec(&container, config).await.map_err(refused)?.id;
@@ -67,11 +69,13 @@ pub(crate) async fn run(
         output_capacity: Some(READ_BYTES_MAX),
     };
     let started = docker.start_exec(&id, Some(options)).await.map_err(refused)?;
+
     let (running, channels) = RunningCommand::channel();
     let StartExecResults::Attached { output, input } = started else {
         let _queue_is_empty = channels.output.try_send(Ok(CommandOutput::Exit(0)));
         return Ok(running);
     };
+
     let session = ExecSession { engine, container, id };
     tokio::spawn(async move {
         if let Some(size) = command.terminal {
@@ -108,11 +112,12 @@ impl ExecSession {
         if sender.is_closed() {
             return self.hang_up().await;
         }
-        let last = match ended {
+
+        let exit = match ended {
             Ok(()) => self.exit_code().await.map(CommandOutput::Exit),
             Err(error) => Err(error),
         };
-        let last = last.map_err(|error| self.engine.operation_error("lost the command", &error));
+        let last = exit.map_err(|error| self.engine.operation_error("lost the command", &error));
         let _receiver_dropped = sender.send(last).await;
     }
 
@@ -137,6 +142,7 @@ impl ExecSession {
                 }
                 (_, None) => continue,
             };
+
             if written.is_err() {
                 // The command has closed its input, but may still write output.
                 input = None;
@@ -159,9 +165,9 @@ impl ExecSession {
     /// Sends SIGHUP, as a closed terminal does. The engine keeps a command running after its client
     /// disconnects, and has no API to terminate it.
     async fn hang_up(&self) {
-        let pid = timeout(PID_TIMEOUT, self.process()).await;
-        let pid = pid.ok().flatten();
-        if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &self.container)) {
+        if let Ok(Some(pid)) = timeout(PID_TIMEOUT, self.process()).await
+            && is_in_container(pid, &self.container)
+        {
             // Signal the whole process group.
             let _has_ended = killpg(Pid::from_raw(pid), Signal::SIGHUP);
         }

@@ -44,8 +44,12 @@ async fn path(
     let Some(exec) = executor::check_container_request(&request.method, operation)? else {
         return Ok(format!("containers/{container}/{operation}"));
     };
-    let found = engine.docker().inspect_exec(exec).await;
-    let found = found.map_err(|e| engine.operation_error("cannot find the command", &e))?;
+
+    let found = engine
+        .docker()
+        .inspect_exec(exec)
+        .await
+        .map_err(|error| engine.operation_error("cannot find the command", &error))?;
     if found.container_id == Some(container) {
         Ok(operation.clone())
     } else {
@@ -63,18 +67,23 @@ pub(crate) async fn run(
     if container.is_none() && request.operation == types::host_path::probe::OPERATION {
         return crate::volumes::host_path::probe(engine, request.query).await;
     }
-    let (path, query) = (path(engine, container, &request).await?, &request.query);
+
+    let path = path(engine, container, &request).await?;
+    let query = &request.query;
+
     // The client negotiated its API version with another node's engine.
     let wanted = engine.api().min(ApiVersion(1, request.api_minor as usize));
     let ApiVersion(major, minor) = wanted.max(engine.quirks().api_min);
-    let mut head = Request::builder()
+
+    let mut builder = Request::builder()
         .method(request.method.as_str())
         .uri(format!("/v{major}.{minor}/{path}?{query}"));
     for (name, value) in &request.headers {
-        head = head.header(name, value);
+        builder = builder.header(name, value);
     }
-    let head = head.body(());
-    let head = head.map_err(|error| ExecError::rejected(format!("no request: {error}")))?;
+    let head =
+        builder.body(()).map_err(|error| ExecError::rejected(format!("no request: {error}")))?;
+
     let (running, channels) = RunningCommand::channel();
     tokio::spawn(relay(proxy, head, channels));
     Ok(running)
@@ -86,14 +95,16 @@ async fn relay(proxy: Proxy, head: Request<()>, channels: CommandChannels) {
     let (body, chunks) = mpsc::channel(1);
     let (upgraded, writer) = oneshot::channel();
     let request = head.map(|()| StreamBody::new(frames(chunks)).boxed_unsync());
+
     let answered = async { read(proxy.forward(request).await?, upgraded, &output).await };
     let ended = tokio::select! {
         ended = answered => ended,
         () = write(input, body, writer, &output) => return,
         () = output.closed() => return,
     };
-    let last = ended.map(|()| CommandOutput::Exit(0));
-    let last = last.map_err(|error| proxy.engine.no_response(&error));
+
+    let last =
+        ended.map(|()| CommandOutput::Exit(0)).map_err(|error| proxy.engine.no_response(&error));
     let _receiver_dropped = output.send(last).await;
 }
 

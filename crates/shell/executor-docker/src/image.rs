@@ -102,15 +102,17 @@ impl Images {
 
     /// Whether the image on the node is for another architecture.
     async fn is_foreign(&self, engine: &Engine, image: &str) -> bool {
-        let Some(own) = self.architecture.get() else {
+        let Some(native) = self.architecture.get() else {
             return false;
         };
-        let found = engine.docker().inspect_image(image).await.ok();
-        let found = found.and_then(|found| found.architecture);
-        let is_native = |theirs: &str| {
-            theirs == own || matches!((own.as_str(), theirs), ("amd64", "386") | ("arm64", "arm"))
+        let found =
+            engine.docker().inspect_image(image).await.ok().and_then(|image| image.architecture);
+
+        let is_native = |architecture: &str| {
+            architecture == native
+                || matches!((native.as_str(), architecture), ("amd64", "386") | ("arm64", "arm"))
         };
-        found.is_some_and(|theirs| !theirs.is_empty() && !is_native(&theirs))
+        found.is_some_and(|architecture| !architecture.is_empty() && !is_native(&architecture))
     }
 
     /// Pulls before the container is created, if the policy requires it or the local image is for a
@@ -129,6 +131,7 @@ impl Images {
             Some(Pull::Always) => PullPolicy::Always,
             None => policy,
         };
+
         let is_due = match policy {
             PullPolicy::Missing => self.is_foreign(engine, &spec.image).await,
             // A pinned digest is that of the index, which all architectures share.
@@ -141,12 +144,14 @@ impl Images {
         if !is_due {
             return None;
         }
+
         let pull = || Box::pin(self.pull_once(engine, spec, PullPolicy::Always));
         let mut error = pull().await.err()?;
         let is_taken = error.to_string().to_lowercase().contains(DIGEST_TAKEN);
         if is_taken && self.release_digest(engine, spec).await {
             error = pull().await.err()?;
         }
+
         tracing::warn!(
             image = spec.image,
             %error,
@@ -163,13 +168,18 @@ impl Images {
         if !self.is_foreign(engine, &spec.image).await {
             return true;
         }
+
         let (name, digest) = split_reference(&spec.image);
-        let (reference, options) = (format!("{name}@{digest}"), None::<RemoveImageOptions>);
-        let removed = engine.docker().remove_image(&reference, options, None).await;
-        let error = removed.err().filter(|error| !is_not_found(error));
-        let warn =
-            |error: &_| tracing::warn!(reference, error = root_cause(error), "cannot untag image");
-        error.inspect(warn).is_none()
+        let reference = format!("{name}@{digest}");
+        let removed =
+            engine.docker().remove_image(&reference, None::<RemoveImageOptions>, None).await;
+        if let Err(error) = removed
+            && !is_not_found(&error)
+        {
+            tracing::warn!(reference, error = root_cause(&error), "cannot untag image");
+            return false;
+        }
+        true
     }
 
     /// Pulls an image that is not on the node.
@@ -193,20 +203,25 @@ impl Images {
         spec: &ContainerSpec,
         policy: PullPolicy,
     ) -> Result<(), ExecError> {
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let pull_lock = self.pull_lock(&format!("{} {:?}", spec.image, pull_key(spec)));
         let mut last = pull_lock.lock().await;
         if let Some(pulled) = &*last
-            && pulled.at >= asked
+            && pulled.at >= asked_at
             && pulled.login == spec.pull_options
         {
             return pulled.result.clone();
         }
+
         // The image on the node may be for a different platform from the requested one.
-        let takes_any = asked_platform(spec).is_empty();
-        if policy == PullPolicy::Missing && takes_any && is_present(engine, &spec.image).await {
+        let takes_any_platform = asked_platform(spec).is_empty();
+        if policy == PullPolicy::Missing
+            && takes_any_platform
+            && is_present(engine, &spec.image).await
+        {
             return Ok(());
         }
+
         let pull = Box::pin(self.obtain(engine, spec));
         let result = self.pulled.track(engine, &spec.image, pull).await;
         *last = Some(LastPull {
@@ -262,6 +277,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
     if options(spec).pull == Some(Pull::Never) {
         return Err(ExecError::rejected("the pull policy of the service is never"));
     }
+
     let (name, tag) = split_reference(&spec.image);
     let options = CreateImageOptionsBuilder::default()
         .platform(&asked_platform(spec))
@@ -272,12 +288,13 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         Some(login) => credentials(login, &spec.image).map_err(ExecError::rejected)?,
         None => None,
     };
+
     let mut progress = Box::pin(engine.docker().create_image(Some(options), None, credentials));
     let mut layers = Layers::default();
     let mut deadline = tokio::time::Instant::now() + STALL_TIME_MAX;
     loop {
-        let step = match timeout_at(deadline, progress.next()).await {
-            Ok(Some(step)) => step,
+        let message = match timeout_at(deadline, progress.next()).await {
+            Ok(Some(message)) => message,
             Ok(None) => return Ok(()),
             // A slow disk is silent for long, and a new pull would not be faster.
             Err(_) if layers.is_extracting() => {
@@ -287,15 +304,16 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
             Err(_) => return Err(stalled(&spec.image)),
         };
         let step =
-            step.map_err(|error| match engine.operation_error("pulling the image", &error) {
+            message.map_err(|error| match engine.operation_error("pulling the image", &error) {
                 ExecError::Rejected(_) => refused(&spec.image, root_cause(&error)),
                 interrupted => interrupted,
             })?;
+
         if let Some(detail) = step.error_detail {
-            let why = detail.message;
-            let why = why.unwrap_or_else(|| "the registry gave no reason".to_owned());
+            let why = detail.message.unwrap_or_else(|| "the registry gave no reason".to_owned());
             return Err(refused(&spec.image, why));
         }
+
         if layers.advance(step) {
             deadline = tokio::time::Instant::now() + STALL_TIME_MAX;
         }
@@ -364,18 +382,22 @@ async fn resolve(
 ) -> Result<Option<ResolvedImage>, ExecError> {
     let credentials = credentials(login, image).map_err(ExecError::rejected)?;
     let docker = engine.docker();
-    let answer = docker.inspect_registry_image(image, credentials);
-    let answer = tokio::time::timeout(RESOLVE_TIMEOUT, answer).await;
-    let silent = || format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs());
-    let found =
-        answer.map_err(|_| silent()).and_then(|answer| answer.map_err(|error| root_cause(&error)));
+    let request = docker.inspect_registry_image(image, credentials);
+    let found = match tokio::time::timeout(RESOLVE_TIMEOUT, request).await {
+        Ok(answer) => answer.map_err(|error| root_cause(&error)),
+        Err(_) => Err(format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs())),
+    };
+
     // Clients refuse an unknown tag unless a node has it, and this node's report may be stale.
     if matches!(&found, Err(why) if why.contains(UNKNOWN_TAG)) && is_present(engine, image).await {
         return Err(ExecError::retry("this node has it, but its registry does not"));
     }
+
     let found = found.map_err(ExecError::retry)?;
-    let digest = found.descriptor.digest;
-    let digest = digest.ok_or_else(|| ExecError::rejected("the registry names no digest"))?;
+    let digest = found
+        .descriptor
+        .digest
+        .ok_or_else(|| ExecError::rejected("the registry names no digest"))?;
     let (name, tag) = split_reference(image);
     let image =
         if image.contains('@') { image.to_owned() } else { format!("{name}:{tag}@{digest}") };

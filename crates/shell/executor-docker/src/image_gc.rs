@@ -67,6 +67,7 @@ impl PulledImages {
         if self.file.is_none() {
             return pull.await;
         }
+
         let before = inspect(engine, reference).await;
         if let Err(error) = pull.await {
             let is_full = error.to_string().contains(NO_SPACE);
@@ -78,6 +79,8 @@ impl PulledImages {
             }
             return Err(error);
         }
+
+        // Only an image that this pull has added may be removed later.
         if let (Ok(before), Ok(Some(after))) = (before, inspect(engine, reference).await)
             && before.is_none_or(|before| before.id != after.id)
         {
@@ -99,14 +102,21 @@ impl PulledImages {
         if images.is_empty() {
             return 0;
         }
+
         let options = ListContainersOptionsBuilder::default().all(true).build();
         let Ok(containers) = engine.docker().list_containers(Some(options)).await else {
             return 0;
         };
-        let used: BTreeSet<_> = containers.into_iter().filter_map(|c| c.image_id).collect();
+        let used: BTreeSet<_> =
+            containers.into_iter().filter_map(|container| container.image_id).collect();
         let is_new = |image: &Image| image.pulled_at.elapsed().is_ok_and(|age| age < AGE_MIN);
-        let unused = images.iter().filter(|i| !used.contains(&i.id) && !is_new(i));
-        let (unused, listed) = (unused.cloned().collect::<Vec<_>>(), images.len());
+        let unused: Vec<_> = images
+            .iter()
+            .filter(|image| !used.contains(&image.id) && !is_new(image))
+            .cloned()
+            .collect();
+
+        let count_before = images.len();
         let mut removed = 0;
         for image in unused {
             if !is_short().await {
@@ -122,7 +132,8 @@ impl PulledImages {
                 }
             }
         }
-        if images.len() != listed {
+
+        if images.len() != count_before {
             self.save(&images).await;
         }
         removed
@@ -143,8 +154,8 @@ impl PulledImages {
 /// Adds a pulled image to the list. An image with tags that do not come from pulls for tasks is
 /// left out, because someone else uses it.
 fn record(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
-    let known = images.iter().position(|image| image.id == new.id);
-    let known = known.map(|at| images.remove(at).tags).unwrap_or_default();
+    let position = images.iter().position(|image| image.id == new.id);
+    let known = position.map(|index| images.remove(index).tags).unwrap_or_default();
     if new.tags.difference(&known).count() <= usize::from(is_by_tag) {
         images.push(new);
     }

@@ -31,42 +31,47 @@ impl ImageList {
     /// is listed by its digest. If the engine does not respond in time, returns the previous list.
     pub(crate) async fn names(&self, engine: &Engine) -> String {
         let mut last = self.last.lock().await;
-        let known = match &*last {
-            Some((at, names)) if at.elapsed() < REFRESH_INTERVAL => return names.clone(),
+        let previous = match &*last {
+            Some((listed_at, names)) if listed_at.elapsed() < REFRESH_INTERVAL => {
+                return names.clone();
+            }
             Some((_, names)) => names.clone(),
             None => String::new(),
         };
+
         let docker = engine.docker();
         let listed = docker.list_images(None::<ListImagesOptions>);
         let names = match timeout(REFRESH_TIMEOUT, listed).await {
             Ok(Ok(images)) => names(images),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "cannot list the images");
-                known
+                previous
             }
             Err(_) => {
                 tracing::debug!("listing the images takes too long");
-                known
+                previous
             }
         };
+
         *last = Some((Instant::now(), names.clone()));
         names
     }
 }
 
 fn names(images: Vec<ImageSummary>) -> String {
-    let mut named: Vec<(i64, String)> = images
+    let mut named: Vec<_> = images
         .into_iter()
         .flat_map(|image| {
             let created = image.created;
             let untagged = image.repo_tags.iter().all(|tag| tag.starts_with(UNTAGGED));
-            let digests = image.repo_digests.into_iter().filter(move |_| untagged);
+            let digests = if untagged { image.repo_digests } else { Vec::new() };
             let names = image.repo_tags.into_iter().chain(digests);
-            names.map(move |name| (-created, name))
+            names.map(move |name| (std::cmp::Reverse(created), name))
         })
         .filter(|(_, tag)| !tag.starts_with(UNTAGGED) && !tag.contains(' '))
         .collect();
     named.sort();
+
     let mut list = String::new();
     for (_, tag) in named.into_iter().take(IMAGES_MAX) {
         if list.len() + 1 + tag.len() > IMAGES_BYTES_MAX {

@@ -51,11 +51,13 @@ impl InfoCache {
             let call = state.call.get_or_insert_with(|| fetch(engine.clone()));
             (call.clone(), state.last.clone())
         };
+
         let response = tokio::select! {
             biased;
             response = call => response,
             Some(last) = if_alive(engine, last) => return Ok(last),
         };
+
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.call = None;
         state.last = response.clone().ok().or(state.last.take());

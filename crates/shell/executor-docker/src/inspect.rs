@@ -47,6 +47,7 @@ impl Phase {
             pid: int32(state.pid),
             exit_code: 0,
         };
+
         match state.status {
             Some(Status::CREATED) => Self::Created,
             Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => {
@@ -122,8 +123,7 @@ pub(crate) fn failed_check(state: &ContainerState) -> Option<String> {
 /// Returns the container's stop grace period.
 fn grace(inspect: &ContainerInspectResponse) -> Duration {
     let config = inspect.config.as_ref();
-    let secs = config.and_then(|config| config.stop_timeout);
-    let secs = secs.and_then(|secs| u64::try_from(secs).ok());
+    let secs = config.and_then(|config| u64::try_from(config.stop_timeout?).ok());
     secs.map_or(defaults::STOP_GRACE_PERIOD, Duration::from_secs)
 }
 
@@ -141,6 +141,7 @@ fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStat
     } else {
         ExitCause::Ended
     };
+
     Exit {
         code,
         cause,
@@ -186,18 +187,22 @@ fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
         let Some((target_port, protocol)) = parse_key(key) else {
             continue;
         };
+
         // One port shows once per address family, mostly with the same number.
         for binding in bindings.iter().flatten() {
-            let number = binding.host_port.as_deref().and_then(|text| text.parse().ok());
-            list.extend(number.map(|published_port| PortConfig {
+            let Some(Ok(published_port)) = binding.host_port.as_deref().map(str::parse) else {
+                continue;
+            };
+            list.push(PortConfig {
                 name: String::new(),
                 protocol,
                 target_port,
                 published_port,
                 publish_mode: PublishMode::Host,
-            }));
+            });
         }
     }
+
     list.sort();
     list.dedup();
     list

@@ -142,10 +142,12 @@ impl DockerExecutor {
         if let Some(file) = config.registry_config {
             lifecycle.images.registry_config.get_or_init(|| file);
         }
+
         let watch = tokio::spawn(events::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let remove_unused = tokio::spawn(networks::remove_unused(networks.clone(), engine.clone()));
         let attached = tokio::spawn(attach::reconcile::run(networks.clone(), engine.clone()));
+
         Ok(Self {
             disk: DiskMonitor::watch(engine.clone(), lifecycle.clone(), pulled),
             lifecycle,
@@ -175,10 +177,12 @@ impl Executor for DockerExecutor {
             let is_rootless = describe::is_rootless(&info);
             let root = info.docker_root_dir.as_deref();
             self.networks.attachments.hosts.set_engine_dir(root);
+
             let facts = describe::facts(&info, self.engine.api());
             let mut description = describe::description(info, images, drivers);
             self.lifecycle.offer.describe(facts, &mut description);
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
+
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());

@@ -17,10 +17,11 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The credentials that a file gives for the registry of an image, if any.
 pub(crate) async fn login(file: &Path, image: &str) -> Result<Option<PullOptions>, String> {
     let unreadable = |why: String| format!("cannot read {}: {why}", file.display());
-    let text = tokio::fs::read_to_string(file).await;
-    let text = text.map_err(|error| unreadable(error.to_string()))?;
-    let config = serde_json::from_str(text.trim_start_matches('\u{feff}'));
-    let config = config.map_err(|error| unreadable(error.to_string()))?;
+    let text =
+        tokio::fs::read_to_string(file).await.map_err(|error| unreadable(error.to_string()))?;
+    let config = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| unreadable(error.to_string()))?;
+
     let registry = registry_of(image);
     let found = match helper_for(&config, &registry) {
         Some(helper) => {
@@ -44,9 +45,12 @@ async fn ask(program: &str, registry: &str) -> Result<Option<String>, String> {
         }
         child.wait_with_output().await
     };
-    let output = tokio::time::timeout(HELPER_TIMEOUT, run).await;
-    let output = output.map_err(|_| format!("no answer in {} s", HELPER_TIMEOUT.as_secs()))?;
-    helper_answer(&output.map_err(|error| error.to_string())?, registry)
+
+    let output = tokio::time::timeout(HELPER_TIMEOUT, run)
+        .await
+        .map_err(|_| format!("no answer in {} s", HELPER_TIMEOUT.as_secs()))?
+        .map_err(|error| error.to_string())?;
+    helper_answer(&output, registry)
 }
 
 #[cfg(test)]

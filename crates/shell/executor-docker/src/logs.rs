@@ -36,14 +36,14 @@ pub(crate) fn open(
             let source = Box::pin(engine.docker().logs(&container, Some(query)));
             copy(source, &sender, options.since).await
         };
-        let reader = tokio::select! {
+
+        let outcome = tokio::select! {
             result = read => result,
             () = sender.closed() => return,
         };
-        if let Err(error) = reader {
-            // The reader may have disconnected.
-            let _ =
-                sender.send(Err(engine.operation_error("cannot read the output", &error))).await;
+        if let Err(error) = outcome {
+            let error = engine.operation_error("cannot read the output", &error);
+            let _reader_is_gone = sender.send(Err(error)).await;
         }
     });
     stream
@@ -89,6 +89,7 @@ async fn copy(
         };
         send(sender, chunk(output, data), since).await;
     }
+
     if !terminal.is_empty() {
         send(sender, chunk(Output::Stdout, terminal.freeze()), since).await;
     }

@@ -71,20 +71,21 @@ impl Networks {
     /// and still runs other tasks.
     pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
-        let plugin =
-            match engine.address.is_local() {
-                true if engine.quirks().is_podman => Err(PODMAN.to_owned()),
-                true => DockerPlugin::start(plane, plugin_dir, attachments.clone()).await.map_err(
-                    |error| match error {
-                        PluginError::Machine(why) => format!("{why}, then restart swarmd"),
-                        PluginError::Socket(why) => why.to_string(),
-                    },
-                ),
-                false => Err("the engine is on another machine".to_owned()),
-            };
-        let plugin = plugin.inspect_err(|reason| {
+        let plugin = if !engine.address.is_local() {
+            Err("the engine is on another machine".to_owned())
+        } else if engine.quirks().is_podman {
+            Err(PODMAN.to_owned())
+        } else {
+            let started = DockerPlugin::start(plane, plugin_dir, attachments.clone()).await;
+            started.map_err(|error| match error {
+                PluginError::Machine(why) => format!("{why}, then restart swarmd"),
+                PluginError::Socket(why) => why.to_string(),
+            })
+        };
+        if let Err(reason) = &plugin {
             tracing::warn!(reason, "tasks here cannot be on networks of the cluster");
-        });
+        }
+
         Self {
             plugin,
             plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
@@ -107,16 +108,25 @@ impl Networks {
 
     /// Adds the node's networking capabilities to its description. The engine's plugin list is
     /// unreliable: once the driver has been used, it is listed forever.
-    pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
-        let problem = match self.plane() {
-            _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
-            Err(why) => Some(format!("{UNABLE}: {why}")),
-            Ok(plane) => {
-                plane.describe(engine, of.api() >= API_INTERFACE_SYSCTLS);
-                plane.problem()
+    pub(crate) fn describe(
+        &self,
+        engine: &Engine,
+        description: &mut EngineDescription,
+        is_rootless: bool,
+    ) {
+        let problem = if is_rootless {
+            Some(format!("{UNABLE}: its Docker Engine is rootless"))
+        } else {
+            match self.plane() {
+                Err(why) => Some(format!("{UNABLE}: {why}")),
+                Ok(plane) => {
+                    plane.describe(description, engine.api() >= API_INTERFACE_SYSCTLS);
+                    plane.problem()
+                }
             }
         };
-        engine.labels.extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
+
+        description.labels.extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
     }
 
     /// Removes the networks of the cluster from engine and kernel.
@@ -254,14 +264,20 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
 /// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
 /// removes it only if swarmd created it.
 async fn create_gateway(engine: &Engine) {
-    let options =
+    let bridge_options =
         [("name", GATEWAY_BRIDGE), ("enable_icc", "false"), ("enable_ip_masquerade", "true")];
-    let option =
-        |(key, value): (_, &str)| (format!("com.docker.network.bridge.{key}"), value.into());
-    let mut options = HashMap::from(options.map(option));
+    let mut options = HashMap::from(
+        bridge_options
+            .map(|(key, value)| (format!("com.docker.network.bridge.{key}"), value.to_owned())),
+    );
+
     // Otherwise containers invite servers to send larger packets than the machine can receive.
-    let small_link = dataplane::outbound_mtu().filter(|mtu| *mtu < types::mtu::ETHERNET);
-    options.extend(small_link.map(|mtu| (types::network::MTU_OPTION.to_owned(), mtu.to_string())));
+    if let Some(mtu) = dataplane::outbound_mtu()
+        && mtu < types::mtu::ETHERNET
+    {
+        options.insert(types::network::MTU_OPTION.to_owned(), mtu.to_string());
+    }
+
     let request = NetworkCreateRequest {
         name: GATEWAY_BRIDGE.to_owned(),
         driver: Some("bridge".to_owned()),
@@ -301,7 +317,10 @@ pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
     let Some(mut state) = networks.subscribe() else {
         return;
     };
-    let (mut kept, mut recheck) = (None, None);
+
+    // Clearing `kept` forces a pass, even if the same networks are wanted.
+    let mut kept = None;
+    let mut recheck = None;
     loop {
         let wanted = state.borrow_and_update().as_ref().map(wanted);
         if let Some(wanted) = wanted.filter(|wanted| kept.as_ref() != Some(wanted)) {
@@ -316,11 +335,13 @@ pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
             kept = Some(wanted);
             recheck = pause.map(|pause| Instant::now() + pause);
         }
+
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             () = networks.released.notified() => kept = None,
             () = sleep_until(recheck.unwrap_or_else(Instant::now)), if recheck.is_some() => {
-                (kept, recheck) = (None, None);
+                kept = None;
+                recheck = None;
             }
         }
     }
@@ -328,12 +349,17 @@ pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
 
 /// The names of the engine's networks that the tasks of this node are on.
 fn wanted(attached: &NodeNetworks) -> HashSet<String> {
-    let of_all = attached.networks.values().flat_map(|directory| {
-        let here = directory.entries().values();
-        let here = here.filter(|entry| entry.node == attached.node);
-        here.map(|entry| entry.engine_network_name(&directory.network))
-    });
-    of_all.collect()
+    attached
+        .networks
+        .values()
+        .flat_map(|directory| {
+            directory
+                .entries()
+                .values()
+                .filter(|entry| entry.node == attached.node)
+                .map(|entry| entry.engine_network_name(&directory.network))
+        })
+        .collect()
 }
 
 /// Removes the networks with a label that are neither wanted nor used; returns whether only wanted
@@ -345,12 +371,15 @@ async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>)
     let Ok(listed) = docker.list_networks(Some(options)).await else {
         return false;
     };
+
     let mut is_clean = true;
     for network in listed {
-        let (name, id) = (network.name.unwrap_or_default(), network.id.unwrap_or_default());
+        let name = network.name.unwrap_or_default();
+        let id = network.id.unwrap_or_default();
         if wanted.contains(&name) {
             continue;
         }
+
         let is_unused = is_unused(engine, [&name, &id]).await;
         is_clean &= is_unused && docker.remove_network(&id).await.is_ok();
     }

@@ -79,6 +79,7 @@ impl FileStore {
         if mounted(run).next().is_none() {
             return Ok(());
         }
+
         let dir = self.dir(run.id());
         let offset = self.offset();
         let refuse = |what: &Path, error: io::Error| {
@@ -87,9 +88,11 @@ impl FileStore {
                 what.display()
             ))
         };
+
         create_private_dir(&self.root).map_err(|error| refuse(&self.root, error))?;
         self.require_memory()?;
         create_private_dir(&dir).map_err(|error| refuse(&dir, error))?;
+
         for (file, placed) in mounted(run).zip(self.file_paths(run)) {
             write_file(file, &placed.source, offset)
                 .map_err(|error| refuse(&placed.source, error))?;
@@ -173,29 +176,27 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
 }
 
 fn write_file(file: &TaskFile, path: &Path, offset: IdOffset) -> io::Result<()> {
-    let bad = |what: &str, text: &str| {
-        io::Error::new(io::ErrorKind::InvalidInput, format!("{text:?} is not a {what} number"))
-    };
-    let number = |what: &str, text: &str, offset: u32| {
-        let inside = match text {
-            "" => Some(0),
-            _ => text.parse::<u32>().ok(),
-        };
-        let outside = inside.and_then(|id| id.checked_add(offset));
-        outside.ok_or_else(|| bad(what, text))
-    };
-    let (uid, gid) = (
-        number("user", &file.target.uid, offset.uid)?,
-        number("group", &file.target.gid, offset.gid)?,
-    );
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    let uid = host_id("user", &file.target.uid, offset.uid)?;
+    let gid = host_id("group", &file.target.gid, offset.gid)?;
+
+    if let Err(error) = fs::remove_file(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
     }
+
     let mut out: File = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     out.write_all(file.content.expose())?;
     fchown(&out, Some(uid), Some(gid))?;
     out.set_permissions(fs::Permissions::from_mode(file.target.mode & MODE_MASK))
+}
+
+/// Parses a user or group ID of the container, and maps it to the host. An empty text means root.
+fn host_id(what: &str, text: &str, offset: u32) -> io::Result<u32> {
+    let container_id = if text.is_empty() { Some(0) } else { text.parse::<u32>().ok() };
+    container_id.and_then(|id| id.checked_add(offset)).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{text:?} is not a {what} number"))
+    })
 }
 
 #[cfg(test)]

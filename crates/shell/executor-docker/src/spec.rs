@@ -51,15 +51,19 @@ pub(crate) fn create_body(
     if image.is_empty() {
         return Err(ExecError::rejected("the service names no image"));
     }
+
     let ports = host_ports(run)?;
     let exposed: Vec<_> = ports.iter().map(port_key).collect();
     let mut host_config = host_config(run, spec)?;
     mounts::add(&mut host_config, spec, files, api, has_selinux)?;
     network::add(&mut host_config, run, &ports)?;
+
     let endpoints = endpoints(run)?;
     network::add_cluster_dns(&mut host_config, &endpoints);
-    let first = endpoints.into_iter().next();
-    let first = first.map(|endpoint| HashMap::from([(endpoint.name, endpoint.settings)]));
+    let networking_config = endpoints.into_iter().next().map(|first| NetworkingConfig {
+        endpoints_config: Some(HashMap::from([(first.name, first.settings)])),
+    });
+
     Ok(ContainerCreateBody {
         hostname: host_name(hostname)?,
         user: text(user),
@@ -78,7 +82,7 @@ pub(crate) fn create_body(
         stop_signal: signal(stop_signal)?,
         stop_timeout: Some(stop_timeout_secs(*stop_grace_period)),
         host_config: Some(host_config),
-        networking_config: first.map(|first| NetworkingConfig { endpoints_config: Some(first) }),
+        networking_config,
         ..ContainerCreateBody::default()
     })
 }
@@ -111,13 +115,16 @@ fn host_config(run: &TaskRun, spec: &ContainerSpec) -> Result<HostConfig, ExecEr
         log_config: host::log_config(run),
         ..HostConfig::default()
     };
+
     host::add_resources(&mut config, run.task.spec())?;
     Ok(config)
 }
 
 /// Lowers a CPU limit to what the node has, if that is known: the engine refuses a higher one.
 pub(crate) fn fit_cpus(body: &mut ContainerCreateBody, nano_cpus: i64) {
-    if let Some(host) = body.host_config.as_mut().filter(|_| nano_cpus > 0) {
+    if nano_cpus > 0
+        && let Some(host) = &mut body.host_config
+    {
         host.nano_cpus = host.nano_cpus.map(|limit| limit.min(nano_cpus));
     }
 }

@@ -41,12 +41,12 @@ pub(crate) async fn wait_until_created(
 /// Waits until the container is gone.
 pub(crate) async fn wait_until_removed(engine: &Engine, task: TaskId) -> Result<Exit, ExecError> {
     let id = find(engine, task).await?.ok_or(ExecError::NotFound(task))?;
-    let until_removed = WaitContainerOptionsBuilder::default().condition("removed");
-    let until_removed = until_removed.build();
+    let until_removed = WaitContainerOptionsBuilder::default().condition("removed").build();
+
     loop {
         // The wait also ends if the engine stops or the removal fails, so check the list.
-        let (docker, options) = (engine.docker(), Some(until_removed.clone()));
-        let _over = docker.wait_container(&id, options).next().await;
+        let docker = engine.docker();
+        let _over = docker.wait_container(&id, Some(until_removed.clone())).next().await;
         if find(engine, task).await?.as_ref() != Some(&id) {
             return Ok(Exit::default());
         }

@@ -48,10 +48,13 @@ impl Loader {
         if engine.docker().inspect_image(name).await.is_ok() {
             return Ok(());
         }
+
         let source = self.source()?;
         let manifest = source.describe(name).await?;
         let config = config(&*source, manifest.config).await?;
         let parts = |present| load::parts(name, &manifest, &config, present);
+
+        // Leave out the layers that the engine has, and send everything if that does not work.
         let present = present_layers(engine, &config.diff_ids).await;
         let loaded = match send(engine, &*source, parts(present)).await {
             // The image that had those layers may have been removed since.
@@ -64,6 +67,7 @@ impl Loader {
             }
             loaded => loaded,
         };
+
         if loaded.is_ok() {
             let layers = manifest.layers.len();
             tracing::info!(image = name, layers, present, "loaded a stored image");
@@ -125,15 +129,18 @@ async fn send(
     let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
     let produce = async move {
         for part in parts {
-            match part {
+            if sink.is_closed() {
                 // The engine has stopped reading, and its response has the reason.
-                _ if sink.is_closed() => break,
+                break;
+            }
+            match part {
                 Part::Bytes(bytes) => drop(sink.send(bytes.into()).await),
                 Part::Blob(blob) => source.read(blob, &sink).await?,
             }
         }
         Ok(())
     };
+
     let post = async {
         let response = post(engine, chunks).await.map_err(|error| {
             ExecError::retry(format!("cannot load the image into the engine: {error}"))
@@ -143,6 +150,7 @@ async fn send(
             None => Ok(()),
         }
     };
+
     try_join(produce, post).await.map(drop)
 }
 
@@ -151,8 +159,11 @@ async fn send(
 async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<Bytes> {
     let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
     let body = StreamBody::new(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))));
-    let request = Request::post("/images/load?quiet=1").header(CONTENT_TYPE, "application/x-tar");
-    let request = request.body(body).map_err(io::Error::other)?;
+    let request = Request::post("/images/load?quiet=1")
+        .header(CONTENT_TYPE, "application/x-tar")
+        .body(body)
+        .map_err(io::Error::other)?;
+
     let response = engine.address.send(request).await?.into_body().collect();
     Ok(response.await.map_err(io::Error::other)?.to_bytes())
 }
@@ -163,13 +174,13 @@ fn refusal(response: &[u8]) -> Option<String> {
     let messages = serde_json::Deserializer::from_slice(response).into_iter::<Value>();
     for message in messages.map_while(Result::ok) {
         let output = message["stream"].as_str().unwrap_or_default();
-        let error = message["errorDetail"]["message"].as_str();
-        let error = error.or(message["message"].as_str());
+        let error = message["errorDetail"]["message"].as_str().or(message["message"].as_str());
         if let Some(error) = error.or(output.starts_with(NOT_UNPACKED).then_some(output)) {
             return Some(error.trim().to_owned());
         }
         is_loaded |= output.starts_with("Loaded image");
     }
+
     (!is_loaded).then(|| "the engine did not confirm it".to_owned())
 }
 

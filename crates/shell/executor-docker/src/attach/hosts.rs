@@ -64,21 +64,24 @@ impl HostsFiles {
     /// Edits the file in place, because it is bind-mounted.
     fn edit(&self, container: &str, change: impl FnOnce(&str) -> String) {
         let is_id = container.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let Some(dir) = self.state().engine_dir.clone().filter(|_| is_id) else {
+        if !is_id {
+            return;
+        }
+        let Some(dir) = self.state().engine_dir.clone() else {
             return;
         };
+
         let path = dir.join("containers").join(container).join("hosts");
         let edit = || {
             let mut file = String::new();
             let mut reader = File::open(&path)?.take(FILE_BYTES_MAX);
             reader.read_to_string(&mut file)?;
+            let is_whole = reader.limit() > 0;
+
             let changed = change(&file);
-            if reader.limit() > 0 && changed != file {
-                std::fs::write(&path, changed)
-            } else {
-                Ok(())
-            }
+            if is_whole && changed != file { std::fs::write(&path, changed) } else { Ok(()) }
         };
+
         if let Err(error) = edit()
             && error.kind() != io::ErrorKind::NotFound
         {

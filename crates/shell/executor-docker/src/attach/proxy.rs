@@ -85,9 +85,11 @@ impl Proxy {
     /// # Errors
     /// If the engine does not respond.
     pub(crate) async fn forward(&self, request: Request) -> io::Result<Response> {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
         let has_version = parts.first().is_some_and(|first| first.starts_with("v1."));
+
         let response = match (method.as_str(), &parts[usize::from(has_version)..]) {
             ("POST", ["containers", "create"]) => Box::pin(self.create(request)).await,
             ("POST", ["networks", name, "connect"]) => Box::pin(self.connect(name, request)).await,
@@ -102,6 +104,7 @@ impl Proxy {
             }
             _ => return self.send_unchanged(request).await,
         };
+
         match response {
             Ok(response) => Ok(response),
             Err(ProxyError::NoResponse(error)) => Err(error),
@@ -165,20 +168,27 @@ impl Proxy {
         if !rewrite::may_be_cluster_network(name) {
             return Ok(None);
         }
+
+        // The engine also finds a network by a prefix of its ID. A short prefix may be an accident,
+        // so a cluster network with exactly that name wins.
         let path = format!("/networks/{name}");
-        let by_prefix = match self.call(Method::GET, &path, &Value::Null).await {
-            Ok(own) if own["Name"] == name || own["Id"] == name => return Ok(None),
+        let is_local_prefix = match self.call(Method::GET, &path, &Value::Null).await {
+            Ok(local) if local["Name"] == name || local["Id"] == name => return Ok(None),
             Ok(_) => true,
             Err(ProxyError::Refused(StatusCode::NOT_FOUND, _)) => false,
             Err(ProxyError::Refused(..)) => return Ok(None),
             Err(no_response) => return Err(no_response),
         };
-        if by_prefix && name.len() >= overlay::SHORT_ID_LEN {
+        if is_local_prefix && name.len() >= overlay::SHORT_ID_LEN {
             return Ok(None);
         }
+
         match self.networks.attachments.find(name).await {
-            Ok(found) => Ok(found.filter(|n| !by_prefix || n.spec.annotations.name == name)),
-            Err(_) if by_prefix => Ok(None),
+            Ok(found) => {
+                Ok(found
+                    .filter(|network| !is_local_prefix || network.spec.annotations.name == name))
+            }
+            Err(_) if is_local_prefix => Ok(None),
             Err(error) => Err(not_attached(name, &error)),
         }
     }
@@ -198,7 +208,9 @@ impl Proxy {
     where
         F: Future<Output = Result<Response, ProxyError>> + Send + 'static,
     {
-        let (networks, work) = (self.networks.clone(), work(self.clone()));
+        let networks = self.networks.clone();
+        let work = work(self.clone());
+
         let done = tokio::spawn(async move {
             let held = networks.block_removal().await;
             let response = work.await;
@@ -214,36 +226,43 @@ impl Proxy {
     async fn create(&self, request: Request) -> Result<Response, ProxyError> {
         let (head, bytes) = read(request).await?;
         let mut body = parse(&bytes);
-        let mut ours: Vec<(Network, Value)> = Vec::new();
+
+        let mut cluster_networks: Vec<(Network, Value)> = Vec::new();
         for name in rewrite::network_names(&body) {
             if let Some(network) = self.resolve(&name).await? {
                 let requested = rewrite::take_endpoint(&mut body, &name, &network);
                 rewrite::address(&requested).map_err(invalid)?;
                 // A network may appear twice, by ID and by name.
-                match ours.iter_mut().find(|(known, _)| known.id == network.id) {
+                match cluster_networks.iter_mut().find(|(known, _)| known.id == network.id) {
                     Some((_, settings)) => *settings = requested,
-                    None => ours.push((network, requested)),
+                    None => cluster_networks.push((network, requested)),
                 }
             }
         }
-        let Some((first, _)) = ours.first() else {
+        let Some((first, _)) = cluster_networks.first() else {
             return self.resend(head, bytes).await;
         };
+
         rewrite::add_cluster_dns(&mut body, first, &dataplane::name_servers());
-        let names = ours.iter().map(|(n, _)| n.spec.annotations.name.as_str());
+        let names =
+            cluster_networks.iter().map(|(network, _)| network.spec.annotations.name.as_str());
         rewrite::add_search_domains(
             &mut body,
             &names.collect::<Vec<_>>(),
             &crate::dns_search::node_resolv_conf(),
         );
-        self.with_networks_held(|this| async move { this.create_on(head, body, &ours).await }).await
+
+        self.with_networks_held(|this| async move {
+            this.create_on(head, body, &cluster_networks).await
+        })
+        .await
     }
 
     async fn create_on(
         &self,
         head: Parts,
         mut body: Value,
-        ours: &[(Network, Value)],
+        cluster_networks: &[(Network, Value)],
     ) -> Result<Response, ProxyError> {
         // In the cluster view, the client may have negotiated its API version with a newer engine.
         let later = if self.engine.api() < API_SEVERAL_ENDPOINTS {
@@ -251,16 +270,18 @@ impl Proxy {
         } else {
             Vec::new()
         };
-        for (network, _) in ours {
+
+        for (network, _) in cluster_networks {
             self.ensure_created(network).await?;
         }
         let response = self.resend(head, body.to_string().into()).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
+
         let created = parse(&response.into_body().collect().await?.to_bytes());
         let id = text(&created["Id"]);
-        if let Err(failure) = self.reconnect_with_id(id, ours, &later).await {
+        if let Err(failure) = self.reconnect_with_id(id, cluster_networks, &later).await {
             let path = format!("/containers/{id}?v=1");
             let _best_effort = self.call(Method::DELETE, &path, &Value::Null).await;
             return Err(failure);
@@ -332,12 +353,17 @@ impl Proxy {
         let (head, bytes) = read(request).await?;
         let body = parse(&bytes);
         let container = self.inspect(text(&body["Container"])).await.unwrap_or_default();
-        let is_own = container["NetworkSettings"]["Networks"][name].is_object();
-        let found =
-            rewrite::endpoints(&container).find(|(on, _)| rewrite::matches_network(name, on));
-        let Some((engine_name, _)) = found.filter(|_| !is_own) else {
+
+        let is_local_network = container["NetworkSettings"]["Networks"][name].is_object();
+        if is_local_network {
+            return self.resend(head, bytes).await;
+        }
+        let found = rewrite::endpoints(&container)
+            .find(|(engine_name, _)| rewrite::matches_network(name, engine_name));
+        let Some((engine_name, _)) = found else {
             return self.resend(head, bytes).await;
         };
+
         let path = format!("/networks/{engine_name}/disconnect");
         self.call(Method::POST, &path, &body).await?;
         resolv::update(self, text(&container["Id"])).await;
@@ -350,10 +376,11 @@ impl Proxy {
     }
 
     async fn inspect_or_list(&self, mut request: Request) -> Result<Response, ProxyError> {
-        let by_network = |query: &&str| rewrite::filter(query, &TaskNetworks::default()).is_some();
+        // A filter by network must use the engine's names.
         let given = query_of(&request).to_owned();
-        if let Some(query) = Some(given.as_str()).filter(by_network) {
-            let query = rewrite::filter(query, &self.task_networks().await?).unwrap_or_default();
+        let filters_by_network = rewrite::filter(&given, &TaskNetworks::default()).is_some();
+        if filters_by_network {
+            let query = rewrite::filter(&given, &self.task_networks().await?).unwrap_or_default();
             match request.extensions_mut().get_mut() {
                 Some(LongQuery(long)) => *long = query.into(),
                 None => {
@@ -362,26 +389,31 @@ impl Proxy {
                 }
             }
         }
+
         let (mut head, body) = self.send_unchanged(request).await?.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
+
+        // The response is parsed only if it may contain names that the client does not know.
         let has_tasks = TaskNetworks::may_apply(&bytes);
         if head.status.is_success() && (has_tasks || rewrite::may_differ(&bytes)) {
-            let of_tasks = if has_tasks {
+            let task_networks = if has_tasks {
                 self.task_networks().await.unwrap_or_default()
             } else {
                 TaskNetworks::default()
             };
-            let show = |container: &mut Value| {
+            let restore = |container: &mut Value| {
                 rewrite::restore_client_view(container);
-                of_tasks.restore_client_view(container);
+                task_networks.restore_client_view(container);
             };
+
             let mut shown = parse(&bytes);
             match &mut shown {
-                Value::Array(rows) => rows.iter_mut().for_each(show),
-                one => show(one),
+                Value::Array(rows) => rows.iter_mut().for_each(restore),
+                container => restore(container),
             }
             bytes = format!("{shown}\n").into();
         }
+
         let body = sized(&mut head.headers, bytes);
         Ok(Response::from_parts(head, body))
     }
@@ -391,9 +423,11 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 async fn read(request: Request) -> Result<(Parts, Bytes), ProxyError> {
     let (head, body) = request.into_parts();
-    let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-    let body = body.map_err(|why| invalid(format!("the body cannot be read: {why}")))?;
-    Ok((head, body.to_bytes()))
+    let collected = Limited::new(body, BODY_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|why| invalid(format!("the body cannot be read: {why}")))?;
+    Ok((head, collected.to_bytes()))
 }
 
 /// Parses a JSON body. Invalid JSON becomes `null`, which names no cluster network, so an invalid

@@ -77,25 +77,30 @@ async fn watch_events(proxy: &Proxy, networks: &Networks) {
 
 async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     let actor = event.actor.unwrap_or_default();
-    let about = actor.attributes.unwrap_or_default();
-    let is_ours = about.get("name").is_some_and(|name| read_attached_network_name(name).is_some());
-    let moved = match event.action.as_deref().unwrap_or_default() {
-        _ if about.contains_key(LABEL_TASK) => None,
+    let attributes = actor.attributes.unwrap_or_default();
+    if attributes.contains_key(LABEL_TASK) {
+        return;
+    }
+
+    let is_cluster_network =
+        attributes.get("name").is_some_and(|name| read_attached_network_name(name).is_some());
+    let changed_container = match event.action.as_deref().unwrap_or_default() {
         "rename" => return networks.attachments.needs_reconcile.notify_one(),
         "destroy" => {
             // The container may have exited before this process knew its endpoints.
             networks.attachments.needs_reconcile.notify_one();
             return networks.released.notify_one();
         }
-        "start" if about.contains_key(LABEL_SERVERS) => actor.id.as_ref(),
-        "connect" if is_ours => about.get("container"),
-        "disconnect" if is_ours => {
+        "start" if attributes.contains_key(LABEL_SERVERS) => actor.id.as_ref(),
+        "connect" if is_cluster_network => attributes.get("container"),
+        "disconnect" if is_cluster_network => {
             networks.released.notify_one();
-            about.get("container")
+            attributes.get("container")
         }
         _ => None,
     };
-    if let Some(container) = moved {
+
+    if let Some(container) = changed_container {
         resolv::update(proxy, container).await;
         // The inspection waited for the start to finish. That start may have recorded an outdated
         // name.
@@ -114,7 +119,9 @@ async fn reconcile_on_change(
     attachments: &Attachments,
     mut state: watch::Receiver<Option<NodeNetworks>>,
 ) {
-    let (mut compared, mut again) = (None, None);
+    // Clearing `compared` forces a pass, even if the records are unchanged.
+    let mut compared = None;
+    let mut recheck_at = None;
     loop {
         let names = state.borrow_and_update().as_ref().map(recorded);
         if let Some(names) = names.filter(|names| compared.as_ref() != Some(names)) {
@@ -125,13 +132,14 @@ async fn reconcile_on_change(
                     Some(RETRY_DELAY)
                 }
             };
-            again = pause.map(|pause| Instant::now() + pause);
+            recheck_at = pause.map(|pause| Instant::now() + pause);
             compared = Some(names);
         }
+
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             () = attachments.needs_reconcile.notified() => compared = None,
-            () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {
+            () = sleep_until(recheck_at.unwrap_or_else(Instant::now)), if recheck_at.is_some() => {
                 compared = None;
             }
         }
@@ -152,27 +160,36 @@ async fn reconcile(
     recorded: &Names,
 ) -> Result<usize, ExecError> {
     let engine = &proxy.engine;
-    let rows = engine.docker().list_containers(None::<ListContainersOptions>).await;
-    let rows = rows.map_err(|error| engine.query_error("cannot list containers", &error))?;
-    let running = rows.iter().flat_map(|row| endpoints_of(row).map(move |id| (id, row)));
-    let running: BTreeMap<_, _> = running.collect();
+    let rows = engine
+        .docker()
+        .list_containers(None::<ListContainersOptions>)
+        .await
+        .map_err(|error| engine.query_error("cannot list containers", &error))?;
+    let running: BTreeMap<_, _> =
+        rows.iter().flat_map(|row| endpoints_of(row).map(move |id| (id, row))).collect();
+
     for endpoint in recorded.keys() {
-        let event = attachments.last_event(endpoint);
-        if event.map_or(!running.contains_key(endpoint), |event| event == EndpointEvent::Deleted) {
+        let is_gone = match attachments.last_event(endpoint) {
+            Some(event) => event == EndpointEvent::Deleted,
+            None => !running.contains_key(endpoint),
+        };
+        if is_gone {
             attachments.detach(endpoint).await?;
         }
     }
+
     // One container that cannot be inspected must not block the others.
-    let mut all = Ok(());
+    let mut result = Ok(());
     for (endpoint, row) in &running {
         if !is_recorded(recorded, endpoint, row) {
             match unless_removed(proxy.inspect(id_of(row)).await) {
                 Ok(Some(container)) => register(attachments, &container, endpoint).await?,
-                other => all = all.and(other.map(drop)),
+                Ok(None) => {}
+                Err(error) => result = result.and(Err(error)),
             }
         }
     }
-    all.map(|()| recorded.len() + running.len())
+    result.map(|()| recorded.len() + running.len())
 }
 
 /// Returns `None` if the container was removed. Any other failure must be retried.
@@ -192,17 +209,22 @@ async fn register(
     container: &Value,
     endpoint: &str,
 ) -> Result<(), ExecError> {
+    if attachments.last_event(endpoint) == Some(EndpointEvent::Deleted) {
+        return Ok(());
+    }
+
     let name = text(&container["Name"]).trim_start_matches('/');
-    let found = rewrite::endpoints(container).find(|(_, e)| e["EndpointID"] == endpoint);
+    let found =
+        rewrite::endpoints(container).find(|(_, settings)| settings["EndpointID"] == endpoint);
     let wanted = found.and_then(|(_, settings)| {
         let mut request = rewrite::attachment_request(settings)?;
         request.address = Some(text(&settings["IPAddress"]).parse().ok()?);
         request.attachment(endpoint, Some(name))
     });
-    let is_gone = attachments.last_event(endpoint) == Some(EndpointEvent::Deleted);
-    let Some(wanted) = wanted.filter(|_| !is_gone) else {
+    let Some(wanted) = wanted else {
         return Ok(());
     };
+
     match attachments.attach(&wanted).await {
         Err(error) if error.is_temporary() => return Err(error),
         Err(error) => tracing::warn!(%error, name, "a container is off its network; restart it"),

@@ -39,15 +39,18 @@ fn servers(container: &Value) -> Vec<String> {
 /// server.
 fn with_servers(file: &str, servers: &[String]) -> Option<String> {
     let server = |line: &str| Some(line.strip_prefix("nameserver")?.trim().to_owned());
-    let had: Vec<_> = file.lines().filter_map(server).collect();
-    let before = had.iter().position(|server| server == EMBEDDED_DNS)?;
-    if had[..=before] == *servers {
+    let listed: Vec<_> = file.lines().filter_map(server).collect();
+    let embedded_index = listed.iter().position(|server| server == EMBEDDED_DNS)?;
+    if listed[..=embedded_index] == *servers {
         return None;
     }
-    let ours = servers.iter().chain(&had[before + 1..]);
-    let ours = ours.map(|server| format!("nameserver {server}\n"));
+
+    let server_lines = servers
+        .iter()
+        .chain(&listed[embedded_index + 1..])
+        .map(|server| format!("nameserver {server}\n"));
     let rest = file.lines().filter(|line| server(line).is_none());
-    Some(ours.chain(rest.map(|line| format!("{line}\n"))).collect())
+    Some(server_lines.chain(rest.map(|line| format!("{line}\n"))).collect())
 }
 
 /// Writes the file in place, because it is bind-mounted.

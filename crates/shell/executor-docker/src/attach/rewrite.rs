@@ -53,10 +53,16 @@ pub(super) fn may_be_cluster_network(name: &str) -> bool {
 /// The networks that the body of `containers/create` names, the container's main one first.
 pub(super) fn network_names(body: &Value) -> Vec<String> {
     let mode = body.pointer(MODE).map_or("", text);
-    let others = body.pointer(ENDPOINTS).and_then(Value::as_object);
-    let others = others.into_iter().flat_map(Map::keys).map(String::as_str);
-    let all = [mode].into_iter().chain(others.filter(|name| *name != mode));
-    all.filter(|name| may_be_cluster_network(name)).map(str::to_owned).collect()
+    let endpoints = body.pointer(ENDPOINTS).and_then(Value::as_object);
+    let others =
+        endpoints.into_iter().flat_map(Map::keys).map(String::as_str).filter(|name| *name != mode);
+
+    [mode]
+        .into_iter()
+        .chain(others)
+        .filter(|name| may_be_cluster_network(name))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Replaces a network's name with its name in the engine in the body of `containers/create`.
@@ -67,8 +73,11 @@ pub(super) fn take_endpoint(body: &mut Value, name: &str, network: &Network) -> 
     if let Some(mode) = body.pointer_mut(MODE).filter(|mode| *mode == name) {
         *mode = engine_name.as_str().into();
     }
+
     let requested = remove(body.pointer_mut(ENDPOINTS), name);
-    if let (Some(_), Some(endpoints)) = (&requested, body.pointer_mut(ENDPOINTS)) {
+    if requested.is_some()
+        && let Some(endpoints) = body.pointer_mut(ENDPOINTS)
+    {
         endpoints[engine_name] = json!({});
     }
     requested.unwrap_or_default()
@@ -87,11 +96,13 @@ pub(super) fn add_cluster_dns(body: &mut Value, network: &Network, of_node: &[Ip
 }
 
 /// Adds the [search domains](crate::dns_search) that a new container on these networks needs.
-pub(super) fn add_search_domains(body: &mut Value, networks: &[&str], of_node: &str) {
+pub(super) fn add_search_domains(body: &mut Value, networks: &[&str], resolv_conf: &str) {
     let host = object(body, "HostConfig");
     let given = |key| host.get(key).map(texts).unwrap_or_default();
-    let (own, options) = (given("DnsSearch"), given("DnsOptions"));
-    if let Some(domains) = crate::dns_search::domains(networks, &own, &options, of_node) {
+    let search = given("DnsSearch");
+    let options = given("DnsOptions");
+
+    if let Some(domains) = crate::dns_search::domains(networks, &search, &options, resolv_conf) {
         host["DnsSearch"] = domains.into();
     }
 }
@@ -134,10 +145,15 @@ fn resolver(network: &Network) -> String {
 pub(super) fn added_servers(container: &Value) -> Vec<&str> {
     let label = container["Config"]["Labels"][LABEL_SERVERS].as_str();
     let dns = &container["HostConfig"]["Dns"];
+
     // The label alone is not reliable: an image that was committed from a container inherits it.
-    let added = label.into_iter().flat_map(|label| label.split(','));
-    let added = added.enumerate().take_while(|(at, server)| dns[*at] == *server);
-    added.map(|(_, server)| server).collect()
+    label
+        .into_iter()
+        .flat_map(|label| label.split(','))
+        .enumerate()
+        .take_while(|(index, server)| dns[*index] == *server)
+        .map(|(_, server)| server)
+        .collect()
 }
 
 /// Returns the static address that the settings of an endpoint request.
@@ -168,9 +184,11 @@ pub(super) fn connect_body(
     network: &Network,
     requested: &Value,
 ) -> Result<Value, String> {
-    let (id, hostname) = (text(&container["Id"]), text(&container["Config"]["Hostname"]));
+    let id = text(&container["Id"]);
+    let hostname = text(&container["Config"]["Hostname"]);
     let added = added_servers(container).len();
     let is_short_id = hostname.len() == overlay::SHORT_ID_LEN && id.starts_with(hostname);
+
     let request = AttachmentRequest {
         network: network.id.to_string(),
         container: id.to_owned(),
@@ -181,6 +199,7 @@ pub(super) fn connect_body(
         has_nameservers: added == 0 || texts(&container["HostConfig"]["Dns"]).len() > added,
         resolver: resolver(network),
     };
+
     let mut settings = json!({"Links": requested["Links"], "DriverOpts": requested["DriverOpts"]});
     object(&mut settings, "DriverOpts")[ATTACHMENT_OPTION] = json!(request).to_string().into();
     Ok(json!({"Container": id, "EndpointConfig": settings}))
@@ -190,8 +209,7 @@ pub(super) fn connect_body(
 /// name in the engine.
 pub(super) fn endpoints(container: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let networks = container.pointer(NETWORKS).and_then(Value::as_object);
-    let networks = networks.into_iter().flatten();
-    networks.filter(|(name, _)| read_attached_network_name(name).is_some())
+    networks.into_iter().flatten().filter(|(name, _)| read_attached_network_name(name).is_some())
 }
 
 /// Returns the attachment request that is stored in an endpoint.
@@ -224,19 +242,23 @@ pub(super) fn restore_client_view(container: &mut Value) {
     for labels in ["/Labels", "/Config/Labels"] {
         remove(container.pointer_mut(labels), LABEL_SERVERS);
     }
+
     if let Some(mode) = container.pointer_mut(MODE)
         && let Some((name, _)) = read_attached_network_name(text(mode))
     {
         *mode = name.to_owned().into();
     }
+
     let is_new = container["State"]["Status"] == "created";
-    let ours: Vec<_> = endpoints(container).map(|(name, _)| name.clone()).collect();
+    let engine_names: Vec<_> = endpoints(container).map(|(name, _)| name.clone()).collect();
     let Some(Value::Object(networks)) = container.pointer_mut(NETWORKS) else {
         return;
     };
-    for (engine_name, (name, id)) in
-        ours.iter().filter_map(|n| Some((n, read_attached_network_name(n)?)))
-    {
+    for engine_name in &engine_names {
+        let Some((name, id)) = read_attached_network_name(engine_name) else {
+            continue;
+        };
+
         // The engine may have a network of that name itself.
         if !networks.contains_key(name)
             && let Some(mut endpoint) = networks.shift_remove(engine_name).filter(Value::is_object)

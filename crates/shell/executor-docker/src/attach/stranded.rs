@@ -20,13 +20,14 @@ const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Lists the containers on cluster networks, with the names of those networks in the engine.
 async fn attached(proxy: &Proxy) -> Option<Vec<(ContainerSummary, Vec<String>)>> {
-    let all = ListContainersOptionsBuilder::default().all(true).build();
-    let rows = proxy.engine.docker().list_containers(Some(all)).await.ok()?;
+    let options = ListContainersOptionsBuilder::default().all(true).build();
+    let rows = proxy.engine.docker().list_containers(Some(options)).await.ok()?;
+
     let with_networks = |row: ContainerSummary| {
         let names = row.network_settings.as_ref()?.networks.as_ref()?.keys();
-        let ours = names.filter(|name| read_attached_network_name(name).is_some());
-        let ours: Vec<_> = ours.cloned().collect();
-        (!ours.is_empty()).then_some((row, ours))
+        let networks: Vec<_> =
+            names.filter(|name| read_attached_network_name(name).is_some()).cloned().collect();
+        (!networks.is_empty()).then_some((row, networks))
     };
     Some(rows.into_iter().filter_map(with_networks).collect())
 }
@@ -86,8 +87,8 @@ pub(crate) async fn disconnect_all(proxy: &Proxy) {
     for (row, networks) in attached(proxy).await.unwrap_or_default() {
         let id = id_of(&row);
         for network in networks {
-            let (path, body) =
-                (format!("/networks/{network}/disconnect"), json!({"Container": id}));
+            let path = format!("/networks/{network}/disconnect");
+            let body = json!({"Container": id});
             let _best_effort = proxy.call(Method::POST, &path, &body).await;
         }
         resolv::update(proxy, id).await;

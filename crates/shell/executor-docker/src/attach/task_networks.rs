@@ -18,8 +18,8 @@ impl TaskNetworks {
     /// Builds the map from the engine's list of networks.
     pub(super) fn of(list: &Value) -> Self {
         let known = |network: &Value| {
-            let (engine_name, id) = (text(&network["Name"]), &network["Labels"][LABEL_NETWORK_ID]);
-            let id = id.as_str()?;
+            let engine_name = text(&network["Name"]);
+            let id = network["Labels"][LABEL_NETWORK_ID].as_str()?;
             let (name, _) = engine_name.split_once(&format!(".{id:.SHORT_ID_LEN$}"))?;
             Some((engine_name.to_owned(), (name.to_owned(), id.to_owned())))
         };
@@ -47,6 +47,7 @@ impl TaskNetworks {
         {
             *mode = name.as_str().into();
         }
+
         let Some(Value::Object(networks)) = container.pointer_mut("/NetworkSettings/Networks")
         else {
             return;
@@ -58,8 +59,8 @@ impl TaskNetworks {
             {
                 endpoint.insert("NetworkID".into(), id.as_str().into());
                 if let Some(Value::Object(options)) = endpoint.get_mut("DriverOpts") {
-                    let own = [NETWORK_OPTION, TASK_OPTION, ADDRESS_OPTION];
-                    options.retain(|key, _| !own.contains(&key.as_str()));
+                    let internal = [NETWORK_OPTION, TASK_OPTION, ADDRESS_OPTION];
+                    options.retain(|key, _| !internal.contains(&key.as_str()));
                 }
                 networks.insert(name.clone(), endpoint.into());
             }

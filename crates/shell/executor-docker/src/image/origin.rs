@@ -58,10 +58,11 @@ impl Images {
                 None => self.fetch(engine, spec).await,
             }
         };
-        let later = async {
+        let delayed_copy = async {
             tokio::time::sleep(SLOW_PULL_THRESHOLD).await;
             self.copy_of(&spec.image).await
         };
+
         let (copy, reason) = tokio::select! {
             pulled = pulled => match pulled {
                 Ok(()) => return Ok(spec.image.clone()),
@@ -70,8 +71,9 @@ impl Images {
                     None => return Err(error),
                 },
             },
-            Some(copy) = later => (copy, "the pull is slow".to_owned()),
+            Some(copy) = delayed_copy => (copy, "the pull is slow".to_owned()),
         };
+
         tracing::warn!(image = spec.image, reason, "using the managers' copy of the image");
         let local = ContainerSpec { image: copy.engine_name(), ..spec.clone() };
         self.fetch(engine, &local).await.map(|()| local.image)
@@ -79,9 +81,16 @@ impl Images {
 
     /// The managers' copy of a registry image, if it is for this node's architecture.
     async fn copy_of(&self, image: &str) -> Option<Manifest> {
-        let source = self.loader.source().ok().filter(|_| image.contains('@'))?;
-        let (copy, own) = (source.describe(image).await.ok()?, self.architecture.get());
-        own.is_none_or(|own| *own == copy.platform.architecture).then_some(copy)
+        let source = self.loader.source().ok()?;
+        let is_pinned = image.contains('@');
+        if !is_pinned {
+            return None;
+        }
+
+        let copy = source.describe(image).await.ok()?;
+        let is_native =
+            self.architecture.get().is_none_or(|native| *native == copy.platform.architecture);
+        is_native.then_some(copy)
     }
 
     /// Asks a registry for the digest of a tag, with the node's credentials if none are given.

@@ -30,8 +30,9 @@ impl Lifecycle {
     pub(super) async fn record_unhealthy(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
         let inspect = self.inspect(&entry.container().unwrap_or_default()).await?;
-        let output = inspect.and_then(|inspect| inspect::failed_check(&inspect.state?));
-        let output = output.unwrap_or_default();
+        let output =
+            inspect.and_then(|inspect| inspect::failed_check(&inspect.state?)).unwrap_or_default();
+
         if let Err(error) = self.files.record_unhealthy(task, &output) {
             tracing::debug!(%task, %error, "only this process knows why the task is stopped");
         }
@@ -76,11 +77,11 @@ impl Lifecycle {
     /// is the machine's boot time. Otherwise it is the engine's start time, which is read from the
     /// default network, because the engine recreates that network at each start.
     async fn last_restart(&self) -> Result<Timestamp, ExecError> {
-        let boot = self.engine.address.is_local().then(boot_time).flatten();
-        let boot = boot.unwrap_or_default();
+        let boot = self.engine.address.is_local().then(boot_time).flatten().unwrap_or_default();
         if self.info().await?.live_restore_enabled == Some(true) {
             return Ok(boot);
         }
+
         let docker = self.engine.docker();
         match docker.inspect_network("bridge", None::<InspectNetworkOptions>).await {
             Ok(bridge) => Ok(time::parse(&bridge.created.unwrap_or_default())),

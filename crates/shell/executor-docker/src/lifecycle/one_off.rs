@@ -58,22 +58,27 @@ impl Lifecycle {
         if kind.is_none_or(|kind| kind != OneOff::Attached.as_str()) {
             return Err(ExecError::rejected("the task is not a one-off command"));
         }
-        let engine_side = self.open_streams(&container, config.open_stdin == Some(true));
-        let engine_side = Box::pin(engine_side).await?;
+
+        let has_input = config.open_stdin == Some(true);
+        let engine_side = Box::pin(self.open_streams(&container, has_input)).await?;
         let (running, channels) = RunningCommand::channel();
         let accepted = CommandOutput::Response(0, Vec::new());
         let _queue_is_empty = channels.output.try_send(Ok(accepted));
+
         // The engine would keep the streams of an exited container open for its next start.
         if matches!(self.phase(task).await?, Some(Phase::Ended { .. }) | None) {
             let _queue_has_room = channels.output.try_send(Ok(CommandOutput::Exit(0)));
             return Ok(running);
         }
+
         let attachment = Attachment {
             engine: self.engine.clone(),
             container,
             has_terminal: config.tty == Some(true),
         };
         tokio::spawn(attachment.relay(size, engine_side, channels));
+
+        // The start of the task waits for its client.
         let entry = self.tasks.entry(task);
         entry.has_client.store(true, Ordering::Release);
         entry.notify();
@@ -87,6 +92,7 @@ impl Lifecycle {
             .append_pair("stdin", if has_input { "1" } else { "0" })
             .append_pair("detachKeys", exec::DETACH_KEYS)
             .finish();
+
         // The engine does not read the body. Without a length, it would be chunked, and the last
         // chunk could arrive after the upgrade, as input of the process.
         let headers = [("Connection", "Upgrade"), ("Upgrade", "tcp"), ("Content-Length", "0")];
@@ -97,6 +103,7 @@ impl Lifecycle {
             headers: headers.map(|(name, value)| (name.into(), value.into())).into(),
             api_minor: API_MINOR,
         };
+
         let proxy = Proxy::new(&self.engine, &self.networks);
         let mut streams = forward::run(proxy, Some(id.to_owned()), request).await?;
         let _failure_follows = streams.input.send(CommandInput::End).await;
@@ -122,6 +129,8 @@ impl Attachment {
         client: CommandChannels,
     ) {
         let RunningCommand { input, mut output } = engine;
+
+        // Without a terminal, the engine sends both streams in frames.
         let mut frames = (!self.has_terminal).then(Frames::default);
         let read = async {
             while let Some(message) = output.recv().await {
@@ -137,6 +146,7 @@ impl Attachment {
                 }
             }
         };
+
         tokio::select! {
             () = read => {}
             () = self.write(size, client.input, input) => {}
@@ -161,12 +171,15 @@ impl Attachment {
         mut from: mpsc::Receiver<CommandInput>,
         to: mpsc::Sender<CommandInput>,
     ) {
-        let until = Instant::now() + RESIZE_TIMEOUT;
-        while let Some(size) = size.filter(|_| self.has_terminal && Instant::now() < until)
-            && !self.resize(size).await
+        if self.has_terminal
+            && let Some(size) = size
         {
-            sleep(RESIZE_RETRY_DELAY).await;
+            let deadline = Instant::now() + RESIZE_TIMEOUT;
+            while Instant::now() < deadline && !self.resize(size).await {
+                sleep(RESIZE_RETRY_DELAY).await;
+            }
         }
+
         while let Some(message) = from.recv().await {
             match message {
                 CommandInput::Size(size) => _ = self.resize(size).await,
@@ -198,12 +211,15 @@ impl Frames {
     fn split(&mut self, mut data: Bytes) -> Vec<CommandOutput> {
         let mut parts = Vec::new();
         while !data.is_empty() {
+            // Continue the payload of the current frame.
             if let Some((stream, left)) = self.open.take().filter(|(_, left)| *left > 0) {
                 let part = data.split_to(left.min(data.len()));
                 self.open = Some((stream, left - part.len()));
                 parts.push(CommandOutput::Data(stream, part));
                 continue;
             }
+
+            // Collect the next header: four bytes for the stream, and four for the length.
             let missing = FRAME_HEAD_BYTES - self.head.len();
             self.head.extend(data.split_to(missing.min(data.len())));
             if self.head.len() == FRAME_HEAD_BYTES {

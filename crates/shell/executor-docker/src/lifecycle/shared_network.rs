@@ -62,21 +62,24 @@ impl Lifecycle {
         let Some(name) = shared_network::joined(spec) else {
             return Ok(None);
         };
+
         let needs_health = shared_network::waits_for_health(spec);
         let mut listed = self.list(format!("{LABEL_SERVICE_NAME}={name}")).await?;
         listed.retain(|container| self.is_shareable(container));
         // During a start-first update, the newest container is the one that stays.
         listed.sort_by_key(|container| container.created);
-        let mut state = "runs";
+
+        let mut condition = "runs";
         for id in listed.into_iter().rev().filter_map(|container| container.id) {
             match self.inspect(&id).await?.as_ref().map(Phase::of) {
-                Some(Phase::Starting(_)) if needs_health => state = "is healthy",
+                Some(Phase::Starting(_)) if needs_health => condition = "is healthy",
                 Some(Phase::Starting(_) | Phase::Running(_)) => return Ok(Some(id)),
                 _ => {}
             }
         }
+
         Err(ExecError::retry(format!(
-            "waits until service {name}, whose network namespace it joins, {state} on this node"
+            "waits until service {name}, whose network namespace it joins, {condition} on this node"
         )))
     }
 
@@ -100,25 +103,28 @@ impl Lifecycle {
         if shared_network::joined(&run.task.service_spec).is_none() {
             return Ok(());
         }
+
         // This records the joined container before the check, so a stopping owner finds the member.
         self.phase(task).await?;
-        let (owner, id) = (self.owner(run).await, entry.container());
-        let Some(id) = id.filter(|_| !owner.is_ok_and(|owner| owner == entry.joined())) else {
+        let owner = self.owner(run).await;
+        let Some(id) = entry.container() else {
             return Ok(());
         };
+        if owner.is_ok_and(|owner| owner == entry.joined()) {
+            return Ok(());
+        }
+
         let options = RemoveContainerOptionsBuilder::default().force(true).v(true);
         let docker = self.engine.docker();
-        match docker.remove_container(&id, Some(options.build())).await {
-            Err(error) if !is_not_found(&error) => {
-                let context = "cannot remove the container";
-                Err(self.engine.query_error(context, &error))
-            }
-            _ => {
-                entry.set_container(None);
-                entry.observed().never_ran = true;
-                Err(ExecError::NotFound(task))
-            }
+        if let Err(error) = docker.remove_container(&id, Some(options.build())).await
+            && !is_not_found(&error)
+        {
+            return Err(self.engine.query_error("cannot remove the container", &error));
         }
+
+        entry.set_container(None);
+        entry.observed().never_ran = true;
+        Err(ExecError::NotFound(task))
     }
 
     /// Whether a container has joined one that no longer runs. Without an answer from the engine,

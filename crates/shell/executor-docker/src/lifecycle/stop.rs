@@ -136,12 +136,14 @@ impl Lifecycle {
     pub(crate) async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
         let _after_start = entry.operation_lock.lock().await;
+
         let mut changes = entry.subscribe();
         loop {
             changes.mark_unchanged();
             let Some(id) = self.container(task).await? else {
                 break;
             };
+
             // Anonymous volumes are removed with their container.
             let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
             match self.engine.docker().remove_container(&id, Some(options)).await {
@@ -156,6 +158,7 @@ impl Lifecycle {
                 }
             }
         }
+
         self.copies.collect(&self.engine);
         self.tasks.forget(task);
         self.networks.set_process(task, None);

@@ -31,14 +31,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 impl Lifecycle {
     pub(crate) async fn dial(&self, task: TaskId, port: u16) -> Result<RunningCommand, ExecError> {
         let (container, inspect) = self.inspect_task(task).await?;
-        let pid = inspect.state.as_ref().and_then(|state| state.pid);
-        let pid = pid.and_then(|pid| i32::try_from(pid).ok()).unwrap_or(0);
+        let pid =
+            inspect.state.as_ref().and_then(|state| i32::try_from(state.pid?).ok()).unwrap_or(0);
+
         // Check the process after opening its namespace, because its ID may be reused in between.
         let namespace = File::open(format!("/proc/{pid}/ns/net"));
         if !is_in_container(pid, &container) {
             let why = "its container is not running on the machine of the node";
             return Err(ExecError::rejected(why));
         }
+
         let refused = |error| ExecError::rejected(format!("cannot enter its network: {error}"));
         let sockets = sockets(namespace.map_err(refused)?, addresses(&inspect));
         for (socket, address) in sockets.await.map_err(refused)? {
@@ -49,6 +51,7 @@ impl Lifecycle {
                 return Ok(running);
             }
         }
+
         Err(ExecError::rejected(format!("nothing listens on its port {port}")))
     }
 }
@@ -84,6 +87,7 @@ async fn relay(stream: TcpStream, channels: CommandChannels) {
     let _only_slower = stream.set_nodelay(true);
     let (reader, mut writer) = stream.into_split();
     let _queue_is_empty = output.try_send(Ok(CommandOutput::Response(0, Vec::new())));
+
     let write = async {
         // A failed write is not reported, because the container may still send a response.
         while let Some(message) = input.recv().await {
@@ -97,6 +101,7 @@ async fn relay(stream: TcpStream, channels: CommandChannels) {
             }
         }
     };
+
     let read = async {
         let mut chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX);
         while let Some(chunk) = chunks.try_next().await? {
@@ -105,11 +110,13 @@ async fn relay(stream: TcpStream, channels: CommandChannels) {
         }
         io::Result::Ok(CommandOutput::Exit(0))
     };
-    let last = tokio::select! {
-        last = read => last,
+
+    let outcome = tokio::select! {
+        outcome = read => outcome,
         () = write => return,
         () = output.closed() => return,
     };
-    let last = last.map_err(|error| ExecError::rejected(format!("the connection broke: {error}")));
+    let last =
+        outcome.map_err(|error| ExecError::rejected(format!("the connection broke: {error}")));
     let _client_is_gone = output.send(last).await;
 }

@@ -43,6 +43,7 @@ impl Lifecycle {
             let observed = entry.observed().clone();
             let gone = observed.process.filter(|container| is_gone(container.pid));
             let is_in_doubt = gone.is_some() || observed.is_signalled || !observed.is_watched;
+
             if let Some(container) = gone
                 && !self.is_engine_reachable().await
             {
@@ -54,6 +55,7 @@ impl Lifecycle {
                     ..Exit::default()
                 };
             }
+
             let pause = if is_in_doubt { POLL_INTERVAL } else { RECHECK_INTERVAL };
             wait_for_change(&mut changes, pause).await;
         }

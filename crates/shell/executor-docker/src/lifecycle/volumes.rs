@@ -51,7 +51,8 @@ impl Lifecycle {
         mounts: &[Mount],
         body: &mut ContainerCreateBody,
     ) -> Result<(), ExecError> {
-        let (engine, offset) = (&self.engine, self.files.offset());
+        let engine = &self.engine;
+        let offset = self.files.offset();
         let filled = self.seeder.fill(engine, &self.images.loader, run, mounts, offset);
         Box::pin(filled).await?;
         add(body, file::mounts(engine, run.id(), mounts).await?);

@@ -71,6 +71,7 @@ pub(super) fn security_options(privileges: Option<&Privileges>) -> Result<Vec<St
     if privileges.credential_spec.is_some() {
         return Err(ExecError::rejected("credential specs exist only on Windows nodes"));
     }
+
     let mut options = Vec::new();
     if privileges.no_new_privileges {
         options.push("no-new-privileges=true".to_owned());
@@ -124,9 +125,13 @@ pub(crate) fn keep_log_driver(
     let rotation = types::defaults::log_rotation();
     let is_default =
         run.task.spec().log_driver.is_none() && run.task.log_driver.as_deref() == Some(&rotation);
-    let own = engine.and_then(|info| info.logging_driver.as_ref());
-    let is_other = own.is_some_and(|own| *own != rotation.name);
-    if let Some(host) = body.host_config.as_mut().filter(|_| is_default && is_other) {
+    let engine_driver = engine.and_then(|info| info.logging_driver.as_ref());
+    let has_other_driver = engine_driver.is_some_and(|name| *name != rotation.name);
+
+    if is_default
+        && has_other_driver
+        && let Some(host) = &mut body.host_config
+    {
         host.log_config = None;
     }
 }

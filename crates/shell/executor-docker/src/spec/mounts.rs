@@ -43,14 +43,17 @@ pub(super) fn add(
             _ => mounts.push(engine_mount(mount)),
         }
     }
+
     for file in files {
         // Prefer the structured form. An engine that cannot see the agent's files rejects it,
         // whereas for the text form it creates a directory in place of each file.
-        match file_bind(file).filter(|_| has_selinux) {
-            Some(bind) => host.binds.get_or_insert_default().push(bind),
-            None => mounts.push(file_mount(file)),
+        if has_selinux && let Some(bind) = file_bind(file) {
+            host.binds.get_or_insert_default().push(bind);
+        } else {
+            mounts.push(file_mount(file));
         }
     }
+
     host.mounts = some(mounts);
     Ok(())
 }
@@ -60,6 +63,7 @@ fn check(mount: &Mount, api: ApiVersion) -> Result<(), ExecError> {
         let target = &mount.target;
         Err(ExecError::rejected(format!("the mount at {target:?} {why}")))
     };
+
     if !mount.target.starts_with('/') {
         return refuse("needs an absolute target");
     }
@@ -69,19 +73,20 @@ fn check(mount: &Mount, api: ApiVersion) -> Result<(), ExecError> {
     if mount.kind == MountKind::Bind && !mount.source.starts_with('/') {
         return refuse("needs an absolute source");
     }
-    let subpath = mount.volume.as_ref().is_some_and(|v| !v.subpath.is_empty());
-    if subpath && api < API_SUBPATH {
+
+    let has_subpath = mount.volume.as_ref().is_some_and(|volume| !volume.subpath.is_empty());
+    if has_subpath && api < API_SUBPATH {
         return refuse("names a path within its volume, which needs Docker 26 or newer");
     }
-    let forced = mount.bind.as_ref().is_some_and(|b| b.readonly_force_recursive);
-    if forced && api < API_READONLY_RECURSIVE {
+
+    let forces_readonly = mount.bind.as_ref().is_some_and(|bind| bind.readonly_force_recursive);
+    if forces_readonly && api < API_READONLY_RECURSIVE {
         return refuse("forces read-only upon submounts, which needs Docker 25 or newer");
     }
-    let is_particular = mount
-        .bind
-        .as_ref()
-        .is_some_and(|b| b.nonrecursive || b.readonly_nonrecursive || b.readonly_force_recursive);
-    if creates_source(mount) && is_particular {
+    let has_submount_options = mount.bind.as_ref().is_some_and(|bind| {
+        bind.nonrecursive || bind.readonly_nonrecursive || bind.readonly_force_recursive
+    });
+    if creates_source(mount) && has_submount_options {
         return refuse(
             "makes its source and says what becomes of submounts, which cannot be had together: \
              make the source beforehand",
@@ -205,7 +210,8 @@ fn tmpfs_options(tmpfs: &TmpfsOptions) -> MountTmpfsOptions {
 /// Returns the text form of a file's mount, or `None` if a path cannot be expressed in it. Only
 /// this form makes the engine relabel the file, which SELinux requires.
 fn file_bind(file: &PlacedFile) -> Option<String> {
-    let (source, target) = (file.source.to_str()?, &file.target);
+    let source = file.source.to_str()?;
+    let target = &file.target;
     let is_plain = !source.contains(':') && !target.contains(':');
     is_plain.then(|| format!("{source}:{target}:ro,z"))
 }

@@ -54,53 +54,76 @@ pub(crate) struct Endpoint {
 ///
 /// [`ExecError::Rejected`] if it has no address on one of them.
 pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
-    let of_cluster = run.task.networks.iter().filter(|a| a.network.vni().is_some());
     let service = &run.task.service_annotations().name;
     let has_hostname = !run.container()?.hostname.is_empty();
-    let endpoint = |attached: &NetworkAttachment| {
-        let (id, name) = (attached.network.id.to_string(), &attached.network.spec.annotations.name);
-        let missing = || ExecError::rejected(format!("the task has no address on network {name}"));
-        let address = attached.addresses.first().ok_or_else(missing)?;
-        let task = run.id().to_string();
-        let options = [(NETWORK_OPTION, &id), (TASK_OPTION, &task), (ADDRESS_OPTION, address)];
-        let sysctls = sysctls(run, &attached.network).map(|value| (SYSCTLS_OPTION, value));
-        let ipv6 = attached.network.dual_stack().zip(types::network::ipv4_without_prefix(address));
-        let ipv6 = ipv6.and_then(|(dual, address)| dual.cidr_of(address));
-        let ipv6 = ipv6.as_ref().map(|address| (IPV6_ADDRESS_OPTION, address));
-        let options = options.into_iter().chain(sysctls).chain(ipv6);
-        let options = options.map(|(key, value)| (key.to_owned(), value.clone()));
-        Ok(Endpoint {
+
+    let mut endpoints = Vec::new();
+    for attached in run.task.networks.iter().filter(|attached| attached.network.vni().is_some()) {
+        let driver_opts = Some(driver_options(run, attached)?);
+        endpoints.push(Endpoint {
             name: engine_network_name(&attached.network, service, has_hostname),
             network: attached.network.clone(),
-            settings: EndpointSettings {
-                driver_opts: Some(options.collect()),
-                ..EndpointSettings::default()
-            },
-        })
+            settings: EndpointSettings { driver_opts, ..EndpointSettings::default() },
+        });
+    }
+    Ok(endpoints)
+}
+
+/// Returns the options from which the network driver learns the task and its addresses.
+fn driver_options(
+    run: &TaskRun,
+    attached: &NetworkAttachment,
+) -> Result<HashMap<String, String>, ExecError> {
+    let network = &attached.network;
+    let Some(address) = attached.addresses.first() else {
+        let name = &network.spec.annotations.name;
+        return Err(ExecError::rejected(format!("the task has no address on network {name}")));
     };
-    of_cluster.map(endpoint).collect()
+
+    let mut options = HashMap::from([
+        (NETWORK_OPTION.to_owned(), network.id.to_string()),
+        (TASK_OPTION.to_owned(), run.id().to_string()),
+        (ADDRESS_OPTION.to_owned(), address.clone()),
+    ]);
+    if let Some(sysctls) = sysctls(run, network) {
+        options.insert(SYSCTLS_OPTION.to_owned(), sysctls.clone());
+    }
+    if let Some(dual_stack) = network.dual_stack()
+        && let Some(ipv4) = types::network::ipv4_without_prefix(address)
+        && let Some(ipv6) = dual_stack.cidr_of(ipv4)
+    {
+        options.insert(IPV6_ADDRESS_OPTION.to_owned(), ipv6);
+    }
+    Ok(options)
 }
 
 /// Returns the sysctls of a task's interface on a network.
 fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
     let names = [network.id.to_string(), network.spec.annotations.name.clone()];
-    let mut wanted = run.task.service_spec.attachments().iter();
-    let wanted = wanted.find(|w| names.iter().any(|name| name.eq_ignore_ascii_case(&w.target)))?;
-    wanted.driver_attachment_opts.get(SYSCTLS_OPTION)
+    let attachment = run.task.service_spec.attachments().iter().find(|attachment| {
+        names.iter().any(|name| name.eq_ignore_ascii_case(&attachment.target))
+    })?;
+    attachment.driver_attachment_opts.get(SYSCTLS_OPTION)
 }
 
 /// Adds the [search domains](crate::dns_search) that a task needs, given the node's
 /// `resolv.conf`.
-pub(crate) fn add_search_domains(body: &mut ContainerCreateBody, run: &TaskRun, of_node: &str) {
+pub(crate) fn add_search_domains(body: &mut ContainerCreateBody, run: &TaskRun, resolv_conf: &str) {
     let Some(host) = &mut body.host_config else {
         return;
     };
-    let networks = run.task.networks.iter().map(|attached| &attached.network);
-    let networks = networks.filter(|network| network.vni().is_some());
-    let names: Vec<_> = networks.map(|n| n.spec.annotations.name.as_str()).collect();
-    let own = host.dns_search.as_deref().unwrap_or_default();
+    let names: Vec<_> = run
+        .task
+        .networks
+        .iter()
+        .map(|attached| &attached.network)
+        .filter(|network| network.vni().is_some())
+        .map(|network| network.spec.annotations.name.as_str())
+        .collect();
+
+    let search = host.dns_search.as_deref().unwrap_or_default();
     let options = host.dns_options.as_deref().unwrap_or_default();
-    if let Some(domains) = crate::dns_search::domains(&names, own, options, of_node) {
+    if let Some(domains) = crate::dns_search::domains(&names, search, options, resolv_conf) {
         host.dns_search = Some(domains);
     }
 }

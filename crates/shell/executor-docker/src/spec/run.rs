@@ -18,8 +18,9 @@ const CDI_DRIVER: &str = "cdi";
 ///
 /// [`ExecError::Rejected`] if one is unknown, or the node does not allow it.
 pub(crate) fn allowed(spec: &ContainerSpec, offer: &Offer) -> Result<RunOptions, ExecError> {
-    let options = RunOptions::read(&spec.labels).map_err(|e| ExecError::rejected(e.to_string()))?;
-    let options = options.unwrap_or_default();
+    let options = RunOptions::read(&spec.labels)
+        .map_err(|error| ExecError::rejected(error.to_string()))?
+        .unwrap_or_default();
     offer.check(&options).map_err(ExecError::rejected)?;
     Ok(options)
 }
@@ -40,6 +41,7 @@ pub(crate) fn add(
         // Applied by `Lifecycle::join_owner`, which finds the container to join.
         network_mode: _,
     } = options.clone();
+
     body.domainname = domainname;
     let host = body.host_config.get_or_insert_default();
     host.privileged = privileged.then_some(true);
@@ -58,6 +60,8 @@ pub(crate) fn add(
     host.cpuset_cpus = cpuset;
     host.runtime = runtime;
     add_security(host, security);
+
+    // Devices with a CDI name share one request. The other GPUs get a request of their own.
     let mut cdi_names: Vec<_> = options.cdi_devices().map(str::to_owned).collect();
     let mut requests = Vec::new();
     if let Some(gpus) = gpus {

@@ -20,9 +20,10 @@ use crate::engine::Engine;
 
 /// The name of the adopting volume, if this is such a request.
 pub(crate) fn volume_of(request: &EngineRequest) -> Option<&str> {
-    let path = request.operation.strip_prefix("volumes/")?;
-    let name = path.strip_suffix("/adopt");
-    name.filter(|_| request.method == "POST")
+    if request.method != "POST" {
+        return None;
+    }
+    request.operation.strip_prefix("volumes/")?.strip_suffix("/adopt")
 }
 
 /// Serves a request for the volume `name`. A refusal has the form of the engine's, so that the
@@ -38,6 +39,7 @@ pub(crate) async fn run(
         Err(error) => return Err(error),
     };
     engine.new_volumes.notify_one();
+
     let (running, channels) = RunningCommand::channel();
     tokio::spawn(async move {
         for output in [
@@ -47,6 +49,7 @@ pub(crate) async fn run(
         ] {
             let _receiver_dropped = channels.output.send(Ok(output)).await;
         }
+
         // Closing the input would cancel the request before its answer is read.
         channels.output.closed().await;
         drop(channels);
@@ -76,8 +79,12 @@ async fn directory(engine: &Engine, name: &str) -> Result<PathBuf, ExecError> {
     if !types::claim::is_volume_name(name) {
         return Err(ExecError::rejected(format!("invalid volume name {name:?}")));
     }
-    let found = engine.docker().inspect_volume(name).await;
-    let found = found.map_err(|e| engine.operation_error("cannot inspect the volume", &e))?;
+
+    let found = engine
+        .docker()
+        .inspect_volume(name)
+        .await
+        .map_err(|error| engine.operation_error("cannot inspect the volume", &error))?;
     if engine.address.is_local() && found.driver == LOCAL_DRIVER && found.options.is_empty() {
         Ok(found.mountpoint.into())
     } else {
@@ -106,12 +113,14 @@ fn exchange(other: &Path, data: &Path) -> io::Result<()> {
 }
 
 fn link(file: &Path, data: &Path) -> io::Result<()> {
-    let (file, linked) = (file.canonicalize()?, data.join(FILE));
+    let file = file.canonicalize()?;
     let metadata = fs::metadata(&file)?;
     if !metadata.is_file() {
         let path = file.display();
         return Err(io::Error::other(format!("{path} is not a regular file")));
     }
+
+    let linked = data.join(FILE);
     match fs::hard_link(&file, &linked) {
         Err(why) if why.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         Err(why) if why.kind() == io::ErrorKind::CrossesDevices => {

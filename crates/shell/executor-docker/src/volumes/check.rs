@@ -33,30 +33,40 @@ async fn check_one(
     mount: &Mount,
     volume: &VolumeOptions,
 ) -> Result<(), ExecError> {
-    let (name, declared) = (&mount.source, mount.local_options());
+    let name = &mount.source;
+    let declared = mount.local_options();
+
     // The data of a host path does not depend on the engine's record of it.
     let must_exist = mount.must_exist() && mount.host_path().is_none();
     if !must_exist && declared.is_none() {
         return Ok(());
     }
+
     let found = match engine.docker().inspect_volume(name).await {
         Ok(found) => found,
         Err(error) if is_not_found(&error) && must_exist => return Err(missing(name, volume)),
         Err(error) if is_not_found(&error) => return Ok(()),
         Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
     };
+
     // Plugins need not report their options, so only those of the local driver are compared.
-    let declared = declared.filter(|_| found.driver == LOCAL_DRIVER);
-    let keys = declared.map(|declared| differing_keys(declared, &found.options));
-    match keys.filter(|keys| !keys.is_empty()) {
-        // Values can hold passwords, so only the keys are named.
-        Some(keys) => Err(ExecError::retry(format!(
-            "volume {name:?} exists on this node with different driver options ({}); hint: use \
-             a new volume name, or remove the volume and its stopped containers from this node",
-            keys.join(", ")
-        ))),
-        None => Ok(()),
+    if found.driver != LOCAL_DRIVER {
+        return Ok(());
     }
+    let Some(declared) = declared else {
+        return Ok(());
+    };
+    let keys = differing_keys(declared, &found.options);
+    if keys.is_empty() {
+        return Ok(());
+    }
+
+    // Values can hold passwords, so only the keys are named.
+    Err(ExecError::retry(format!(
+        "volume {name:?} exists on this node with different driver options ({}); hint: use a new \
+         volume name, or remove the volume and its stopped containers from this node",
+        keys.join(", ")
+    )))
 }
 
 fn has(volume: &VolumeOptions, label: &str) -> bool {

@@ -38,7 +38,8 @@ impl Copies {
     /// What it misses is deleted with the next task.
     pub(crate) fn collect(self: &Arc<Self>, engine: &Engine) {
         if !self.are_absent.load(Ordering::Relaxed) {
-            let (this, engine) = (Arc::clone(self), engine.clone());
+            let this = Arc::clone(self);
+            let engine = engine.clone();
             tokio::spawn(async move { Box::pin(this.delete_unused(&engine)).await });
         }
     }
@@ -50,16 +51,19 @@ impl Copies {
         let Ok(listed) = docker.list_volumes(Some(options.build())).await else {
             return;
         };
+
         let mut copies = listed.volumes.unwrap_or_default();
         // Earlier releases let anyone set the label, but never started a task with zero parts.
         copies.retain(|volume| {
             let parts = volume.labels.get(PARTS_LABEL);
             volume.labels.contains_key(COPY_LABEL) && parts.is_some_and(|parts| parts == "0")
         });
+
         let _one_at_a_time = self.deleting.lock().await;
         let Ok(_none_is_prepared) = self.preparing.try_write() else {
             return;
         };
+
         self.are_absent.store(copies.is_empty(), Ordering::Relaxed);
         for copy in copies {
             let removed = docker.remove_volume(&copy.name, None::<RemoveVolumeOptions>);

@@ -30,28 +30,35 @@ pub(crate) fn is_linked(mount: &Mount, api: ApiVersion) -> bool {
     api < API_SUBPATH && mount.kind == MountKind::Volume && is_file
 }
 
-/// Returns the engine's mounts for those of `all` that are [linked](is_linked).
+/// Returns the engine's mounts for those of `declared` that are [linked](is_linked).
 ///
 /// # Errors
 /// If a volume lacks its file.
 pub(crate) async fn mounts(
     engine: &Engine,
     task: TaskId,
-    all: &[Mount],
+    declared: &[Mount],
 ) -> Result<Vec<EngineMount>, ExecError> {
     let mut mounts = Vec::new();
-    let linked = all.iter().filter(|mount| is_linked(mount, engine.api()));
-    for (at, mount) in linked.enumerate() {
+    let linked = declared.iter().filter(|mount| is_linked(mount, engine.api()));
+    for (index, mount) in linked.enumerate() {
         let name = &mount.source;
-        let found = engine.docker().inspect_volume(name).await;
-        let found = found.map_err(|e| engine.operation_error("cannot inspect the volume", &e))?;
+        let found = engine
+            .docker()
+            .inspect_volume(name)
+            .await
+            .map_err(|error| engine.operation_error("cannot inspect the volume", &error))?;
+
         // A hard link cannot lead out of a mirror.
-        let data = super::gate::mirrored(engine, &found).map(|volume| volume.mirror_data());
-        let data = data.unwrap_or_else(|| found.mountpoint.into());
+        let data = match super::gate::mirrored(engine, &found) {
+            Some(volume) => volume.mirror_data(),
+            None => found.mountpoint.into(),
+        };
         let linked = tokio::task::spawn_blocking(move || link(&data, task)).await;
         let link = linked.map_err(io::Error::other).flatten().map_err(|why| {
             ExecError::rejected(format!("cannot mount the file of volume {name:?}: {why}"))
         })?;
+
         mounts.push(EngineMount {
             typ: Some(MountType::BIND),
             source: Some(link.display().to_string()),
@@ -62,7 +69,7 @@ pub(crate) async fn mounts(
         mounts.push(EngineMount {
             typ: Some(MountType::VOLUME),
             source: Some(name.clone()),
-            target: Some(format!("{HOLDER_DIR}/{at}")),
+            target: Some(format!("{HOLDER_DIR}/{index}")),
             read_only: Some(mount.readonly),
             volume_options: Some(MountVolumeOptions {
                 no_copy: Some(true),

@@ -27,9 +27,12 @@ pub(crate) struct Gate(Vec<(String, MirrorVolume)>);
 /// Returns a volume's place in a mirror, if it is guarded. A daemon that cannot read the engine's
 /// directories does not replicate.
 pub(crate) fn mirrored(engine: &Engine, volume: &Volume) -> Option<MirrorVolume> {
-    let is_local = engine.address.is_local() && volume.driver == LOCAL_DRIVER;
-    let home = Path::new(&volume.mountpoint).parent().filter(|_| is_local);
-    MirrorVolume::at(home?).ok()?
+    if !engine.address.is_local() || volume.driver != LOCAL_DRIVER {
+        return None;
+    }
+
+    let home = Path::new(&volume.mountpoint).parent()?;
+    MirrorVolume::at(home).ok().flatten()
 }
 
 fn closed(name: &str) -> ExecError {

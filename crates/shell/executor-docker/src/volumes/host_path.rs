@@ -88,8 +88,11 @@ fn prepare_path(mount: &Mount, path: &Path, home: &Path, owner: IdOffset) -> Res
             mount.source
         ))
     };
+
     let options = mount.original_bind().and_then(|bind| bind.bind);
     let creates = options.is_some_and(|options| options.create_mountpoint);
+
+    // The marker remembers that the path was a mount point, so that a missing disk is noticed.
     let marker = home.join(MOUNT_POINT_MARKER);
     match content(path).map_err(unusable)? {
         Content::Missing if mount.must_exist() => Err(lost("does not exist on this node")),
@@ -154,9 +157,12 @@ pub(crate) async fn probe(engine: &Engine, path: String) -> Result<RunningComman
             "only an absolute path on the machine of the node's engine can be examined",
         ));
     }
-    let found = blocking(move || content(Path::new(&path))).await?;
-    let found = found.map_err(|why| ExecError::rejected(why.to_string()))?;
+
+    let found = blocking(move || content(Path::new(&path)))
+        .await?
+        .map_err(|why| ExecError::rejected(why.to_string()))?;
     let headers = vec![(probe::HEADER.to_owned(), found.name().to_owned())];
+
     let (running, channels) = RunningCommand::channel();
     tokio::spawn(async move {
         for output in [CommandOutput::Response(200, headers), CommandOutput::Exit(0)] {
@@ -199,9 +205,14 @@ impl Aliases {
     /// Whether a mount of `source` uses the data. A mount of a directory above it counts only if it
     /// can write, and is not a system path, because monitoring agents mount `/`.
     pub(super) fn are_used_by(&self, source: &str, is_writable: bool) -> bool {
+        if !source.starts_with('/') {
+            return false;
+        }
+
         let is_above = |path| host_path::contains(source, path) && !host_path::is_system(source);
-        let mut paths = self.0.iter().filter(|_| source.starts_with('/'));
-        paths.any(|path| host_path::contains(path, source) || (is_writable && is_above(path)))
+        self.0
+            .iter()
+            .any(|path| host_path::contains(path, source) || (is_writable && is_above(path)))
     }
 }
 

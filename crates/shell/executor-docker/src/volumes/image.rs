@@ -9,11 +9,18 @@ use types::image_volume::{name, normalized};
 use types::naming::STACK_LABEL;
 
 /// Returns a mount for each path in `declared` at which the task mounts nothing itself.
-pub(crate) fn mounts(run: &TaskRun, own: &[Mount], declared: &[String]) -> Vec<EngineMount> {
-    let targets = own.iter().map(|mount| mount.target.clone());
-    let targets = targets.chain(run.files.iter().map(TaskFile::path));
+pub(crate) fn mounts(
+    run: &TaskRun,
+    task_mounts: &[Mount],
+    declared: &[String],
+) -> Vec<EngineMount> {
+    let targets = task_mounts
+        .iter()
+        .map(|mount| mount.target.clone())
+        .chain(run.files.iter().map(TaskFile::path));
     let covered: BTreeSet<_> = targets.map(|target| normalized(&target)).collect();
     let declared: BTreeSet<_> = declared.iter().map(|path| normalized(path)).collect();
+
     let service = run.task.service_annotations();
     let stack = service.labels.get_key_value(STACK_LABEL);
     let labels = stack.map(|(key, value)| [(key.clone(), value.clone())].into());

@@ -62,13 +62,20 @@ struct Mount {
 impl EngineVolume {
     fn into_volume(self) -> Volume {
         let options = self.options.unwrap_or_default();
-        let storage = match device(&options).zip(self.mountpoint.parent()) {
-            _ if self.driver != LOCAL_DRIVER => VolumeStorage::External,
-            _ if options.is_empty() => VolumeStorage::Local(self.mountpoint.clone()),
-            Some((path, home)) => VolumeStorage::HostPath { path: path.into(), home: home.into() },
-            None if is_in_memory(&options) => VolumeStorage::Memory,
-            None => VolumeStorage::External,
+        let storage = if self.driver != LOCAL_DRIVER {
+            VolumeStorage::External
+        } else if options.is_empty() {
+            VolumeStorage::Local(self.mountpoint.clone())
+        } else if let Some(path) = device(&options)
+            && let Some(home) = self.mountpoint.parent()
+        {
+            VolumeStorage::HostPath { path: path.into(), home: home.into() }
+        } else if is_in_memory(&options) {
+            VolumeStorage::Memory
+        } else {
+            VolumeStorage::External
         };
+
         Volume { name: self.name, storage }
     }
 }
@@ -134,28 +141,30 @@ impl Volumes for Engine {
 
     fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>> {
         Box::pin(async move {
-            let aliases = match Volumes::inspect(self, name).await?.map(|v| v.storage) {
+            let aliases = match Volumes::inspect(self, name).await?.map(|volume| volume.storage) {
                 Some(VolumeStorage::HostPath { path, .. }) => Some(Aliases::of(path).await?),
                 _ => None,
             };
+
             // The engine cannot filter by the source of a bind mount.
-            let filters = match aliases {
-                Some(_) => json!({}).to_string(),
-                None => json!({"volume": [name]}).to_string(),
-            };
-            let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
+            let filter = if aliases.is_some() { json!({}) } else { json!({"volume": [name]}) };
+            let filters: String =
+                form_urlencoded::byte_serialize(filter.to_string().as_bytes()).collect();
             let call = Call {
                 query: format!("filters={filters}"),
                 ..Call::new(Method::GET, "containers/json")
             };
             let body = call.send(self).await?.unwrap_or_default();
             let containers: Vec<Container> = parse("the list of containers", &body)?;
+
             let is_volume = |mount: &Mount| {
                 let binds = |path: &Aliases| path.are_used_by(&mount.source, mount.is_writable);
                 mount.name == name || aliases.as_ref().is_some_and(binds)
             };
-            let users = containers.into_iter();
-            Ok(users.filter_map(|c| c.into_user(is_volume)).collect())
+            Ok(containers
+                .into_iter()
+                .filter_map(|container| container.into_user(is_volume))
+                .collect())
         })
     }
 
@@ -225,8 +234,10 @@ impl Call {
 pub(crate) async fn with_timeout<T>(
     attempt: impl Future<Output = Result<T, ExecError>>,
 ) -> Result<T, ExecError> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, attempt).await;
-    let result = result.unwrap_or_else(|_| Err(ExecError::retry("it does not answer")));
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, attempt)
+        .await
+        .unwrap_or_else(|_| Err(ExecError::retry("it does not answer")));
+
     result.map_err(|error| {
         let message = format!("cannot use the Docker Engine: {error}");
         if error.is_temporary() { ExecError::Retry(message) } else { ExecError::Rejected(message) }

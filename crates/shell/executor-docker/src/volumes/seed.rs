@@ -64,10 +64,12 @@ impl Seeder {
                 require_seeded(engine, mount).await?;
                 continue;
             };
+
             let _turn = self.turn(name).await;
             let Some(data) = create(engine, mount, &content).await? else {
                 continue;
             };
+
             let failed = |why| ExecError::retry(format!("cannot seed volume {name:?}: {why}"));
             let vacant = Vacant { data, offset, _turn };
             match (vacant.fill(loader, &content).await, content) {
@@ -104,6 +106,7 @@ fn content(run: &TaskRun, mount: &Mount) -> Result<Option<Content>, ExecError> {
         let missing = || invalid(format!("the service has no secret with target {target}"));
         file.map(|file| file.content.clone()).ok_or_else(missing)
     };
+
     Ok(Some(match (seed::parts(mount), label(mount, OWNER_LABEL)) {
         (Some(0), _) => {
             let ticket = Ticket::from_bytes(secret(seed::ticket_target(volume))?.expose());
@@ -139,13 +142,17 @@ async fn create(
         labels: Some(labels.filter(|(key, _)| key != MUST_EXIST_LABEL).collect()),
         ..VolumeCreateRequest::default()
     };
+
     // If the volume exists, the engine returns it and does not change its labels.
     let created = engine.docker().create_volume(request).await;
-    let volume = created.map_err(|e| engine.operation_error("cannot create the volume", &e))?;
+    let volume =
+        created.map_err(|error| engine.operation_error("cannot create the volume", &error))?;
+
     // A replicated volume is created without labels, and its record of seeding is in the mirror.
     if let Some(mirrored) = gate::mirrored(engine, &volume) {
         return Ok(Some(mirrored.mirror_data()));
     }
+
     let label = match content {
         // A task without the archive may have created the volume, and left it empty.
         Content::Archive(_) | Content::Stored(_) if volume.labels.contains_key(DIRECTORY_LABEL) => {
@@ -162,15 +169,18 @@ async fn require_seeded(engine: &Engine, mount: &Mount) -> Result<(), ExecError>
     if label(mount, DIRECTORY_LABEL).is_none() {
         return Ok(());
     }
+
     let name = &mount.source;
     let volume = match engine.docker().inspect_volume(name).await {
         Ok(volume) => volume,
         Err(error) if is_not_found(&error) => return Ok(()),
         Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
     };
-    let local = directory(engine, &volume, PARTS_LABEL);
-    let local = local.filter(|_| gate::mirrored(engine, &volume).is_none());
-    if local.is_some_and(unpack::is_unfinished) {
+
+    let Some(dir) = directory(engine, &volume, PARTS_LABEL) else {
+        return Ok(());
+    };
+    if gate::mirrored(engine, &volume).is_none() && unpack::is_unfinished(dir) {
         Err(ExecError::retry(format!(
             "volume {name:?} has not received its initial content; hint: remove the volume, and \
              deploy the project again"

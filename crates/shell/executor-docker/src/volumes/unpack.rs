@@ -99,16 +99,20 @@ fn unpack_entry(
     staging: &Path,
     offset: IdOffset,
 ) -> io::Result<()> {
-    let (name, header) = (entry.path()?.into_owned(), entry.header().clone());
+    let name = entry.path()?.into_owned();
+    let header = entry.header().clone();
     let kind = header.entry_type();
+
     // An archive in secrets has no times, so that the same files always give the same secrets.
     entry.set_preserve_mtime(header.mtime().is_ok_and(|time| time != 0));
-    let is_inside =
-        name.starts_with(ROOT) && name.components().all(|c| matches!(c, Component::Normal(_)));
+
+    let is_inside = name.starts_with(ROOT)
+        && name.components().all(|part| matches!(part, Component::Normal(_)));
     let is_known = [EntryType::Regular, EntryType::Directory, EntryType::Symlink].contains(&kind);
     if !is_inside || !is_known || !entry.unpack_in(staging)? {
         return Err(io::Error::other(format!("the archive has an invalid entry {name:?}")));
     }
+
     let (uid, gid) = shifted(&name, (header.uid()?, header.gid()?), offset)?;
     // Rebuild the path to drop a trailing slash, which would make `lchown` follow a symlink.
     let path = staging.join(name.components().collect::<PathBuf>());

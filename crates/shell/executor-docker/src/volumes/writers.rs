@@ -68,8 +68,9 @@ pub(crate) async fn check(
     run: &TaskRun,
     mounts: &[Mount],
 ) -> Result<Cleared, ExecError> {
-    let is_written =
-        |m: &&Mount| m.kind == MountKind::Volume && !m.readonly && !m.source.is_empty();
+    let is_written = |mount: &&Mount| {
+        mount.kind == MountKind::Volume && !mount.readonly && !mount.source.is_empty()
+    };
     let mut volumes = Vec::new();
     for mount in mounts.iter().filter(is_written) {
         volumes.push(look_up(engine, mount).await?);
@@ -77,19 +78,23 @@ pub(crate) async fn check(
     if volumes.is_empty() {
         return Ok(Cleared(Vec::new()));
     }
+
     let options = ListContainersOptionsBuilder::default().all(true).build();
     let listed = engine.docker().list_containers(Some(options)).await;
-    let containers = listed.map_err(|e| engine.query_error("cannot list the containers", &e))?;
+    let containers =
+        listed.map_err(|error| engine.query_error("cannot list the containers", &error))?;
+
     let labels = &run.task.service_annotations().labels;
     let starter = Starter {
         node: run.node.id.map(|id| id.to_string()).unwrap_or_default(),
         stack: labels.get(STACK_LABEL).map(String::as_str),
     };
-    if let Some(why) = volumes.iter().find_map(|v| starter.obstacle(v, &containers)) {
+    if let Some(why) = volumes.iter().find_map(|volume| starter.obstacle(volume, &containers)) {
         return Err(ExecError::retry(why));
     }
+
     let unmarked = volumes.into_iter().filter(|volume| !volume.is_marked);
-    Ok(Cleared(unmarked.filter_map(|v| v.marker).collect()))
+    Ok(Cleared(unmarked.filter_map(|volume| volume.marker).collect()))
 }
 
 async fn look_up(engine: &Engine, mount: &Mount) -> Result<Written, ExecError> {
@@ -98,10 +103,12 @@ async fn look_up(engine: &Engine, mount: &Mount) -> Result<Written, ExecError> {
         Err(error) if is_not_found(&error) => None,
         Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
     };
+
     let options = found.iter().flat_map(|found| found.options.clone()).collect();
     let path = mount.host_path().or(device(&options));
-    let local = found.as_ref().filter(|_| engine.address.is_local());
+    let local = if engine.address.is_local() { found.as_ref() } else { None };
     let marker = local.map(|found| Path::new(&found.mountpoint).with_file_name(MARKER));
+
     Ok(Written {
         name: mount.source.clone(),
         path: path.map(str::to_owned),
@@ -145,9 +152,11 @@ impl Starter<'_> {
 
     /// Says which container the task has to wait for because of a volume, if any.
     fn obstacle(&self, volume: &Written, containers: &[ContainerSummary]) -> Option<String> {
-        let writers = containers.iter().filter(|c| volume.is_written_by(c));
-        let (tasks, others): (Vec<_>, Vec<_>) = writers.partition(|c| self.is_task(c));
+        let writers = containers.iter().filter(|container| volume.is_written_by(container));
+        let (tasks, others): (Vec<_>, Vec<_>) =
+            writers.partition(|container| self.is_task(container));
         let has_tasks = tasks.iter().any(|task| task.state != Some(State::CREATED));
+
         let blocks = |other: &&ContainerSummary| {
             // A project that went back to Docker Compose has a first task again.
             let is_first = !has_tasks && (!volume.is_marked || self.is_predecessor(other));
@@ -156,11 +165,11 @@ impl Starter<'_> {
             is_running && (is_first || volume.is_exclusive)
         };
         let other = others.into_iter().find(blocks)?;
-        let name = other.names.iter().flatten().next();
-        let name = name.map_or("", |name| name.trim_start_matches('/'));
+
+        let name =
+            other.names.iter().flatten().next().map_or("", |name| name.trim_start_matches('/'));
         let hint = if self.is_predecessor(other) {
-            "deploy with swarmctl compose up --take-over, or run docker compose stop on \
-                     this node"
+            "deploy with swarmctl compose up --take-over, or run docker compose stop on this node"
                 .to_owned()
         } else {
             format!("run docker stop {name} on this node")
