@@ -16,6 +16,7 @@ pub(crate) fn description(generic: &[GenericResource]) -> Result<NodeDescription
     let cpus = available_parallelism().map_err(|error| fail(error.to_string()))?;
     let meminfo = fs::read_to_string("/proc/meminfo").map_err(|error| fail(error.to_string()))?;
     let memory_bytes = total_memory_bytes(&meminfo);
+
     Ok(NodeDescription {
         hostname: hostname.to_string_lossy().into_owned(),
         platform: Platform {

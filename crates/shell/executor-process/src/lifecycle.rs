@@ -111,7 +111,9 @@ impl Lifecycle {
     }
 
     pub(crate) async fn prepare(&self, run: &TaskRun) -> Result<(), ExecError> {
-        let (dir, run) = (self.dir_of(run.id()), run.clone());
+        let dir = self.dir_of(run.id());
+        let run = run.clone();
+
         // The write blocks on the disk.
         match tokio::task::spawn_blocking(move || write_dir(&dir, &run)).await {
             Ok(result) => result,
@@ -134,11 +136,13 @@ impl Lifecycle {
     async fn start_shim(&self, task: TaskId) -> Result<Started, ExecError> {
         let start_lock = self.start_lock(task);
         let _one_at_a_time = start_lock.lock().await;
+
         let dir = self.dir_of(task);
         let is_new = phase(&dir)? == Phase::Prepared;
         if is_new {
             self.run_shim(&dir).await?;
         }
+
         let deadline = Instant::now() + SHIM_TIMEOUT;
         loop {
             match phase(&dir)? {
@@ -162,6 +166,7 @@ impl Lifecycle {
         let fail = |error: io::Error| ExecError::retry(format!("cannot start a shim: {error}"));
         let (program, arguments) =
             self.shim.split_first().ok_or_else(|| ExecError::rejected("there is no shim"))?;
+
         let mut child = Command::new(program)
             .args(arguments)
             .arg(dir.path())
@@ -175,12 +180,14 @@ impl Lifecycle {
             .stderr(Stdio::null())
             .spawn()
             .map_err(fail)?;
+
         let stdout = child.stdout.take();
         // The runtime reaps the shim when it ends, if the agent is still there.
         drop(child);
         let Some(stdout) = stdout else {
             return Ok(());
         };
+
         let mut lines = BufReader::new(stdout).lines();
         while let Some(line) = lines.next_line().await.map_err(fail)? {
             if line == STARTED_LINE {
@@ -197,13 +204,13 @@ impl Lifecycle {
 
     pub(crate) async fn wait(&self, task: TaskId) -> Result<Exit, ExecError> {
         let dir = self.dir_of(task);
-        let mut was_there = None;
+        let mut last_seen = None;
         let mut unwritten_since = None;
         loop {
             match phase(&dir)? {
                 Phase::Absent => {
-                    return was_there
-                        .map(|child| lost(task, child))
+                    return last_seen
+                        .map(|child| lost(task, Some(child)))
                         .ok_or(ExecError::NotFound(task));
                 }
                 Phase::Exited(record) => return Ok(exit(task, record)),
@@ -214,7 +221,7 @@ impl Lifecycle {
                 // `wait` is called only for started tasks, so the record of the start must have
                 // been lost in a power failure.
                 Phase::Prepared => return Ok(lost(task, None)),
-                Phase::Running(child) => was_there = Some(Some(child)),
+                Phase::Running(child) => last_seen = Some(child),
                 Phase::Ending(child) => {
                     let since = *unwritten_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > EXIT_RECORD_TIMEOUT {
@@ -223,6 +230,7 @@ impl Lifecycle {
                 }
                 Phase::Starting => {}
             }
+
             wait_for_shim(&dir).await;
         }
     }
@@ -256,10 +264,12 @@ impl Lifecycle {
         let Some(child) = self.running(task, &dir).await? else {
             return Ok(());
         };
+
         let pid = Pid::from_raw(child.process.pid);
         // The group may have exited already. The shim kills any other processes, or else the code
         // below does.
         let _ = killpg(pid, Signal::SIGKILL);
+
         let ended = async {
             // Wait for the shim too, which kills the leftover processes before it exits.
             wait_for_shim(&dir).await;
@@ -270,6 +280,7 @@ impl Lifecycle {
         if tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
             return Err(ExecError::retry(format!("process {pid} does not die of SIGKILL")));
         }
+
         if let Ok(Phase::Lost(child)) = dir.phase() {
             kill_leftovers(task, child.as_ref());
         }
@@ -280,6 +291,7 @@ impl Lifecycle {
     async fn running(&self, task: TaskId, dir: &TaskDir) -> Result<Option<ChildRecord>, ExecError> {
         let start_lock = self.start_lock(task);
         let _after_start = start_lock.lock().await;
+
         let deadline = Instant::now() + SHIM_TIMEOUT;
         loop {
             match phase(dir)? {
@@ -379,9 +391,10 @@ async fn wait_for_shim(dir: &TaskDir) {
 /// Opens the FIFO that a running shim holds, or returns `None` if no shim does. A FIFO that had no
 /// writer when it was opened never becomes readable.
 fn held_by_shim(dir: &TaskDir) -> io::Result<Option<pipe::Receiver>> {
-    let mut options = fs::OpenOptions::new();
-    let options = options.read(true).custom_flags(OFlag::O_NONBLOCK.bits());
-    let mut alive = options.open(dir.alive())?;
+    let mut alive = fs::OpenOptions::new()
+        .read(true)
+        .custom_flags(OFlag::O_NONBLOCK.bits())
+        .open(dir.alive())?;
     match io::Read::read(&mut alive, &mut [0; 1]) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             pipe::Receiver::from_file(alive).map(Some)

@@ -110,12 +110,14 @@ impl LogReader {
             let Some((number, file)) = &mut self.current else {
                 return Ok(None);
             };
+
             // Check for a newer file first: once one exists, the current file is complete.
             let number = *number;
-            let newer = numbers(&self.dir)?.into_iter().find(|n| *n > number);
+            let newer = numbers(&self.dir)?.into_iter().find(|other| *other > number);
             if let Some(chunk) = read_record(file)? {
                 return Ok(Some(chunk));
             }
+
             match newer {
                 Some(newer) => self.open(newer)?,
                 None => return Ok(None),

@@ -71,12 +71,14 @@ fn report(line: &str) {
 
 fn run(task: &TaskDir) -> io::Result<()> {
     let launch = read_launch(task)?;
+
     // A new session detaches the shim from the agent's terminal and its signals.
     setsid()?;
     prctl::set_child_subreaper(true)?;
     task.claim(&ProcessRef::of(std::process::id().cast_signed())?)?;
     // Open for reading too: opening a FIFO for writing alone waits for a reader.
     let alive = OpenOptions::new().read(true).write(true).open(task.alive())?;
+
     let log = LogWriter::create(&task.logs(), launch.log_file_bytes_max, launch.log_files_max)?;
     let (child, failure) = spawn_stage(log)?;
     let pid = Pid::from_raw(child.child.id().cast_signed());
@@ -90,15 +92,18 @@ fn run(task: &TaskDir) -> io::Result<()> {
     } else {
         report(&format!("{FAILED_LINE}{failure}"));
     }
+
     let code = wait_for(pid)?;
     sweep(pid);
     child.pumps.join();
+
     let code = if failure.is_empty() { code } else { NOT_RUN_CODE };
     let record = ExitRecord { code, detail: failure, at_ns: clock::now().0, pid: pid.as_raw() };
     if !record.detail.is_empty() {
         // The agent has received the reason, so do not wait for disk space.
         return task.write_exit(&record);
     }
+
     // On a full disk, close the FIFO so that the agent does not wait too. Space may be freed only
     // by removing this task's directory, which also makes the shim exit.
     retry_while_disk_full(|| task.write_exit(&record), move || drop(alive))

@@ -71,11 +71,13 @@ impl Launch {
     pub(crate) fn of(run: &TaskRun) -> Result<Self, ExecError> {
         let spec = executor::expand(run)?;
         reject_container_settings(run, &spec)?;
+
         let argv: Vec<_> = spec.command.iter().chain(&spec.args).cloned().collect();
         let identity = user::resolve(&spec.user, &spec.groups)?;
         let mut env = environment(&spec, identity.as_ref())?;
         env.retain(|(name, _)| name != TASK_ENV);
         env.push((TASK_ENV.to_owned(), run.id().to_string()));
+
         let dir = if spec.dir.is_empty() { "/".to_owned() } else { spec.dir.clone() };
         let name = argv.first().ok_or_else(|| {
             ExecError::rejected(format!(
@@ -84,6 +86,7 @@ impl Launch {
                 spec.image
             ))
         })?;
+
         let (log_file_bytes_max, log_files_max) = log_limits(run)?;
         let grace = spec.stop_grace_period.unwrap_or(defaults::STOP_GRACE_PERIOD);
         let privileges = spec.privileges.as_ref();
@@ -96,7 +99,7 @@ impl Launch {
             identity,
             ulimits: ulimits(&spec)?,
             oom_score_adj: spec.oom_score_adj,
-            no_new_privileges: privileges.is_some_and(|p| p.no_new_privileges),
+            no_new_privileges: privileges.is_some_and(|privileges| privileges.no_new_privileges),
             stop_signal: stop_signal(&spec.stop_signal)?,
             stop_grace_ms: u64::try_from(grace.as_millis()).unwrap_or(u64::MAX),
             log_file_bytes_max,
@@ -107,25 +110,28 @@ impl Launch {
     /// Applies the settings to the current process, in the shim's second stage.
     pub(crate) fn apply(&self) -> Result<(), String> {
         let fail = |what: &str, error: io::Error| format!("cannot set {what}: {error}");
-        setsid().map_err(|e| fail("the session", e.into()))?;
+        setsid().map_err(|error| fail("the session", error.into()))?;
+
         for (name, soft, hard) in &self.ulimits {
             let resource = resource(name).ok_or_else(|| format!("there is no limit {name:?}"))?;
             setrlimit(resource, *soft, *hard)
-                .map_err(|e| fail(&format!("the resource limit {name}"), e.into()))?;
+                .map_err(|error| fail(&format!("the resource limit {name}"), error.into()))?;
         }
         if self.oom_score_adj != 0 {
             fs::write("/proc/self/oom_score_adj", self.oom_score_adj.to_string())
-                .map_err(|e| fail("the out-of-memory score", e))?;
+                .map_err(|error| fail("the out-of-memory score", error))?;
         }
+
         if self.no_new_privileges {
-            prctl::set_no_new_privs().map_err(|e| fail("no-new-privileges", e.into()))?;
+            prctl::set_no_new_privs().map_err(|error| fail("no-new-privileges", error.into()))?;
         }
         if let Some(identity) = &self.identity {
-            user::assume(identity).map_err(|e| fail("the user", e.into()))?;
+            user::assume(identity).map_err(|error| fail("the user", error.into()))?;
         }
+
         // Change the directory last, so that the task's user needs permission to enter it.
         std::env::set_current_dir(&self.dir)
-            .map_err(|e| fail(&format!("the working directory {:?}", self.dir), e))
+            .map_err(|error| fail(&format!("the working directory {:?}", self.dir), error))
     }
 }
 
@@ -144,13 +150,15 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
         // These fields do not affect a host process.
         image: _, pull_options: _,
     } = spec;
-    let own_health = healthcheck.as_ref().and_then(|check| check.test.first());
-    let is_hardened = privileges.as_ref().is_some_and(|p| {
-        p.credential_spec.is_some()
-            || p.selinux_context.is_some()
-            || p.seccomp.is_some()
-            || p.apparmor_disabled.is_some()
+
+    let health_kind = healthcheck.as_ref().and_then(|check| check.test.first());
+    let is_hardened = privileges.as_ref().is_some_and(|privileges| {
+        privileges.credential_spec.is_some()
+            || privileges.selinux_context.is_some()
+            || privileges.seccomp.is_some()
+            || privileges.apparmor_disabled.is_some()
     });
+
     [
         ("run options", run_options::given(labels).next().is_some()),
         ("mounts", !mounts.is_empty()),
@@ -158,7 +166,7 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
         ("configs", !configs.is_empty()),
         ("a process limit", *pids_limit > 0),
         ("a host name", !hostname.is_empty()),
-        ("a health check", own_health.is_some_and(|kind| kind != "NONE")),
+        ("a health check", health_kind.is_some_and(|kind| kind != "NONE")),
         ("a terminal", *tty),
         ("open standard input", *open_stdin),
         ("a read-only root", *read_only),
@@ -176,28 +184,30 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
 fn reject_container_settings(run: &TaskRun, spec: &ContainerSpec) -> Result<(), ExecError> {
     let task = run.task.spec();
     let limits = task.resources.limits.as_ref();
-    let has_ports = |ports: Option<&[_]>| ports.is_some_and(|ports: &[_]| !ports.is_empty());
-    let declared = run.task.service_spec.endpoint.as_ref();
-    let allocated = run.task.endpoint.as_deref();
-    let attached = run.task.networks.iter().map(|n| n.network.spec.annotations.name.as_str());
-    let mut networks = attached.chain(task.networks.iter().map(|n| n.target.as_str()));
+    let has_ports =
+        run.task.service_spec.endpoint.as_ref().is_some_and(|declared| !declared.ports.is_empty())
+            || run.task.endpoint.as_ref().is_some_and(|allocated| !allocated.ports.is_empty());
+    let attached =
+        run.task.networks.iter().map(|attached| attached.network.spec.annotations.name.as_str());
+    let mut networks = attached.chain(task.networks.iter().map(|network| network.target.as_str()));
+
     let refused = [
-        (
-            "published ports",
-            has_ports(declared.map(|e| e.ports.as_slice()))
-                || has_ports(allocated.map(|e| e.ports.as_slice())),
-        ),
+        ("published ports", has_ports),
         ("networks other than host", networks.any(|name| name != NODE_NETWORK)),
-        ("a CPU limit", limits.is_some_and(|l| l.nano_cpus > 0)),
-        ("a memory limit", limits.is_some_and(|l| l.memory_bytes > 0)),
+        ("a CPU limit", limits.is_some_and(|limits| limits.nano_cpus > 0)),
+        ("a memory limit", limits.is_some_and(|limits| limits.memory_bytes > 0)),
         ("a swap limit", task.resources.swap_bytes.is_some()),
-        ("a swappiness", task.resources.memory_swappiness.is_some_and(|s| s >= 0)),
+        ("a swappiness", task.resources.memory_swappiness.is_some_and(|value| value >= 0)),
     ];
-    let needs: Vec<_> =
-        container_needs(spec).chain(refused).filter(|(_, is)| *is).map(|(what, _)| what).collect();
+    let needs: Vec<_> = container_needs(spec)
+        .chain(refused)
+        .filter(|(_, is_used)| *is_used)
+        .map(|(what, _)| what)
+        .collect();
     if needs.is_empty() {
         return Ok(());
     }
+
     Err(ExecError::rejected(format!(
         "a host process cannot have {}: this node has no container engine",
         needs.join(", ")
@@ -235,6 +245,7 @@ fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<Strin
     let missing = |whence: &str| {
         ExecError::rejected(format!("the command {name:?} is not on this node ({whence})"))
     };
+
     if name.contains('/') {
         let path = Path::new(dir).join(name);
         return if is_program(&path) {
@@ -243,6 +254,7 @@ fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<Strin
             Err(missing("no such program"))
         };
     }
+
     let path = env.iter().find(|(key, _)| key == "PATH").map_or("", |(_, value)| value);
     path.split(':')
         .map(|folder| Path::new(dir).join(folder).join(name))
@@ -302,11 +314,12 @@ fn ulimits(spec: &ContainerSpec) -> Result<Vec<(String, u64, u64)>, ExecError> {
 fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
     // Ignore the default log rotation of a new cluster. It is meant for Docker Engines, which do
     // not limit logs by default, whereas this executor has its own limits.
-    let allocated = run.task.log_driver.as_deref();
-    let allocated = allocated.filter(|driver| **driver != types::defaults::log_rotation());
+    let allocated =
+        run.task.log_driver.as_deref().filter(|driver| **driver != types::defaults::log_rotation());
     let Some(driver) = allocated.or(run.task.spec().log_driver.as_ref()) else {
         return Ok((LOG_FILE_BYTES_MAX, LOG_FILES_MAX));
     };
+
     if !matches!(driver.name.as_str(), "" | "json-file" | "local") {
         return Err(ExecError::rejected(format!(
             "the log driver {:?} needs a container engine; without one there are json-file and \
@@ -314,6 +327,7 @@ fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
             driver.name
         )));
     }
+
     let option = |name: &str, read: fn(&str) -> Option<u64>, default: u64| {
         let Some(text) = driver.options.get(name) else {
             return Ok(default);
@@ -323,6 +337,7 @@ fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
             ExecError::rejected(format!("the log option {name}={text:?} cannot be understood"))
         })
     };
+
     Ok((
         option("max-size", bytes_of, LOG_FILE_BYTES_MAX)?,
         option("max-file", |text| text.parse().ok(), LOG_FILES_MAX)?,

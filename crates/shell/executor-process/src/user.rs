@@ -41,15 +41,17 @@ pub(crate) fn resolve(user: &str, groups: &[String]) -> Result<Option<Identity>,
         Some((name, group)) => (name, Some(group)),
         None => (user, None),
     };
-    let known = match name {
-        "" => User::from_uid(geteuid()),
-        _ => match name.parse() {
-            Ok(uid) => User::from_uid(Uid::from_raw(uid)),
-            Err(_) => User::from_name(name),
-        },
+
+    // A numeric user needs no account on this node.
+    let lookup = if name.is_empty() {
+        User::from_uid(geteuid())
+    } else if let Ok(uid) = name.parse() {
+        User::from_uid(Uid::from_raw(uid))
+    } else {
+        User::from_name(name)
     };
-    let known = known.ok().flatten();
-    let uid = match (&known, name.parse::<u32>()) {
+    let account = lookup.ok().flatten();
+    let uid = match (&account, name.parse::<u32>()) {
         (Some(user), _) => user.uid,
         (None, Ok(uid)) => Uid::from_raw(uid),
         (None, Err(_)) => {
@@ -61,22 +63,24 @@ pub(crate) fn resolve(user: &str, groups: &[String]) -> Result<Option<Identity>,
             "users and groups can be set only where the agent runs as root",
         ));
     }
+
     let gid = match group {
         Some(group) => gid_of(group)?,
-        None => known.as_ref().map_or(0, |user| user.gid.as_raw()),
+        None => account.as_ref().map_or(0, |user| user.gid.as_raw()),
     };
-    let mut all = match &known {
+    let mut supplementary = match &account {
         Some(user) if group.is_none() && !name.is_empty() => groups_of(user)?,
         _ => Vec::new(),
     };
     for group in groups {
-        all.push(gid_of(group)?);
+        supplementary.push(gid_of(group)?);
     }
-    let home = known.map(|user| user.dir.display().to_string());
+
+    let home = account.map(|user| user.dir.display().to_string());
     Ok(Some(Identity {
         uid: uid.as_raw(),
         gid,
-        groups: all,
+        groups: supplementary,
         home: home.unwrap_or_else(|| "/".to_owned()),
     }))
 }

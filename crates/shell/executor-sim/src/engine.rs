@@ -80,20 +80,24 @@ impl Record {
         };
         let container =
             ContainerStatus { container_id: format!("sim-{id}"), pid: run.pid, exit_code: 0 };
-        match run.ends {
-            Some(end) if end.at <= now => Phase::Ended(Exit {
+
+        if let Some(end) = run.ends
+            && end.at <= now
+        {
+            return Phase::Ended(Exit {
                 code: end.code,
                 cause: end.cause,
                 detail: String::new(),
                 at: run.started_at.plus(end.at.duration_since(run.running_at)),
                 container: ContainerStatus { exit_code: end.code, ..container },
-            }),
-            _ if now < run.running_at => Phase::Starting(run.running_at),
-            ends => Phase::Running(
-                Started { container, ports: published(&self.host_ports, run.pid) },
-                ends.map(|end| end.at),
-            ),
+            });
         }
+        if now < run.running_at {
+            return Phase::Starting(run.running_at);
+        }
+
+        let started = Started { container, ports: published(&self.host_ports, run.pid) };
+        Phase::Running(started, run.ends.map(|end| end.at))
     }
 
     /// Moves the end to `at`, unless it already is earlier.
@@ -179,6 +183,7 @@ impl SimEngine {
         if self.lock().by_id.contains_key(&run.id()) {
             return Ok(());
         }
+
         let script = self.config.script.of(run)?;
         if !script.prepare_delay.is_zero() {
             tokio::time::sleep(script.prepare_delay).await;
@@ -186,6 +191,7 @@ impl SimEngine {
         if let Some(reason) = &script.fail_prepare {
             return Err(ExecError::rejected(reason.clone()));
         }
+
         let script = self.shared(script);
         let grace = run.container()?.stop_grace_period;
         let record = Record {
@@ -202,6 +208,7 @@ impl SimEngine {
 
     pub(crate) async fn start(&self, id: TaskId) -> Result<Started, ExecError> {
         self.schedule_run(id)?;
+
         loop {
             let now = Instant::now();
             let (phase, changed) = self.observe(id, now)?;
@@ -209,9 +216,9 @@ impl SimEngine {
             match phase {
                 Phase::Running(started, _) => return Ok(started),
                 Phase::Ended(exit) => return Err(ExecError::Exited(exit)),
-                Phase::Starting(at) => {
+                Phase::Starting(running_at) => {
                     tokio::select! {
-                        () = tokio::time::sleep_until(at) => {}
+                        () = tokio::time::sleep_until(running_at) => {}
                         () = changed => {}
                     }
                 }
@@ -238,12 +245,14 @@ impl SimEngine {
         if record.run.is_some() {
             return Ok(());
         }
+
         if let Some(reason) = &record.script.fail_start {
             return Err(ExecError::rejected(reason.clone()));
         }
         if draw(self.config.seed, id) < record.script.fail_rate {
             return Err(ExecError::rejected("the simulated start failed by chance"));
         }
+
         let script = &record.script;
         let running_at = Instant::now() + script.start_delay;
         record.run = Some(Run {
@@ -267,29 +276,31 @@ impl SimEngine {
     }
 
     pub(crate) async fn wait(&self, id: TaskId) -> Result<Exit, ExecError> {
-        let mut known = None;
+        let mut last_container = None;
         loop {
             let (phase, changed) = match self.observe(id, Instant::now()) {
                 Ok(seen) => seen,
-                Err(error) => return known.map(lost).ok_or(error),
+                Err(error) => return last_container.map(lost).ok_or(error),
             };
             let changed = changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
+
             // The exit time may have changed before the waiter was registered, so read it again.
-            let end = match self.observe(id, Instant::now()) {
+            let next_change = match self.observe(id, Instant::now()) {
                 Ok((Phase::Ended(exit), _)) => return Ok(exit),
-                Ok((Phase::Running(_, end), _)) => end,
-                Ok((Phase::Starting(at), _)) => Some(at),
+                Ok((Phase::Running(_, next_change), _)) => next_change,
+                Ok((Phase::Starting(time), _)) => Some(time),
                 Ok((Phase::Prepared, _)) => None,
-                Err(error) => return known.map(lost).ok_or(error),
+                Err(error) => return last_container.map(lost).ok_or(error),
             };
             if let Phase::Running(started, _) = phase {
-                known = Some(started.container);
+                last_container = Some(started.container);
             }
-            match end {
-                Some(at) => tokio::select! {
-                    () = tokio::time::sleep_until(at) => {}
+
+            match next_change {
+                Some(time) => tokio::select! {
+                    () = tokio::time::sleep_until(time) => {}
                     () = changed => {}
                 },
                 None => changed.await,
@@ -304,7 +315,8 @@ impl SimEngine {
                 return;
             };
             let now = Instant::now();
-            let (stop_delay, grace) = (record.script.stop_delay, record.stop_grace);
+            let stop_delay = record.script.stop_delay;
+            let grace = record.stop_grace;
             if stop_delay <= grace {
                 record.end_by(now + stop_delay, 0, ExitCause::Ended);
             } else {
@@ -314,6 +326,7 @@ impl SimEngine {
                 return;
             }
         }
+
         // An error means that the task was removed, so it is not running either.
         let _ = self.wait(id).await;
     }
@@ -337,15 +350,17 @@ impl SimEngine {
         id: TaskId,
         command: ExecCommand,
     ) -> Result<RunningCommand, ExecError> {
-        if self.lock().by_id.get(&id).is_none_or(|r| r.run.is_none()) {
+        if self.lock().by_id.get(&id).is_none_or(|record| record.run.is_none()) {
             return Err(ExecError::NotFound(id));
         }
+
         let (running, mut link) = RunningCommand::channel();
         tokio::spawn(async move {
             let code = match &command.args[..] {
                 [exit, code] if exit == "exit" => code.parse().unwrap_or_default(),
                 _ => 0,
             };
+
             let mut next = Some(CommandInput::Data((command.args.join(" ") + "\n").into()));
             while let Some(CommandInput::Data(data)) = next {
                 for message in [CommandOutput::Data(Output::Stdout, data), CommandOutput::InputAck]
@@ -356,6 +371,7 @@ impl SimEngine {
                 }
                 next = if command.takes_input { link.input.recv().await } else { None };
             }
+
             let _receiver_dropped = link.output.send(Ok(CommandOutput::Exit(code))).await;
         });
         Ok(running)
@@ -367,9 +383,10 @@ impl SimEngine {
         id: TaskId,
         options: LogOptions,
     ) -> Result<LogStream, ExecError> {
-        if options.follow && self.lock().by_id.get(&id).is_none_or(|r| r.run.is_none()) {
+        if options.follow && self.lock().by_id.get(&id).is_none_or(|record| record.run.is_none()) {
             return Err(ExecError::NotFound(id));
         }
+
         let chunks = self.log_chunks(id, &options)?;
         let (sender, stream) = LogStream::channel();
         tokio::spawn(async move {
@@ -378,6 +395,7 @@ impl SimEngine {
                     return;
                 }
             }
+
             if options.follow {
                 tokio::select! {
                     _ended = self.wait(id) => {}
@@ -391,9 +409,13 @@ impl SimEngine {
     fn log_chunks(&self, id: TaskId, options: &LogOptions) -> Result<Vec<LogChunk>, ExecError> {
         let tasks = self.lock();
         let record = tasks.by_id.get(&id).ok_or(ExecError::NotFound(id))?;
-        let Some(run) = record.run.as_ref().filter(|_| options.wants(Output::Stdout)) else {
+        if !options.wants(Output::Stdout) {
+            return Ok(Vec::new());
+        }
+        let Some(run) = &record.run else {
             return Ok(Vec::new());
         };
+
         let chunk = |line: &str| LogChunk {
             timestamp: run.started_at,
             output: Output::Stdout,
@@ -401,6 +423,7 @@ impl SimEngine {
         };
         let mut chunks: Vec<_> = record.script.log.lines().map(chunk).collect();
         chunks.retain(|chunk| chunk.timestamp >= options.since);
+
         let wanted = options.tail.and_then(|tail| usize::try_from(tail).ok());
         let skip = chunks.len().saturating_sub(wanted.unwrap_or(usize::MAX));
         Ok(chunks.split_off(skip))

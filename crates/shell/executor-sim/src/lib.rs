@@ -117,6 +117,7 @@ impl Executor for SimExecutor {
             },
             ..NodeDescription::default()
         };
+
         if let Some(offer) = &config.offer {
             let engine =
                 EngineFacts { runtimes: vec!["runc".to_owned()], cdi_devices: Some(Vec::new()) };

@@ -110,17 +110,21 @@ async fn calls_may_be_repeated(subject: &dyn Subject, e: &dyn Executor) {
         within("prepare", e.prepare(&run)).await.expect("prepare may be repeated");
     }
     assert_eq!(found(e, subject.node(), id).await, Some(FoundState::Prepared));
+
     let first = started(e, &run).await;
     let second = started(e, &run).await;
     assert_eq!(first, second, "a second start finds what the first one started");
+
     for _ in 0..2 {
         assert_eq!(within("stop", e.stop(id)).await, Ok(()), "stop may be repeated");
     }
     let exit = ended(e, id).await;
     assert_eq!(ended(e, id).await, exit, "an end long ago reads the same");
     assert_ne!(exit.cause, ExitCause::Lost, "the end of a stopped task is known");
+
     let again = within("start", e.start(&run)).await;
     assert!(matches!(again, Err(ExecError::Exited(_))), "what ended never runs again: {again:?}");
+
     for _ in 0..2 {
         assert_eq!(within("remove", e.remove(id)).await, Ok(()), "remove may be repeated");
     }
@@ -191,6 +195,7 @@ async fn a_follower_waits_for_the_start(subject: &dyn Subject, e: &dyn Executor)
     let run = subject.run(Script::Exit(0));
     let follow = LogOptions { follow: true, ..LogOptions::default() };
     within("prepare", e.prepare(&run)).await.expect("a good spec can be prepared");
+
     let early = match within("logs", e.logs(run.id(), follow.clone())).await {
         Ok(mut stream) => {
             let first = tokio::time::timeout(QUIET_PERIOD, stream.next()).await;
@@ -200,6 +205,7 @@ async fn a_follower_waits_for_the_start(subject: &dyn Subject, e: &dyn Executor)
         Err(ExecError::NotFound(_)) => None,
         Err(error) => panic!("a follower may come before the start: {error}"),
     };
+
     within("start", e.start(&run)).await.expect("a prepared task starts");
     let lines = match early {
         Some(stream) => texts(read(stream).await),
@@ -250,16 +256,19 @@ async fn tasks_outlive_the_executor(subject: &dyn Subject, executor: Arc<dyn Exe
     let run = subject.run(Script::Run);
     let before = started(&*executor, &run).await;
     drop(executor);
+
     let executor = subject.open().await;
     let state = found(&*executor, subject.node(), run.id()).await;
     assert_eq!(state, Some(FoundState::Running(before.clone())), "it runs on and is found");
     assert_eq!(started(&*executor, &run).await, before, "a start after the restart adopts it");
+
     let wait = ended(&*executor, run.id());
     let kill = within("kill", executor.kill(run.id()));
     let (exit, killed) = tokio::join!(wait, kill);
     assert_eq!(killed, Ok(()));
     assert_eq!(exit.code, KILLED_CODE, "the end of an adopted task is seen with its exit code");
     drop(executor);
+
     let executor = subject.open().await;
     let state = found(&*executor, subject.node(), run.id()).await;
     assert!(

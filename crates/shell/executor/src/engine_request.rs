@@ -62,11 +62,11 @@ pub fn check_container_request<'a>(
 /// # Errors
 /// [`ExecError::Rejected`] if the request is not allowed.
 pub fn check_node_request(method: &str, path: &str) -> Result<(), ExecError> {
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.:@-".contains(&b);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:@-".contains(&byte);
     let is_name = |part: &&str| !matches!(*part, "" | "." | "..") && part.bytes().all(is_plain);
+
     let parts: Vec<_> = path.split('/').collect();
-    let is_allowed = match (method, &parts[..]) {
-        _ if !parts.iter().all(is_name) => false,
+    let is_offered = match (method, &parts[..]) {
         (_, ["exec", ..]) => check_container_request(method, path).is_ok(),
         (_, ["containers", id, rest @ ..]) if id.len() == ID_LEN => match (method, rest) {
             ("DELETE", []) | ("POST", ["rename" | "update"]) => true,
@@ -81,8 +81,11 @@ pub fn check_node_request(method: &str, path: &str) -> Result<(), ExecError> {
         | ("DELETE", ["images", _, ..] | ["volumes", _]) => true,
         _ => false,
     };
-    let refusal = || ExecError::Rejected(format!("{method} /{path} is not offered by other nodes"));
-    is_allowed.then_some(()).ok_or_else(refusal)
+
+    if !is_offered || !parts.iter().all(is_name) {
+        return Err(ExecError::Rejected(format!("{method} /{path} is not offered by other nodes")));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

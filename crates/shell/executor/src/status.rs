@@ -67,6 +67,7 @@ impl fmt::Display for Exit {
             }
             ExitCause::Lost => f.write_str("it is gone and its exit code is not known")?,
         }
+
         if !self.detail.is_empty() {
             write!(f, ": {}", self.detail)?;
         }

@@ -56,8 +56,11 @@ impl TaskFile {
     /// Absolute path in the container.
     pub fn path(&self) -> String {
         let name = &self.target.name;
+        if name.starts_with('/') {
+            return name.clone();
+        }
+
         match self.kind {
-            _ if name.starts_with('/') => name.clone(),
             FileKind::Secret => format!("/run/secrets/{name}"),
             FileKind::Config => format!("/{name}"),
         }
@@ -104,6 +107,7 @@ impl TaskRun {
         let Some(spec) = run.task.spec().container() else {
             return Ok(run);
         };
+
         let mut files = Vec::new();
         let mut templated = Vec::new();
         for reference in &spec.secrets {
@@ -116,6 +120,7 @@ impl TaskRun {
                 files.push(file(FileKind::Secret, name, target, content));
             }
         }
+
         for reference in &spec.configs {
             let name = &reference.config_name;
             let config =
@@ -126,6 +131,7 @@ impl TaskRun {
                 files.push(file(FileKind::Config, name, target, content));
             }
         }
+
         run.files = expand_files(&run, files, &templated)?;
         Ok(run)
     }

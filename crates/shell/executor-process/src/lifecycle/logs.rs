@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use executor::{ExecError, LogChunk, LogOptions, LogStream};
+use executor::{ExecError, LogChunk, LogOptions, LogSender, LogStream};
 
 use crate::logfile::LogReader;
 use crate::task_dir::{Phase, TaskDir};
@@ -18,47 +18,44 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) fn open(dir: TaskDir, options: LogOptions) -> LogStream {
     let (sender, stream) = LogStream::channel();
     tokio::spawn(async move {
-        let skip = match blocking({
-            let (dir, options) = (dir.clone(), options.clone());
-            move || skip_count(&dir, &options)
-        })
-        .await
-        {
-            Ok(skip) => skip,
-            Err(error) => {
-                // The reader may have disconnected.
-                let _ = sender.send(Err(error)).await;
-                return;
-            }
-        };
-        let mut cursor = Cursor { reader: LogReader::new(dir.logs()), dir, options, skip };
-        loop {
-            let (back, batch) = match blocking(move || cursor.batch()).await {
-                Ok(read) => read,
-                Err(error) => {
-                    let _ = sender.send(Err(error)).await;
-                    return;
-                }
-            };
-            cursor = back;
-            let (is_empty, is_last) = (batch.chunks.is_empty(), batch.is_last);
-            for chunk in batch.chunks {
-                if sender.send(Ok(chunk)).await.is_err() {
-                    return;
-                }
-            }
-            if is_last {
-                return;
-            }
-            if is_empty {
-                tokio::select! {
-                    () = tokio::time::sleep(FOLLOW_INTERVAL) => {}
-                    () = sender.closed() => return,
-                }
-            }
+        if let Err(error) = send_logs(dir, options, &sender).await {
+            let _reader_is_gone = sender.send(Err(error)).await;
         }
     });
     stream
+}
+
+/// Sends the logs in batches, until they end or the reader disconnects.
+async fn send_logs(dir: TaskDir, options: LogOptions, sender: &LogSender) -> Result<(), ExecError> {
+    let skip = blocking({
+        let dir = dir.clone();
+        let options = options.clone();
+        move || skip_count(&dir, &options)
+    })
+    .await?;
+
+    let mut cursor = Cursor { reader: LogReader::new(dir.logs()), dir, options, skip };
+    loop {
+        let (advanced, batch) = blocking(move || cursor.batch()).await?;
+        cursor = advanced;
+
+        let is_empty = batch.chunks.is_empty();
+        for chunk in batch.chunks {
+            if sender.send(Ok(chunk)).await.is_err() {
+                return Ok(());
+            }
+        }
+        if batch.is_last {
+            return Ok(());
+        }
+
+        if is_empty {
+            tokio::select! {
+                () = tokio::time::sleep(FOLLOW_INTERVAL) => {}
+                () = sender.closed() => return Ok(()),
+            }
+        }
+    }
 }
 
 struct Cursor {
@@ -77,11 +74,11 @@ impl Cursor {
     fn batch(mut self) -> io::Result<(Self, Batch)> {
         // Check before reading, so that no output from just before the exit is missed.
         let has_ended = !self.options.follow || has_ended(&self.dir)?;
+
         let mut chunks = Vec::new();
         while chunks.len() < BATCH_CHUNKS {
             let Some(chunk) = self.reader.next()? else {
-                let is_last = has_ended;
-                return Ok((self, Batch { chunks, is_last }));
+                return Ok((self, Batch { chunks, is_last: has_ended }));
             };
             if !is_wanted(&chunk, &self.options) {
                 continue;
@@ -92,8 +89,8 @@ impl Cursor {
                 chunks.push(chunk);
             }
         }
-        let is_last = false;
-        Ok((self, Batch { chunks, is_last }))
+
+        Ok((self, Batch { chunks, is_last: false }))
     }
 }
 
