@@ -8,6 +8,7 @@ use types::mirror::DiskState;
 
 use super::*;
 use crate::device::status::UNCONFIGURED;
+use crate::host::VolumeFacts;
 use crate::testing::{NODE, PEER, SIZE, order, spec};
 
 const ID: MirrorId = MirrorId::MAX;
