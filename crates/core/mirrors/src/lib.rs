@@ -1,8 +1,8 @@
 //! The leader's decisions about replicated volumes, as pure functions of the cluster state.
 //!
-//! A *mirror* is one DRBD device with a *copy* on each of two nodes: the *primary*, which mounts it,
-//! and the *standby*. The volumes in it are its *members*. Every change of its spec begins a new
-//! *term*, and a node's report counts only for the term that it names.
+//! A *mirror* is one DRBD device with a *copy* on each of two nodes: the *primary*, which mounts
+//! it, and the *standby*. The volumes in it are its *members*. Every change of its spec begins a
+//! new *term*, and a node's report counts only for the term that it names.
 //!
 //! - [`MirrorKeeper`]: the pipeline stage that creates mirrors, changes their phases, and keeps
 //!   claims and tasks with the primary.

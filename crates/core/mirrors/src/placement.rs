@@ -20,8 +20,8 @@ pub(crate) fn group_of(view: &State, mirror: &Mirror) -> Group {
 /// Why a node cannot allocate `size` more bytes for a copy.
 pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
     let Some(report) = view.mirror_report(node) else {
-        let reason = "it has not reported on its disks, which takes a moment after a join, and needs \
-                   swarmd 0.4.0 or later with a Docker Engine";
+        let reason = "it has not reported on its disks, which takes a moment after a join, and \
+                      needs swarmd 0.4.0 or later with a Docker Engine";
         return Some(reason.to_owned());
     };
     if !report.unsupported.is_empty() {

@@ -1,9 +1,9 @@
 //! Validates the volumes of a service spec, and warns of risky ones.
 //!
-//! [`check`] runs whenever a service is created or updated. The spec has no tasks yet, so the checks
-//! look at a placeholder for its first task. Each of its volumes is a [`VolumeUse`], which says
-//! whether the volume is claimed (`slot`), whether the task waits for the claimed node (`waits`),
-//! and whether all replicas use the same copy (`is_sole`). See `design/volumes.md`.
+//! [`check`] runs whenever a service is created or updated. The spec has no tasks yet, so the
+//! checks look at a placeholder for its first task. Each of its volumes is a [`VolumeUse`], which
+//! says whether the volume is claimed (`slot`), whether the task waits for the claimed node
+//! (`waits`), and whether all replicas use the same copy (`is_sole`). See `design/volumes.md`.
 
 use cluster_state::State;
 use types::claim::{Copies, PIN_LABEL};
@@ -114,7 +114,8 @@ fn check_autoscale(state: &State, task: &Task) -> Result<()> {
         if has_copy_per_node && !volume.mount.readonly && volume.mount.copies().is_none() {
             return refuse(
                 &format!(
-                    "autoscaled replicas on different nodes would see different data in volume {:?}",
+                    "autoscaled replicas on different nodes would see different data in \
+                     volume {:?}",
                     volume.mount.source
                 ),
                 &format!(
@@ -237,7 +238,7 @@ fn asks_for_pinning(mount: &Mount) -> bool {
         || volume_claims::is_exclusive(mount)
 }
 
-/// Whether the volume has several writers anyway, so that one more during an update is no risk.
+/// Whether the volume has several writers anyway, so that one more during an update adds no risk.
 fn replicas_share_one_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
     mount.copies() == Some(Copies::One)
         && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })

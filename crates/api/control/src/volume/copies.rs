@@ -1,7 +1,8 @@
 //! Checks `x-copies`, which says whether a volume has one copy, one per node, or shared storage.
 //!
 //! Without that setting, replicas on different nodes can write to separate copies unnoticed. This
-//! module also reports such volumes and host paths, and lets an operator select the copy that stays.
+//! module also reports such volumes and host paths, and lets an operator select the copy that
+//! stays.
 
 use std::collections::BTreeSet;
 

@@ -75,7 +75,8 @@ pub(crate) fn count_return_rules(rules: &str) -> usize {
 pub(crate) fn skip_rules(verb: &str) -> String {
     format!(
         "rule {verb} pref {SKIP_TO} nop protocol kernel\n\
-         rule {verb} pref {SKIP_FROM} not fwmark {MARK}/{MARK_MASK} goto {SKIP_TO} protocol kernel\n"
+         rule {verb} pref {SKIP_FROM} not fwmark {MARK}/{MARK_MASK} goto {SKIP_TO} \
+         protocol kernel\n"
     )
 }
 
