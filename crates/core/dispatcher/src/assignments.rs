@@ -2,6 +2,10 @@
 //!
 //! Only IDs are kept. Each message is built from the latest committed state, so a slow node costs a
 //! set of IDs rather than a queue of messages.
+//!
+//! The first message of a stream is complete. After that, [`AssignmentSet::mark`] collects the
+//! tasks that change, and each message carries only those. A secret or config is sent before the
+//! first task that uses it, and removed after the last one. See `design/dispatcher.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +34,7 @@ pub(crate) struct AssignmentSet {
     /// A message waits in the stream's queue.
     pub(crate) busy: bool,
     pub(crate) last_sent_at: Timestamp,
+    /// The number of the last message, or zero before the first.
     sequence: u64,
     /// The tasks that were sent to the node.
     sent: BTreeSet<TaskId>,
@@ -43,8 +48,10 @@ pub(crate) struct AssignmentSet {
 /// Changes of one message, in the order they are sent.
 #[derive(Default)]
 struct Message {
-    gained: Vec<AssignmentChange>,
+    /// The secrets and configs that the node does not have yet.
+    new_dependencies: Vec<AssignmentChange>,
     tasks: Vec<AssignmentChange>,
+    /// The secrets and configs that lost their last user. A later task may acquire one again.
     released: BTreeSet<ItemId>,
 }
 
@@ -68,25 +75,28 @@ impl AssignmentSet {
         let Some(id) = new.or(old).map(|t| t.id) else {
             return false;
         };
-        let Some(why) = relevance(old, new) else {
+        let Some(outdated) = outdated_part(old, new) else {
             return false;
         };
+
+        // There is nothing to remove or release if the node never received it.
         if new.is_none() && !self.sent.contains(&id) && !self.dirty.contains_key(&id) {
             return false;
         }
-        if why == Dirty::Dependencies && !self.uses.contains_key(&id) {
+        if outdated == Dirty::Dependencies && !self.uses.contains_key(&id) {
             return false;
         }
-        let entry = self.dirty.entry(id).or_insert(why);
-        *entry = (*entry).max(why);
+
+        let entry = self.dirty.entry(id).or_insert(outdated);
+        *entry = (*entry).max(outdated);
         true
     }
 
     /// Marks every task of the node.
     pub(crate) fn mark_all(&mut self, view: &State, node: NodeId) {
-        let present = view.tasks().on_node(node).map(|t| t.id);
-        let all: Vec<_> = present.chain(self.sent.iter().copied()).collect();
-        self.dirty.extend(all.into_iter().map(|id| (id, Dirty::Task)));
+        let stored = view.tasks().on_node(node).map(|t| t.id);
+        let task_ids: Vec<_> = stored.chain(self.sent.iter().copied()).collect();
+        self.dirty.extend(task_ids.into_iter().map(|id| (id, Dirty::Task)));
     }
 
     /// Whether there is something to send.
@@ -95,7 +105,7 @@ impl AssignmentSet {
     }
 
     /// Builds the next message, or returns `None` if the node is up to date.
-    pub(crate) fn next(&mut self, view: &State, node: NodeId) -> Option<Assignments> {
+    pub(crate) fn next_message(&mut self, view: &State, node: NodeId) -> Option<Assignments> {
         let mut message = Message::default();
         let kind = if self.sequence == 0 {
             self.dirty.clear();
@@ -112,6 +122,7 @@ impl AssignmentSet {
             }
             AssignmentKind::Incremental
         };
+
         debug_assert_eq!(
             self.users.is_empty(),
             self.uses.is_empty(),
@@ -121,6 +132,7 @@ impl AssignmentSet {
             self.uses.len() <= self.sent.len(),
             "only tasks that the node was told hold anything"
         );
+
         let applies_to = self.sequence;
         self.sequence += 1;
         Some(Assignments {
@@ -133,20 +145,20 @@ impl AssignmentSet {
 
     fn add_dirty_tasks(&mut self, view: &State, node: NodeId, message: &mut Message) {
         for _ in 0..ASSIGNMENTS_TASKS_MAX {
-            let Some((id, why)) = self.dirty.pop_first() else {
+            let Some((id, outdated)) = self.dirty.pop_first() else {
                 break;
             };
-            let task = view.tasks().get(id);
-            let task = task.filter(|t| t.node_id == Some(node) && is_for_node(t));
+
+            let task =
+                view.tasks().get(id).filter(|task| task.node_id == Some(node) && is_for_node(task));
             match task {
-                Some(task) if why == Dirty::Task || !self.sent.contains(&id) => {
+                Some(task) if outdated == Dirty::Task || !self.sent.contains(&id) => {
                     self.send_task(view, task, message);
                 }
                 Some(task) => self.sync_dependencies(view, task, message),
                 None if self.sent.remove(&id) => {
-                    self.release(id, message);
-                    let gone = AssignmentChange::Remove(ItemId::Task(id));
-                    message.tasks.push(gone);
+                    self.release_dependencies(id, message);
+                    message.tasks.push(AssignmentChange::Remove(ItemId::Task(id)));
                 }
                 None => {}
             }
@@ -157,42 +169,46 @@ impl AssignmentSet {
         self.sync_dependencies(view, task, message);
         debug_assert!(is_for_node(task), "a node sees only what was committed to it");
         self.sent.insert(task.id);
-        let update = AssignmentChange::Update(Item::Task(for_agent(view, task)));
+        let update = AssignmentChange::Update(Item::Task(prepare_for_agent(view, task)));
         message.tasks.push(update);
     }
 
     /// Acquires the dependencies of an active task, or releases those of a finished one.
     fn sync_dependencies(&mut self, view: &State, task: &Task, message: &mut Message) {
         if !task.is_active() {
-            self.release(task.id, message);
+            self.release_dependencies(task.id, message);
             return;
         }
         if self.uses.contains_key(&task.id) {
             return;
         }
+
         let mut held = Vec::new();
         for dependency in dependencies(task) {
             // Skip a missing secret or config. The node reports the error.
             let Some(item) = lookup(view, dependency) else {
                 continue;
             };
+
             let users = self.users.entry(dependency).or_default();
             if users.is_empty() {
-                message.gained.push(AssignmentChange::Update(item));
+                message.new_dependencies.push(AssignmentChange::Update(item));
             }
             users.insert(task.id);
             held.push(dependency);
         }
+
         if !held.is_empty() {
             self.uses.insert(task.id, held);
         }
     }
 
-    fn release(&mut self, id: TaskId, message: &mut Message) {
+    fn release_dependencies(&mut self, id: TaskId, message: &mut Message) {
         for dependency in self.uses.remove(&id).into_iter().flatten() {
             let Some(users) = self.users.get_mut(&dependency) else {
                 continue;
             };
+
             let was_user = users.remove(&id);
             debug_assert!(was_user, "users and uses are each other's reverse");
             if users.is_empty() {
@@ -209,6 +225,7 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
     if required.is_empty() {
         return;
     }
+
     let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
     let mounts = spec.task.container_mut().into_iter().flat_map(|c| &mut c.mounts);
     for mount in mounts.filter(|mount| required.contains(&mount.source.as_str())) {
@@ -220,35 +237,48 @@ fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
 /// Turns host paths back into bind mounts for a stock engine or an earlier release, which could
 /// neither create the path of such a volume nor mount a file.
 fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let mut mounts = volume_claims::named_volumes(&task.service_spec);
-    let node = || view.nodes().get(task.node_id?);
-    if mounts.all(|mount| mount.original_bind().is_none())
-        || node().is_some_and(|node| types::host_path::is_supported(node))
-    {
+    let has_host_paths = volume_claims::named_volumes(&task.service_spec)
+        .any(|mount| mount.original_bind().is_some());
+    if !has_host_paths {
         return;
     }
+    let node = task.node_id.and_then(|id| view.nodes().get(id));
+    if node.is_some_and(|node| types::host_path::is_supported(node)) {
+        return;
+    }
+
     let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
-    let container = spec.task.container_mut().into_iter();
-    for mount in container.flat_map(|c| &mut c.mounts) {
+    for mount in spec.task.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
         if let Some(bind) = mount.original_bind() {
             *mount = bind;
         }
     }
 }
 
-/// Prepares a task for sending. A stopping task gets the grace period that applies now.
-fn for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
-    let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
-    let service = task.service_id.filter(|_| stops);
-    let service = service.and_then(|id| view.services().get(id));
-    let grace = service.map(|service| task.stop_grace_period(&service.spec));
-    let mut sent = task.clone();
-    if grace.is_some_and(|grace| grace != task.spec().stop_grace_period()) {
-        let spec = Arc::make_mut(&mut Arc::make_mut(&mut sent).service_spec);
+/// Gives a stopping task the grace period that applies now, which a service update may have
+/// changed.
+fn update_stop_grace_period(view: &State, task: &Task, sent: &mut Arc<Task>) {
+    let is_stopping = task.desired_state >= TaskState::Shutdown && task.is_active();
+    if !is_stopping {
+        return;
+    }
+    let Some(service) = task.service_id.and_then(|id| view.services().get(id)) else {
+        return;
+    };
+
+    let grace = task.stop_grace_period(&service.spec);
+    if grace != task.spec().stop_grace_period() {
+        let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
         if let Some(container) = spec.task.container_mut() {
-            container.stop_grace_period = grace;
+            container.stop_grace_period = Some(grace);
         }
     }
+}
+
+/// Returns the task as its agent receives it. The task is copied only if it must be adjusted.
+fn prepare_for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
+    let mut sent = task.clone();
+    update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
     restore_binds(view, task, &mut sent);
     sent
@@ -256,15 +286,15 @@ fn for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
 
 impl Message {
     fn is_empty(&self, users: &BTreeMap<ItemId, BTreeSet<TaskId>>) -> bool {
-        self.gained.is_empty()
+        self.new_dependencies.is_empty()
             && self.tasks.is_empty()
-            && self.released.iter().all(|d| users.contains_key(d))
+            && self.released.iter().all(|id| users.contains_key(id))
     }
 
     /// Orders the changes: new dependencies, then tasks, then the removal of unused dependencies.
     fn finish(self, users: &BTreeMap<ItemId, BTreeSet<TaskId>>) -> Vec<AssignmentChange> {
-        let unused = self.released.into_iter().filter(|d| !users.contains_key(d));
-        let mut changes = self.gained;
+        let unused = self.released.into_iter().filter(|id| !users.contains_key(id));
+        let mut changes = self.new_dependencies;
         changes.extend(self.tasks);
         changes.extend(unused.map(AssignmentChange::Remove));
         changes
@@ -277,7 +307,7 @@ fn is_for_node(task: &Task) -> bool {
 }
 
 /// Returns the part of the assignment that a task change invalidates, if any.
-fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
+fn outdated_part(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
     let Some(new) = new else {
         return Some(Dirty::Task);
     };
@@ -287,6 +317,7 @@ fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
     let Some(old) = old else {
         return Some(Dirty::Task);
     };
+
     let ended = !old.status.state.is_terminal() && new.status.state.is_terminal();
     // Managers set this state, so the node must learn of it and stop the task.
     let orphaned = new.status.state == TaskState::Orphaned;
@@ -320,14 +351,15 @@ fn dependencies(task: &Task) -> BTreeSet<ItemId> {
     let container = spec.container();
     let secrets = container.into_iter().flat_map(|c| &c.secrets);
     let configs = container.into_iter().flat_map(|c| &c.configs);
-    let listed = spec.resource_references.iter().filter_map(|r| match r.kind {
-        ResourceKind::Secret => r.resource_id.parse().ok().map(ItemId::Secret),
-        ResourceKind::Config => r.resource_id.parse().ok().map(ItemId::Config),
+    let listed = spec.resource_references.iter().filter_map(|reference| match reference.kind {
+        ResourceKind::Secret => reference.resource_id.parse().ok().map(ItemId::Secret),
+        ResourceKind::Config => reference.resource_id.parse().ok().map(ItemId::Config),
         ResourceKind::Task | ResourceKind::Volume => None,
     });
+
     secrets
-        .map(|r| ItemId::Secret(r.secret_id))
-        .chain(configs.map(|r| ItemId::Config(r.config_id)))
+        .map(|reference| ItemId::Secret(reference.secret_id))
+        .chain(configs.map(|reference| ItemId::Config(reference.config_id)))
         .chain(listed)
         .collect()
 }

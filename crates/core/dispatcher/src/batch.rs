@@ -14,13 +14,16 @@ use crate::limits::{BATCH_INTERVAL, BATCH_REPORTS_MAX, BATCHES_IN_FLIGHT_MAX, RE
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
     pub(crate) reports: BTreeMap<TaskId, TaskStatus>,
+    /// The calls to answer once the pending reports are committed.
     calls: Vec<CallId>,
     /// Nodes whose record may have to change.
     nodes: BTreeSet<NodeId>,
     /// Lost nodes whose tasks must be orphaned.
     orphaned: BTreeSet<NodeId>,
     in_flight: BTreeMap<BatchId, InFlight>,
+    /// The ID of the last batch.
     serial: u64,
+    /// The earliest time for the next batch.
     not_before: Timestamp,
 }
 
@@ -42,23 +45,22 @@ pub(crate) struct Contents {
 
 impl Batcher {
     /// Adds the reports of a call. A report with an earlier state than the pending one is dropped.
-    pub(crate) fn report(&mut self, call: CallId, updates: Vec<(TaskId, TaskStatus)>) {
+    pub(crate) fn add_reports(&mut self, call: CallId, updates: Vec<(TaskId, TaskStatus)>) {
         self.calls.push(call);
         for (task, status) in updates {
-            match self.reports.get(&task) {
-                Some(waiting) if waiting.state > status.state => {}
-                _ => {
-                    self.reports.insert(task, status);
-                }
+            let is_stale =
+                self.reports.get(&task).is_some_and(|pending| pending.state > status.state);
+            if !is_stale {
+                self.reports.insert(task, status);
             }
         }
     }
 
-    pub(crate) fn node(&mut self, node: NodeId) {
+    pub(crate) fn add_node_update(&mut self, node: NodeId) {
         self.nodes.insert(node);
     }
 
-    pub(crate) fn orphan(&mut self, node: NodeId) {
+    pub(crate) fn orphan_tasks_on(&mut self, node: NodeId) {
         self.orphaned.insert(node);
     }
 
@@ -80,11 +82,15 @@ impl Batcher {
 
     /// Takes the contents of the next batch, if it is due.
     pub(crate) fn take(&mut self, now: Timestamp) -> Option<Contents> {
-        let is_full = self.reports.len() >= BATCH_REPORTS_MAX;
         let due = self.wake_at()?;
-        if now < due && !(is_full && due.since(now) <= BATCH_INTERVAL) {
+
+        // A full batch skips the usual interval, but not the longer pause after a refusal.
+        let is_full = self.reports.len() >= BATCH_REPORTS_MAX;
+        let may_go_early = is_full && due.since(now) <= BATCH_INTERVAL;
+        if now < due && !may_go_early {
             return None;
         }
+
         self.not_before = now.plus(BATCH_INTERVAL);
         Some(Contents {
             reports: std::mem::take(&mut self.reports),
@@ -100,6 +106,7 @@ impl Batcher {
             self.in_flight.len() < BATCHES_IN_FLIGHT_MAX,
             "batches under way are bounded"
         );
+
         self.serial += 1;
         let id = BatchId(self.serial);
         self.in_flight.insert(id, batch);

@@ -5,7 +5,8 @@
 //! therefore durable. A leader that steps down drops the value.
 //!
 //! Nothing here reads a clock, draws random numbers, does I/O or knows the wire format. Nothing is
-//! written unless something changed: an idle cluster leaves the log alone.
+//! written unless something changed: an idle cluster leaves the log alone. See
+//! `design/dispatcher.md`.
 
 mod assignments;
 mod batch;

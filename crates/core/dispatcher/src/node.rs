@@ -1,4 +1,13 @@
 //! The leader's in-memory state of one node: its session and its desired status.
+//!
+//! A node's [`Presence`] determines the state in its stored record:
+//!
+//! ```text
+//! Awaited (UNKNOWN) ─registers─> Present (READY) ─daemon stops─> Away (DISCONNECTED)
+//! ```
+//!
+//! From each of these, a missed deadline leads to `Lost` (DOWN). A node that registers again
+//! becomes `Present`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -56,7 +65,9 @@ pub(crate) struct Session {
     pub(crate) announced: bool,
     pub(crate) session_stream: Option<SessionStream>,
     pub(crate) assignments: Option<AssignmentSet>,
+    /// See [`OpenSession::machine`].
     pub(crate) machine: Option<u64>,
+    /// The number of heartbeats in this session.
     pub(crate) heartbeats: u64,
     /// The other machines that tried to register as this node, each with the value of `heartbeats`
     /// at its first attempt.
@@ -72,6 +83,13 @@ pub(crate) struct SessionStream {
     pub(crate) stream: StreamId,
     pub(crate) busy: bool,
     pub(crate) dirty: bool,
+}
+
+impl SessionStream {
+    /// Returns a stream whose first message is yet to be sent.
+    pub(crate) fn new(stream: StreamId) -> Self {
+        Self { stream, busy: false, dirty: true }
+    }
 }
 
 /// Counts registrations against the limit.
@@ -98,6 +116,11 @@ impl Entry {
         }
     }
 
+    /// Returns the node's assignments stream, if it is open.
+    pub(crate) fn assignments(&mut self) -> Option<&mut AssignmentSet> {
+        self.session()?.assignments.as_mut()
+    }
+
     /// Returns the ID of the node's machine, if known.
     pub(crate) fn machine(&self) -> Option<u64> {
         match &self.presence {
@@ -108,34 +131,32 @@ impl Entry {
     }
 
     /// Counts a registration; false if there were too many.
-    pub(crate) fn admit(&mut self, now: Timestamp) -> bool {
-        let r = &mut self.registrations;
-        if now.since(r.since) > REGISTRATION_WINDOW {
-            r.since = now;
-            r.count = 0;
+    pub(crate) fn admit_registration(&mut self, now: Timestamp) -> bool {
+        let window = &mut self.registrations;
+        if now.since(window.since) > REGISTRATION_WINDOW {
+            window.since = now;
+            window.count = 0;
         }
-        r.count += 1;
-        r.count <= REGISTRATIONS_MAX
+
+        window.count += 1;
+        window.count <= REGISTRATIONS_MAX
     }
 
     /// Returns the desired record, or `None` to leave it unchanged.
-    pub(crate) fn desired<'a>(&'a self, node: &'a Node) -> Option<DesiredRecord<'a>> {
-        let addr = node.status.addr.clone();
-        let (state, message, addr, description) = match &self.presence {
+    pub(crate) fn desired_record<'a>(&'a self, node: &'a Node) -> Option<DesiredRecord<'a>> {
+        let (state, message) = match &self.presence {
             Presence::Absent => return None,
             Presence::Awaited if node.status.state == NodeState::Down => return None,
-            Presence::Awaited => (NodeState::Unknown, LEADER_CHANGED, addr, None),
-            Presence::Away { .. } => (NodeState::Disconnected, AWAY, addr, None),
-            Presence::Lost { message } => (NodeState::Down, message.as_ref(), addr, None),
-            Presence::Present(s) => {
-                let description = s.description.as_ref().map(Cow::Borrowed);
-                (NodeState::Ready, s.message.as_str(), s.addr.clone(), description)
-            }
+            Presence::Awaited => (NodeState::Unknown, LEADER_CHANGED),
+            Presence::Away { .. } => (NodeState::Disconnected, AWAY),
+            Presence::Lost { message } => (NodeState::Down, message.as_ref()),
+            Presence::Present(session) => return Some(session.desired_record()),
         };
-        Some(DesiredRecord {
-            status: NodeStatus { state, message: message.to_owned(), addr },
-            description,
-        })
+
+        // Without a session, the stored address and description stay as they are.
+        let status =
+            NodeStatus { state, message: message.to_owned(), addr: node.status.addr.clone() };
+        Some(DesiredRecord { status, description: None })
     }
 }
 
@@ -158,23 +179,35 @@ pub(crate) const HEARTBEAT_FAILURE_UNKNOWN: &str =
 // === impl Session ===
 
 impl Session {
+    fn desired_record(&self) -> DesiredRecord<'_> {
+        let status = NodeStatus {
+            state: NodeState::Ready,
+            message: self.message.clone(),
+            addr: self.addr.clone(),
+        };
+        DesiredRecord { status, description: self.description.as_ref().map(Cow::Borrowed) }
+    }
+
     /// Rejects a registration from another machine while this session is connected. A clone would
     /// report all of the node's tasks as gone.
     pub(crate) fn reject_clone(&mut self, open: &OpenSession) -> Option<CallError> {
-        let other = open.machine?;
-        if self.machine? == other || self.streams().next().is_none() {
+        let claimant = open.machine?;
+        if self.machine? == claimant || self.streams().next().is_none() {
             return None;
         }
+
+        // This session's machine may have died. Only further heartbeats prove that it is alive.
         if self.claims.len() > CLAIMS_MAX {
             self.claims.pop_last();
         }
-        let first = *self.claims.entry(other).or_insert(self.heartbeats);
+        let heartbeats_at_claim = *self.claims.entry(claimant).or_insert(self.heartbeats);
         debug_assert!(self.claims.len() <= CLAIMS_MAX + 1, "claims are bounded");
-        if self.heartbeats - first < HEARTBEATS_AS_PROOF {
+        if self.heartbeats - heartbeats_at_claim < HEARTBEATS_AS_PROOF {
             return Some(CallError::Contested(self.addr.clone()));
         }
+
         // If the other machine tries again, this session must prove again that it is alive.
-        self.claims.remove(&other);
+        self.claims.remove(&claimant);
         self.message = format!("a copy of this node at {} was refused", open.addr);
         Some(CallError::Duplicate {
             node: open.node,
@@ -185,8 +218,8 @@ impl Session {
 
     /// The streams that are open.
     pub(crate) fn streams(&self) -> impl Iterator<Item = StreamId> {
-        let session_stream = self.session_stream.as_ref().map(|o| o.stream);
-        session_stream.into_iter().chain(self.assignments.as_ref().map(|a| a.stream))
+        let session_stream = self.session_stream.as_ref().map(|open| open.stream);
+        session_stream.into_iter().chain(self.assignments.as_ref().map(|set| set.stream))
     }
 }
 
@@ -195,9 +228,11 @@ impl Session {
 impl DesiredRecord<'_> {
     /// Whether the stored record already matches.
     pub(crate) fn matches(&self, node: &Node) -> bool {
-        let described = match &self.description {
+        let same_description = match &self.description {
             None => true,
-            Some(wanted) => node.description.as_ref().is_some_and(|d| d == wanted.as_ref()),
+            Some(wanted) => {
+                node.description.as_ref().is_some_and(|stored| stored == wanted.as_ref())
+            }
         };
         // An unknown node keeps the message from the first leader change.
         let same_status = if self.status.state == NodeState::Unknown {
@@ -205,7 +240,7 @@ impl DesiredRecord<'_> {
         } else {
             node.status == self.status
         };
-        described && same_status
+        same_description && same_status
     }
 
     /// Returns the updated node.

@@ -15,16 +15,22 @@ use crate::node::{
 };
 
 impl Dispatcher {
-    pub(super) fn committed(&mut self, commit: &Commit, cx: Context<'_>) {
+    pub(super) fn handle_commit(&mut self, commit: &Commit, cx: Context<'_>) {
         for change in &commit.changes {
             match change {
-                Change::Task(d) => self.task_changed(d.old.as_deref(), d.new.as_deref(), cx),
-                Change::Node(d) => self.node_changed(d.old.as_deref(), d.new.as_deref(), cx),
-                Change::Cluster(d) => {
-                    let facts = |c: &Arc<Cluster>| {
-                        (c.root_ca.ca_cert.clone(), c.network_bootstrap_keys.clone())
+                Change::Task(delta) => {
+                    self.task_changed(delta.old.as_deref(), delta.new.as_deref(), cx)
+                }
+                Change::Node(delta) => {
+                    self.node_changed(delta.old.as_deref(), delta.new.as_deref(), cx)
+                }
+                Change::Cluster(delta) => {
+                    let sent_to_agents = |cluster: &Arc<Cluster>| {
+                        (cluster.root_ca.ca_cert.clone(), cluster.network_bootstrap_keys.clone())
                     };
-                    if d.old.as_ref().map(facts) != d.new.as_ref().map(facts) {
+                    if delta.old.as_ref().map(sent_to_agents)
+                        != delta.new.as_ref().map(sent_to_agents)
+                    {
                         self.notify_all(cx);
                     }
                 }
@@ -37,13 +43,13 @@ impl Dispatcher {
         let Some(node) = new.or(old).and_then(|t| t.node_id) else {
             return;
         };
-        let session = self.nodes.get_mut(&node).and_then(Entry::session);
-        let Some(set) = session.and_then(|s| s.assignments.as_mut()) else {
+        let Some(set) = self.nodes.get_mut(&node).and_then(Entry::assignments) else {
             return;
         };
+
         if set.mark(old, new) && !set.busy {
-            let at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL).max(cx.now);
-            self.sends.set_once(node, at);
+            let send_at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL).max(cx.now);
+            self.sends.set_once(node, send_at);
         }
     }
 
@@ -52,17 +58,18 @@ impl Dispatcher {
             return;
         };
         let Some(new) = new else {
-            return self.forget(id);
+            return self.forget_node(id);
         };
+
         self.watch_orphans(new);
         if old.is_some_and(|old| concerns_agent(old, new)) {
             self.notify(id, cx);
         }
-        self.reconcile(id, cx);
+        self.reconcile_node(id, cx);
     }
 
     /// Ends the session and clears the timers of a node that was removed from the cluster.
-    pub(super) fn forget(&mut self, node: NodeId) {
+    pub(super) fn forget_node(&mut self, node: NodeId) {
         self.end_session(node, &CallError::NoSuchNode(node));
         self.nodes.remove(&node);
         self.heartbeats.clear(node);
@@ -80,41 +87,48 @@ impl Dispatcher {
         }
     }
 
+    /// Compares every node with the cluster state, after commits were missed.
     pub(super) fn resync(&mut self, cx: Context<'_>) {
-        let gone = |id: &NodeId| !cx.view.nodes().contains(*id);
-        let removed: Vec<_> = self.nodes.keys().copied().filter(gone).collect();
+        let removed: Vec<_> =
+            self.nodes.keys().copied().filter(|id| !cx.view.nodes().contains(*id)).collect();
         for node in removed {
-            self.forget(node);
+            self.forget_node(node);
         }
+
         for node in cx.view.nodes().iter() {
             self.watch_orphans(node);
         }
+
         let known: Vec<_> = self.nodes.keys().copied().collect();
         for node in known {
-            let session = self.nodes.get_mut(&node).and_then(Entry::session);
-            if let Some(set) = session.and_then(|s| s.assignments.as_mut()) {
+            if let Some(set) = self.nodes.get_mut(&node).and_then(Entry::assignments) {
                 set.mark_all(cx.view, node);
                 if !set.busy {
                     self.sends.set_once(node, cx.now);
                 }
             }
             self.notify(node, cx);
-            self.reconcile(node, cx);
+            self.reconcile_node(node, cx);
         }
     }
 
     /// Queues an update of a node's record if it is outdated, and otherwise announces its session.
-    pub(super) fn reconcile(&mut self, id: NodeId, cx: Context<'_>) {
+    pub(super) fn reconcile_node(&mut self, id: NodeId, cx: Context<'_>) {
         let (Some(entry), Some(node)) = (self.nodes.get_mut(&id), cx.view.nodes().get(id)) else {
             return;
         };
-        let Some(matches) = entry.desired(node).map(|w| w.matches(node)) else {
+        let Some(desired) = entry.desired_record(node) else {
             return;
         };
-        let is_idle = entry.in_flight.is_none();
-        if !matches && is_idle {
-            self.batcher.node(id);
-        } else if matches && let Some(session) = entry.session().filter(|s| !s.announced) {
+
+        if !desired.matches(node) {
+            // If an update is in flight, this runs again when its batch settles.
+            if entry.in_flight.is_none() {
+                self.batcher.add_node_update(id);
+            }
+        } else if let Some(session) = entry.session()
+            && !session.announced
+        {
             session.announced = true;
             self.send_session(id, cx);
         }
@@ -124,14 +138,16 @@ impl Dispatcher {
     pub(super) fn fire_timers(&mut self, cx: Context<'_>) {
         self.extend_after_stall(cx);
         while let Some(node) = self.heartbeats.pop(cx.now) {
-            self.lost(node, cx);
+            self.mark_lost(node, cx);
         }
+
         while let Some(node) = self.orphans.pop(cx.now) {
             if cx.view.tasks().on_node(node).any(|t| can_be_orphaned(t)) {
-                self.batcher.orphan(node);
+                self.batcher.orphan_tasks_on(node);
                 self.orphans.set(node, cx.now.plus(ORPHAN_RECHECK));
             }
         }
+
         while let Some(node) = self.sends.pop(cx.now) {
             self.send_assignments(node, cx);
         }
@@ -140,10 +156,12 @@ impl Dispatcher {
 
     /// Extends the deadlines after a stall of this process, whose queues may still hold heartbeats.
     pub(super) fn extend_after_stall(&mut self, cx: Context<'_>) {
-        let first = self.heartbeats.next();
-        if first.is_none_or(|at| cx.now.since(at) <= STALL_MAX) {
+        let was_stalled =
+            self.heartbeats.next().is_some_and(|deadline| cx.now.since(deadline) > STALL_MAX);
+        if !was_stalled {
             return;
         }
+
         let until = cx.now.plus(heartbeat_period(cx.view));
         while let Some(node) = self.heartbeats.pop(cx.now) {
             self.heartbeats.set(node, until);
@@ -151,31 +169,31 @@ impl Dispatcher {
     }
 
     /// Marks a node as down after missed heartbeats.
-    pub(super) fn lost(&mut self, node: NodeId, cx: Context<'_>) {
-        let known = self.nodes.get(&node).map(|e| &e.presence);
-        let message = match known {
+    pub(super) fn mark_lost(&mut self, node: NodeId, cx: Context<'_>) {
+        let message = match self.nodes.get(&node).map(|entry| &entry.presence) {
             Some(Presence::Awaited) => HEARTBEAT_FAILURE_UNKNOWN,
             Some(Presence::Away { .. }) => STAYED_AWAY,
             _ => HEARTBEAT_FAILURE,
         };
+
         self.end_session(node, &CallError::HeartbeatsMissed);
-        let message = message.into();
-        self.nodes.entry(node).or_default().presence = Presence::Lost { message };
-        self.reconcile(node, cx);
+        self.set_presence(node, Presence::Lost { message: message.into() });
+        self.reconcile_node(node, cx);
     }
 
     pub(super) fn send_assignments(&mut self, node: NodeId, cx: Context<'_>) {
-        let session = self.nodes.get_mut(&node).and_then(Entry::session);
-        let set = session.and_then(|s| s.assignments.as_mut());
-        let Some(set) = set.filter(|s| !s.busy && s.is_dirty()) else {
+        let Some(set) = self.nodes.get_mut(&node).and_then(Entry::assignments) else {
             return;
         };
-        let Some(message) = set.next(cx.view, node) else {
+        if set.busy || !set.is_dirty() {
+            return;
+        }
+        let Some(message) = set.next_message(cx.view, node) else {
             return;
         };
+
         set.busy = true;
         set.last_sent_at = cx.now;
-        let stream = set.stream;
-        self.effects.push(Effect::SendAssignments { stream, message });
+        self.effects.push(Effect::SendAssignments { stream: set.stream, message });
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use types::{Availability, NodeId, Task, TaskState};
 
-use super::{Context, Dispatcher, grace, heartbeat_period};
+use super::{Context, Dispatcher, heartbeat_period, heartbeat_timeout};
 use crate::error::CallError;
 use crate::input::{Absence, Answer};
 use crate::node::{Entry, Presence};
 
 impl Dispatcher {
-    pub(super) fn absent(
+    pub(super) fn handle_absence(
         &mut self,
         id: NodeId,
         absence: Absence,
@@ -20,9 +20,11 @@ impl Dispatcher {
         let node = cx.view.nodes().get(id).ok_or(CallError::NoSuchNode(id))?;
         let period = heartbeat_period(cx.view);
         if let Absence::Left { machine } = absence {
-            return self.left(id, machine, cx).map(|()| Answer::Heartbeat { period });
+            self.handle_leave(id, machine, cx)?;
+            return Ok(Answer::Heartbeat { period });
         }
-        let since = match self.nodes.get(&id).map(|entry| &entry.presence) {
+
+        let away_since = match self.nodes.get(&id).map(|entry| &entry.presence) {
             // The daemon has not stopped yet, or is back.
             Some(Presence::Present(session)) if session.streams().next().is_some() => {
                 return Err(CallError::StaleSession);
@@ -34,25 +36,29 @@ impl Dispatcher {
                 return Err(CallError::NotRegistered);
             }
         };
+
         // Without a daemon, no task can stop or start. Do not wait for a node that is draining or
         // has a starting task, because the drain or the task's slot would be blocked.
-        let is_starting =
-            |t: &Arc<Task>| t.is_runnable() && t.is_active() && t.status.state < TaskState::Running;
-        let is_awaited = absence == Absence::TasksRun
+        let is_starting = |task: &Arc<Task>| {
+            task.is_runnable() && task.is_active() && task.status.state < TaskState::Running
+        };
+        let keeps_tasks = absence == Absence::TasksRun
             && node.spec.availability != Availability::Drain
             && !cx.view.tasks().on_node(id).any(is_starting);
-        if is_awaited {
+
+        if keeps_tasks {
             let machine = self.nodes.get(&id).and_then(Entry::machine);
             self.end_session(id, &CallError::Replaced);
-            let since = since.unwrap_or(cx.now);
-            self.nodes.entry(id).or_default().presence = Presence::Away { since, machine };
-            self.heartbeats.set(id, cx.now.plus(grace(period)));
-            self.reconcile(id, cx);
-        } else if let Some(since) = since {
+            let since = away_since.unwrap_or(cx.now);
+            self.set_presence(id, Presence::Away { since, machine });
+            self.heartbeats.set(id, cx.now.plus(heartbeat_timeout(period)));
+            self.reconcile_node(id, cx);
+        } else if let Some(since) = away_since {
             // Stop extending the deadline. The daemon still gets one grace period from when it
             // stopped, as it would without a keep-alive process.
-            self.heartbeats.set(id, since.plus(grace(period)).max(cx.now));
+            self.heartbeats.set(id, since.plus(heartbeat_timeout(period)).max(cx.now));
         }
+
         Ok(Answer::Heartbeat { period })
     }
 
@@ -61,15 +67,15 @@ impl Dispatcher {
     /// The call must come from the node's known machine, so that a clone with the same node ID
     /// cannot mark the original as down. If no machine is known, the call is rejected too; the node
     /// can then be removed without it.
-    fn left(&mut self, id: NodeId, machine: u64, cx: Context<'_>) -> Result<(), CallError> {
+    fn handle_leave(&mut self, id: NodeId, machine: u64, cx: Context<'_>) -> Result<(), CallError> {
         if self.nodes.get(&id).and_then(Entry::machine) != Some(machine) {
             return Err(CallError::NotRegistered);
         }
+
         self.end_session(id, &CallError::NotRegistered);
         self.heartbeats.clear(id);
-        let message = "it has left the cluster".into();
-        self.nodes.entry(id).or_default().presence = Presence::Lost { message };
-        self.reconcile(id, cx);
+        self.set_presence(id, Presence::Lost { message: "it has left the cluster".into() });
+        self.reconcile_node(id, cx);
         Ok(())
     }
 }

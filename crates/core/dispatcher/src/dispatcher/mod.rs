@@ -1,4 +1,15 @@
-//! The state machine: inputs in, effects out.
+//! The dispatcher's state machine.
+//!
+//! [`Dispatcher::handle`] passes an input to its handler, fires the timers that have expired, and
+//! proposes the next batch if one is due. The handlers are in these modules:
+//!
+//! - `sessions`: registration, streams and heartbeats.
+//! - `keep_alive`: nodes whose daemon is stopped while their tasks keep running.
+//! - `reports`: task status reports, and the batches that are written to the log.
+//! - `changes`: committed changes and timers.
+//!
+//! No handler writes a node's record directly. It sets the node's [`Presence`] in memory, and
+//! `reconcile_node` queues a write if the record differs. See `design/dispatcher.md`.
 
 mod changes;
 mod keep_alive;
@@ -20,7 +31,7 @@ use crate::node::{Entry, Presence};
 /// One term of leadership.
 #[derive(Debug, Clone)]
 pub struct LeaderInfo {
-    /// Term.
+    /// The raft term.
     pub term: u64,
     /// The leader's own node.
     pub node: NodeId,
@@ -34,7 +45,8 @@ pub struct Dispatcher {
     leader: LeaderInfo,
     nodes: BTreeMap<NodeId, Entry>,
     streams: BTreeMap<StreamId, NodeId>,
-    sessions: u64,
+    /// The serial number of the newest session.
+    last_session_serial: u64,
     /// The heartbeat period that the current deadlines are based on.
     period: Duration,
     /// When this leader took over.
@@ -68,11 +80,12 @@ impl Dispatcher {
     /// The effects of the first [`Input::Tick`], due at once, mark those nodes as unknown.
     pub fn new(leader: LeaderInfo, view: &State, now: Timestamp) -> Self {
         assert!(!leader.managers.is_empty(), "a leader is one of the managers it tells agents of");
-        let mut this = Self {
+
+        let mut dispatcher = Self {
             leader,
             nodes: BTreeMap::new(),
             streams: BTreeMap::new(),
-            sessions: 0,
+            last_session_serial: 0,
             period: heartbeat_period(view),
             began_at: now,
             recovery_deadline: now,
@@ -83,26 +96,28 @@ impl Dispatcher {
             batcher: Batcher::default(),
             effects: Vec::new(),
         };
+
         for node in view.nodes().iter() {
-            this.watch_orphans(node);
+            dispatcher.watch_orphans(node);
             if node.status.state != NodeState::Down {
-                let entry = this.nodes.entry(node.id).or_default();
-                entry.presence = Presence::Awaited;
-                this.heartbeats.set(node.id, this.registration_deadline(node.id, view));
+                dispatcher.set_presence(node.id, Presence::Awaited);
+                dispatcher.heartbeats.set(node.id, dispatcher.registration_deadline(node.id, view));
                 if node.status.state != NodeState::Unknown {
-                    this.batcher.node(node.id);
+                    dispatcher.batcher.add_node_update(node.id);
                 }
             }
         }
-        this
+
+        dispatcher
     }
 
     /// Extends the registration deadlines of workers after the cluster was restored from a backup
     /// or re-created by force. `ago` is the time from that recovery until this leader took over.
     /// The deadlines of managers do not change.
     pub fn extend_after_recovery(&mut self, ago: Duration, view: &State) {
-        let left = limits::RECOVERY_GRACE.saturating_sub(ago);
-        self.recovery_deadline = self.began_at.plus(left);
+        let remaining = limits::RECOVERY_GRACE.saturating_sub(ago);
+        self.recovery_deadline = self.began_at.plus(remaining);
+
         for (&node, entry) in &self.nodes {
             if matches!(entry.presence, Presence::Awaited) {
                 let until = self.registration_deadline(node, view);
@@ -122,6 +137,7 @@ impl Dispatcher {
     ) -> Vec<Effect> {
         let cx = Context { view, now };
         self.apply_period(cx);
+
         match input {
             Input::OpenSession(open) => self.open_session(open, cx, entropy),
             Input::OpenAssignments { stream, node, session } => {
@@ -131,22 +147,23 @@ impl Dispatcher {
             Input::StreamReady { stream } => self.stream_ready(stream, cx),
             Input::Heartbeat { call, node, session } => {
                 let result = self.heartbeat(node, &session, cx, entropy);
-                self.effects.push(Effect::Answer { call, result });
+                self.answer(call, result);
             }
             Input::Absent { call, node, absence } => {
-                let result = self.absent(node, absence, cx);
+                let result = self.handle_absence(node, absence, cx);
                 self.answer(call, result);
             }
             Input::UpdateStatus { call, node, session, updates } => {
-                self.update_status(call, (node, &session), updates, cx)
+                self.update_status(call, node, &session, updates, cx)
             }
-            Input::Committed(commit) => self.committed(&commit, cx),
+            Input::Committed(commit) => self.handle_commit(&commit, cx),
             Input::Resync => self.resync(cx),
-            Input::Settled { batch, outcome } => self.settled(batch, outcome, cx),
+            Input::Settled { batch, outcome } => self.batch_settled(batch, outcome, cx),
             Input::Managers(managers) => self.managers_changed(managers, cx),
             Input::Silent(nodes) => self.silent_changed(nodes, cx),
             Input::Tick => {}
         }
+
         self.fire_timers(cx);
         self.flush(cx);
         std::mem::take(&mut self.effects)
@@ -165,18 +182,21 @@ impl Dispatcher {
 
     /// How many nodes have a session.
     pub fn sessions(&self) -> usize {
-        let present = |e: &&Entry| matches!(e.presence, Presence::Present(_));
-        self.nodes.values().filter(present).count()
+        self.nodes.values().filter(|entry| matches!(entry.presence, Presence::Present(_))).count()
+    }
+
+    fn set_presence(&mut self, node: NodeId, presence: Presence) {
+        self.nodes.entry(node).or_default().presence = presence;
     }
 }
 
 /// The cluster's heartbeat period; never zero, which would make agents spin.
 pub(crate) fn heartbeat_period(view: &State) -> Duration {
-    let set = view.cluster().and_then(|c| c.spec.heartbeat_period);
-    set.filter(|p| !p.is_zero()).unwrap_or(defaults::HEARTBEAT_PERIOD)
+    let configured = view.cluster().and_then(|cluster| cluster.spec.heartbeat_period);
+    configured.filter(|period| !period.is_zero()).unwrap_or(defaults::HEARTBEAT_PERIOD)
 }
 
 /// Returns the heartbeat timeout for a period.
-pub(crate) fn grace(period: Duration) -> Duration {
+pub(crate) fn heartbeat_timeout(period: Duration) -> Duration {
     period.saturating_mul(defaults::HEARTBEAT_GRACE_MULTIPLIER)
 }

@@ -12,19 +12,23 @@ use crate::input::{Answer, BatchId, BatchOutcome, CallId, Effect};
 const NODE_LOST: &str = "its node has been down for too long";
 
 impl Dispatcher {
+    /// Queues the reports that change something. The call is answered once they are committed.
     pub(super) fn update_status(
         &mut self,
         call: CallId,
-        (node, session): (NodeId, &str),
+        node: NodeId,
+        session: &str,
         updates: Vec<(TaskId, TaskStatus)>,
         cx: Context<'_>,
     ) {
-        let checked = self.session(node, session).map(|_| ());
-        let changed = checked.and_then(|()| filter_updates(node, updates, cx.view));
-        match changed {
+        if let Err(error) = self.current_session(node, session) {
+            return self.answer(call, Err(error));
+        }
+
+        match filter_updates(node, updates, cx.view) {
             Err(error) => self.answer(call, Err(error)),
             Ok(changed) if changed.is_empty() => self.answer(call, Ok(Answer::Recorded)),
-            Ok(changed) => self.batcher.report(call, changed),
+            Ok(changed) => self.batcher.add_reports(call, changed),
         }
     }
 
@@ -37,23 +41,26 @@ impl Dispatcher {
         let Some(contents) = self.batcher.take(cx.now) else {
             return;
         };
+
         let mut plan = Plan::default();
         let nodes = self.plan_nodes(&contents, cx, &mut plan);
         self.plan_reports(&contents, cx, &mut plan);
         for node in &contents.orphaned {
             self.plan_orphans(*node, cx, &mut plan);
         }
+
         if plan.steps.is_empty() {
             for call in contents.calls {
                 self.answer(call, Ok(Answer::Recorded));
             }
             return;
         }
-        let calls = contents.calls;
-        let batch = self.batcher.launch(InFlight { calls, nodes });
+
+        let batch = self.batcher.launch(InFlight { calls: contents.calls, nodes });
         self.effects.push(Effect::Propose { batch, plan });
     }
 
+    /// Adds a step for each outdated node record, and returns those nodes.
     pub(super) fn plan_nodes(
         &mut self,
         batch: &Contents,
@@ -66,13 +73,17 @@ impl Dispatcher {
             else {
                 continue;
             };
-            let wanted = entry.desired(node).filter(|w| !w.matches(node));
-            let Some(updated) = wanted.map(|w| w.applied_to(node)) else {
+            let Some(desired) = entry.desired_record(node) else {
                 continue;
             };
+            if desired.matches(node) {
+                continue;
+            }
+            let updated = desired.applied_to(node);
+
             entry.in_flight = Some(self.batcher.next_id());
             planned.push(*id);
-            plan.push(crate::labels::record(cx.view, node, updated));
+            plan.push(crate::labels::update_node_step(cx.view, node, updated));
         }
         planned
     }
@@ -82,12 +93,14 @@ impl Dispatcher {
             let Some(task) = cx.view.tasks().get(*id) else {
                 continue;
             };
+
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
             status.stated_reason = recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
             if !is_change(task, &status) {
                 continue;
             }
+
             status.applied_by = Some(self.leader.node);
             debug_assert!(status.state >= task.status.state, "states never fall");
             status.applied_at = cx.now;
@@ -102,6 +115,7 @@ impl Dispatcher {
         if node.status.state != NodeState::Down {
             return;
         }
+
         // A node that comes back meanwhile changes its record, and the guard drops the step.
         for task in cx.view.tasks().on_node(id).filter(|t| can_be_orphaned(t)) {
             let status = TaskStatus {
@@ -118,10 +132,11 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn settled(&mut self, batch: BatchId, outcome: BatchOutcome, cx: Context<'_>) {
+    pub(super) fn batch_settled(&mut self, batch: BatchId, outcome: BatchOutcome, cx: Context<'_>) {
         let Some(done) = self.batcher.settle(batch) else {
             return;
         };
+
         let result = match outcome {
             BatchOutcome::Committed => Ok(Answer::Recorded),
             BatchOutcome::Refused => {
@@ -132,11 +147,15 @@ impl Dispatcher {
         for call in done.calls {
             self.answer(call, result.clone());
         }
+
+        // A node's presence may have changed while the batch was in flight.
         for node in done.nodes {
-            if let Some(entry) = self.nodes.get_mut(&node) {
-                entry.in_flight = entry.in_flight.filter(|b| *b != batch);
+            if let Some(entry) = self.nodes.get_mut(&node)
+                && entry.in_flight == Some(batch)
+            {
+                entry.in_flight = None;
             }
-            self.reconcile(node, cx);
+            self.reconcile_node(node, cx);
         }
     }
 }
@@ -174,11 +193,11 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
         TaskReason::Finished => reported.stated_reason != Some(reason),
         _ => reason.state() == TaskState::Failed,
     };
-    Some(if is_doubtful && task.desired_state >= TaskState::Shutdown {
-        TaskReason::Ordered
-    } else {
-        reason
-    })
+
+    if is_doubtful && task.desired_state >= TaskState::Shutdown {
+        return Some(TaskReason::Ordered);
+    }
+    Some(reason)
 }
 
 /// Whether a report advances a task's state or changes its details.
@@ -187,6 +206,7 @@ fn is_change(task: &Task, status: &TaskStatus) -> bool {
     if status.state != known.state {
         return known.state.may_become(status.state, types::Actor::Agent);
     }
+
     known.state.is_active()
         && (known.message != status.message
             || known.err != status.err

@@ -1,4 +1,11 @@
 //! Node sessions: registration, heartbeats and session messages.
+//!
+//! A node registers by opening its session stream. It learns the session's ID once its READY state
+//! is committed, and then opens the assignments stream and sends heartbeats. A closed stream does
+//! not end the session, but missed heartbeats and a new registration do.
+//!
+//! A stream carries one message at a time, and is *busy* until the shell reports that it is ready
+//! again. See "Sessions" in `design/dispatcher.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +15,7 @@ use cluster_state::State;
 use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
 use types::{Entropy, NodeId, NodeRole, Timestamp};
 
-use super::{Context, Dispatcher, grace, heartbeat_period};
+use super::{Context, Dispatcher, heartbeat_period, heartbeat_timeout};
 use crate::assignments::AssignmentSet;
 use crate::error::CallError;
 use crate::input::{Answer, Effect, Manager, OpenSession, SessionMessage, StreamId};
@@ -19,21 +26,24 @@ use crate::node::{Entry, Presence, Session, SessionStream};
 use crate::session_id::SessionId;
 
 impl Dispatcher {
+    /// Resumes the node's session or starts a new one, unless the node must be rejected.
     pub(super) fn open_session(
         &mut self,
         open: OpenSession,
         cx: Context<'_>,
         entropy: &mut dyn Entropy,
     ) {
-        let (node, stream) = (open.node, open.stream);
+        let OpenSession { node, stream, .. } = open;
         if !cx.view.nodes().contains(node) {
-            return self.refuse(stream, CallError::NoSuchNode(node));
+            return self.close_stream(stream, CallError::NoSuchNode(node));
         }
-        let present = self.nodes.get_mut(&node).and_then(Entry::session);
-        if let Some(error) = present.and_then(|session| session.reject_clone(&open)) {
-            self.refuse(stream, error);
-            return self.reconcile(node, cx);
+
+        let existing = self.nodes.get_mut(&node).and_then(Entry::session);
+        if let Some(error) = existing.and_then(|session| session.reject_clone(&open)) {
+            self.close_stream(stream, error);
+            return self.reconcile_node(node, cx);
         }
+
         if let Some(problem) = executor_problem(&open) {
             return self.mark_unusable(&open, problem, CallError::CannotRun, cx);
         }
@@ -41,39 +51,51 @@ impl Dispatcher {
             let error = CallError::NotIsolated;
             return self.mark_unusable(&open, error.to_string(), error, cx);
         }
+
         let entry = self.nodes.entry(node).or_default();
-        if is_current(entry, &open.session) {
+        if is_current_session(entry, &open.session) {
             self.streams.insert(stream, node);
-            return self.refresh(open, cx);
+            return self.resume_session(open, cx);
         }
-        if !entry.admit(cx.now) {
-            return self.refuse(stream, CallError::TooManyRegistrations(node));
+        if !entry.admit_registration(cx.now) {
+            return self.close_stream(stream, CallError::TooManyRegistrations(node));
         }
+        self.start_session(open, cx, entropy);
+    }
+
+    /// Gives the node a new session, which replaces any earlier one.
+    fn start_session(&mut self, open: OpenSession, cx: Context<'_>, entropy: &mut dyn Entropy) {
+        let OpenSession { node, stream, .. } = open;
         self.end_session(node, &CallError::Replaced);
         self.streams.insert(stream, node);
         debug_assert!(
             self.nodes.get_mut(&node).and_then(Entry::session).is_none(),
             "a node has one session"
         );
-        self.sessions += 1;
-        let id =
-            SessionId { term: self.leader.term, serial: self.sessions, nonce: entropy.next_u64() };
+
+        self.last_session_serial += 1;
+        let id = SessionId {
+            term: self.leader.term,
+            serial: self.last_session_serial,
+            nonce: entropy.next_u64(),
+        };
         let session = Session {
             id,
             addr: open.addr,
             description: open.description,
             announced: false,
-            session_stream: Some(session_stream(stream)),
+            session_stream: Some(SessionStream::new(stream)),
             assignments: None,
             machine: open.machine,
             heartbeats: 0,
             claims: BTreeMap::new(),
             message: String::new(),
         };
-        self.nodes.entry(node).or_default().presence = Presence::Present(Box::new(session));
-        let grace = grace(heartbeat_period(cx.view));
-        self.heartbeats.set(node, cx.now.plus(grace));
-        self.reconcile(node, cx);
+        self.set_presence(node, Presence::Present(Box::new(session)));
+
+        let timeout = heartbeat_timeout(heartbeat_period(cx.view));
+        self.heartbeats.set(node, cx.now.plus(timeout));
+        self.reconcile_node(node, cx);
     }
 
     /// Marks a node that cannot or must not run tasks as down, with `problem` as the reason. It
@@ -85,29 +107,29 @@ impl Dispatcher {
         error: CallError,
         cx: Context<'_>,
     ) {
-        let (node, stream) = (open.node, open.stream);
+        let OpenSession { node, stream, .. } = *open;
         self.end_session(node, &error);
         // Keep a heartbeat timeout from overwriting the reason.
         self.heartbeats.clear(node);
-        let message = problem.into();
-        self.nodes.entry(node).or_default().presence = Presence::Lost { message };
-        self.refuse(stream, error);
-        self.reconcile(node, cx);
+        self.set_presence(node, Presence::Lost { message: problem.into() });
+
+        self.close_stream(stream, error);
+        self.reconcile_node(node, cx);
     }
 
     /// Replaces the stream of an existing session, usually to update the node's description.
-    pub(super) fn refresh(&mut self, open: OpenSession, cx: Context<'_>) {
-        let entry = self.nodes.get_mut(&open.node);
-        let Some(session) = entry.and_then(Entry::session) else {
+    pub(super) fn resume_session(&mut self, open: OpenSession, cx: Context<'_>) {
+        let Some(session) = self.nodes.get_mut(&open.node).and_then(Entry::session) else {
             return;
         };
+
         session.addr = open.addr;
         session.description = open.description.or(session.description.take());
-        let old = session.session_stream.replace(session_stream(open.stream));
-        if let Some(old) = old {
-            self.refuse(old.stream, CallError::StreamReplaced);
+        if let Some(old) = session.session_stream.replace(SessionStream::new(open.stream)) {
+            self.close_stream(old.stream, CallError::StreamReplaced);
         }
-        self.reconcile(open.node, cx);
+
+        self.reconcile_node(open.node, cx);
         self.send_session(open.node, cx);
     }
 
@@ -118,14 +140,15 @@ impl Dispatcher {
         session: &str,
         cx: Context<'_>,
     ) {
-        let session = match self.session(node, session) {
+        let session = match self.current_session(node, session) {
             Ok(session) => session,
-            Err(error) => return self.refuse(stream, error),
+            Err(error) => return self.close_stream(stream, error),
         };
-        let old = session.assignments.replace(AssignmentSet::new(stream));
-        if let Some(old) = old {
-            self.refuse(old.stream, CallError::StreamReplaced);
+
+        if let Some(old) = session.assignments.replace(AssignmentSet::new(stream)) {
+            self.close_stream(old.stream, CallError::StreamReplaced);
         }
+
         self.streams.insert(stream, node);
         self.sends.set(node, cx.now);
     }
@@ -137,11 +160,11 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if session.session_stream.as_ref().is_some_and(|o| o.stream == stream) {
+
+        if session.session_stream.as_ref().is_some_and(|open| open.stream == stream) {
             session.session_stream = None;
         }
-        let assignments = session.assignments.as_ref();
-        if assignments.is_some_and(|a| a.stream == stream) {
+        if session.assignments.as_ref().is_some_and(|set| set.stream == stream) {
             session.assignments = None;
             self.sends.clear(node);
         }
@@ -154,17 +177,21 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if let Some(session_stream) = session.session_stream.as_mut().filter(|o| o.stream == stream)
+
+        if let Some(session_stream) = &mut session.session_stream
+            && session_stream.stream == stream
         {
             session_stream.busy = false;
             return self.send_session(node, cx);
         }
-        let set = session.assignments.as_mut();
-        if let Some(set) = set.filter(|a| a.stream == stream) {
+
+        if let Some(set) = &mut session.assignments
+            && set.stream == stream
+        {
             set.busy = false;
             if set.is_dirty() {
-                let at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL);
-                self.sends.set_once(node, at);
+                let send_at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL);
+                self.sends.set_once(node, send_at);
             }
         }
     }
@@ -176,14 +203,17 @@ impl Dispatcher {
         cx: Context<'_>,
         entropy: &mut dyn Entropy,
     ) -> Result<Answer, CallError> {
-        let session = self.session(node, session)?;
+        let session = self.current_session(node, session)?;
         session.heartbeats += 1;
-        let described = session.description.as_deref();
-        let is_own = described.is_some_and(NodeDescription::runs_swarmd);
+        let runs_swarmd = session.description.as_deref().is_some_and(NodeDescription::runs_swarmd);
+
         let period = jittered(heartbeat_period(cx.view), entropy);
-        let awaited =
-            if is_own { grace(period) } else { grace(period).max(period + STOCK_AGENT_RECONNECT) };
-        self.heartbeats.set(node, cx.now.plus(awaited));
+        let mut timeout = heartbeat_timeout(period);
+        if !runs_swarmd {
+            timeout = timeout.max(period + STOCK_AGENT_RECONNECT);
+        }
+        self.heartbeats.set(node, cx.now.plus(timeout));
+
         Ok(Answer::Heartbeat { period })
     }
 
@@ -192,21 +222,22 @@ impl Dispatcher {
     /// again.
     pub(super) fn apply_period(&mut self, cx: Context<'_>) {
         let period = heartbeat_period(cx.view);
-        let before = std::mem::replace(&mut self.period, period);
-        if period == before {
+        let old_period = std::mem::replace(&mut self.period, period);
+        if period == old_period {
             return;
         }
-        let latest = cx.now.plus(grace(period).max(limits::NEW_LEADER_GRACE));
+
+        let latest = cx.now.plus(heartbeat_timeout(period).max(limits::NEW_LEADER_GRACE));
         let mut deadlines = std::mem::take(&mut self.heartbeats);
-        while let Some(at) = deadlines.next()
-            && let Some(node) = deadlines.pop(at)
+        while let Some(deadline) = deadlines.next()
+            && let Some(node) = deadlines.pop(deadline)
         {
-            if period > before {
-                self.heartbeats.set(node, at.plus(grace(period - before)));
+            if period > old_period {
+                self.heartbeats.set(node, deadline.plus(heartbeat_timeout(period - old_period)));
                 continue;
             }
-            self.heartbeats.set(node, at.min(latest));
-            if at > latest {
+            self.heartbeats.set(node, deadline.min(latest));
+            if deadline > latest {
                 self.close_streams(node, &CallError::PeriodShortened);
             }
         }
@@ -217,12 +248,12 @@ impl Dispatcher {
         let streams: Vec<_> = session.iter().flat_map(|s| s.streams()).collect();
         for stream in streams {
             self.stream_closed(stream);
-            self.refuse(stream, error.clone());
+            self.close_stream(stream, error.clone());
         }
     }
 
     /// The node's session, if the named one is current.
-    pub(super) fn session(
+    pub(super) fn current_session(
         &mut self,
         node: NodeId,
         session: &str,
@@ -237,6 +268,7 @@ impl Dispatcher {
         if self.nodes.get_mut(&node).and_then(Entry::session).is_none() {
             return;
         }
+
         self.close_streams(node, error);
         debug_assert!(
             self.nodes
@@ -245,12 +277,13 @@ impl Dispatcher {
                 .is_none_or(|session| session.streams().next().is_none()),
             "no stream outlives its session"
         );
-        self.nodes.entry(node).or_default().presence = Presence::Absent;
+
+        self.set_presence(node, Presence::Absent);
         self.heartbeats.clear(node);
         self.sends.clear(node);
     }
 
-    pub(super) fn refuse(&mut self, stream: StreamId, error: CallError) {
+    pub(super) fn close_stream(&mut self, stream: StreamId, error: CallError) {
         self.streams.remove(&stream);
         self.effects.push(Effect::Close { stream, error });
     }
@@ -267,6 +300,7 @@ impl Dispatcher {
     pub(super) fn silent_changed(&mut self, silent: BTreeSet<NodeId>, cx: Context<'_>) {
         let changed: Vec<_> = silent.symmetric_difference(&self.silent).copied().collect();
         self.silent = silent;
+
         for node in changed {
             let entry = self.nodes.get(&node);
             if entry.is_some_and(|e| matches!(e.presence, Presence::Awaited)) {
@@ -278,9 +312,11 @@ impl Dispatcher {
 
     /// Returns the deadline by which a node must register with a new leader.
     pub(super) fn registration_deadline(&self, node: NodeId, view: &State) -> Timestamp {
-        let grace = grace(heartbeat_period(view));
-        let wait =
-            if self.silent.contains(&node) { grace } else { grace.max(limits::NEW_LEADER_GRACE) };
+        let mut wait = heartbeat_timeout(heartbeat_period(view));
+        if !self.silent.contains(&node) {
+            wait = wait.max(limits::NEW_LEADER_GRACE);
+        }
+
         let until = self.began_at.plus(wait);
         match view.nodes().get(node).map(|node| node.role) {
             Some(NodeRole::Worker) => until.max(self.recovery_deadline),
@@ -312,15 +348,16 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        let announced = session.announced;
         let Some(session_stream) = session.session_stream.as_mut() else {
             return;
         };
-        if !announced || !session_stream.dirty || session_stream.busy {
+        if !session.announced || !session_stream.dirty || session_stream.busy {
             return;
         }
+
         session_stream.dirty = false;
         session_stream.busy = true;
+
         let cluster = cx.view.cluster();
         let message = SessionMessage {
             session: session.id,
@@ -350,19 +387,21 @@ fn executor_problem(open: &OpenSession) -> Option<String> {
 /// services exist. Once the cluster has such a node, deployers cannot write specs, so further such
 /// nodes add no risk.
 fn would_expose_host(open: &OpenSession, view: &cluster_state::State) -> bool {
-    let has_deployers = || view.users().iter().any(|user| !user.stacks.is_empty());
-    let mut owned = view.stacks().iter().flat_map(|stack| &stack.owned.services);
-    let mut known = view.nodes().iter().flat_map(|node| &node.description);
-    open.description.iter().any(|new| new.runs_host_processes())
-        && (has_deployers() || owned.any(|id| view.services().contains(*id)))
-        && !known.any(|description| description.runs_host_processes())
+    if !open.description.as_deref().is_some_and(NodeDescription::runs_host_processes) {
+        return false;
+    }
+
+    let has_deployers = view.users().iter().any(|user| !user.stacks.is_empty());
+    let mut deployer_services = view.stacks().iter().flat_map(|stack| &stack.owned.services);
+    if !has_deployers && !deployer_services.any(|id| view.services().contains(*id)) {
+        return false;
+    }
+
+    let mut descriptions = view.nodes().iter().flat_map(|node| &node.description);
+    !descriptions.any(|description| description.runs_host_processes())
 }
 
-fn session_stream(stream: StreamId) -> SessionStream {
-    SessionStream { stream, busy: false, dirty: true }
-}
-
-fn is_current(entry: &mut Entry, session: &str) -> bool {
+fn is_current_session(entry: &mut Entry, session: &str) -> bool {
     let Ok(named) = session.parse::<SessionId>() else {
         return false;
     };
