@@ -28,9 +28,11 @@ impl Chains {
         &mut self,
         member: &mut Consensus,
         chain: Option<u64>,
-        (id, term, data): (ProposalId, u64, Bytes),
+        proposal: (ProposalId, u64, Bytes),
     ) {
+        let (id, term, data) = proposal;
         assert!(!self.is_broken(chain), "nothing follows a gap");
+
         member.handle(Input::Propose { id, term, data });
         if member.has_refused(id) {
             self.refused(chain);

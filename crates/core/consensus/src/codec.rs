@@ -43,6 +43,7 @@ pub(crate) fn encode_change(change: &MemberChange) -> Bytes {
 pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, DecodeError> {
     let mut reader = Reader { rest: bytes };
     reader.version()?;
+
     let change = match reader.u8()? {
         ADD_LEARNER => MemberChange::AddLearner(reader.member()?),
         UPDATE_ADDR => MemberChange::UpdateAddr(reader.member()?),
@@ -50,6 +51,7 @@ pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, DecodeError> {
         REMOVE => MemberChange::Remove(reader.id()?),
         _ => return Err(DecodeError),
     };
+
     reader.end()?;
     Ok(change)
 }
@@ -57,11 +59,13 @@ pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, DecodeError> {
 pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_u8(VERSION);
+
     bytes.put_u32(membership.members.len() as u32);
     for member in membership.members.values() {
         let role = if membership.voters.contains(&member.raft_id) { VOTER } else { LEARNER };
         put_member(&mut bytes, role, member);
     }
+
     bytes.put_u32(membership.removed.len() as u32);
     for id in &membership.removed {
         bytes.put_u64(id.get());
@@ -73,6 +77,7 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError>
     let mut reader = Reader { rest: bytes };
     let mut membership = Membership::default();
     reader.version()?;
+
     for _ in 0..reader.u32()? {
         let role = reader.u8()?;
         let member = reader.member()?;
@@ -83,9 +88,11 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError>
         };
         membership.members.insert(member.raft_id, member);
     }
+
     for _ in 0..reader.u32()? {
         membership.removed.insert(reader.id()?);
     }
+
     reader.end()?;
     Ok(membership)
 }
@@ -139,6 +146,7 @@ impl Reader<'_> {
         if length > MEMBER_TEXT_BYTES_MAX || length > self.rest.len() {
             return Err(DecodeError);
         }
+
         let (text, rest) = self.rest.split_at(length);
         self.rest = rest;
         String::from_utf8(text.to_vec()).map_err(|_| DecodeError)

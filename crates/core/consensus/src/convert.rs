@@ -87,6 +87,7 @@ pub(crate) fn message_to_raft(message: Message) -> eraftpb::Message {
         context: message.context,
         ..Default::default()
     };
+
     raft.set_msg_type(kind_to_raft(message.kind));
     raft.set_entries(message.entries.into_iter().map(entry_to_raft).collect());
     if let Some(meta) = &message.snapshot {
@@ -120,18 +121,26 @@ pub(crate) fn message_from_raft(
     if message.kind == MessageKind::Snapshot {
         message.snapshot = Some(snapshot_from_raft(raft.get_snapshot()));
     }
-    split(message, &raft.entries, bytes_max, post);
+
+    split_append(message, &raft.entries, bytes_max, post);
 }
 
 /// Splits an append at the size limit, because raft-rs batches appends without one.
-fn split(head: Message, entries: &[eraftpb::Entry], bytes_max: u64, mut post: impl FnMut(Message)) {
+fn split_append(
+    head: Message,
+    entries: &[eraftpb::Entry],
+    bytes_max: u64,
+    mut post: impl FnMut(Message),
+) {
     let mut part = head;
     let mut bytes = 0;
     for entry in entries {
         bytes += entry_bytes(entry);
-        if let (true, Some(last)) = (bytes > bytes_max, part.entries.last()) {
-            let (index, log_term) = (last.index, last.term);
-            let next = Message { index, log_term, entries: Vec::new(), ..part.clone_head() };
+        if bytes > bytes_max
+            && let Some(last) = part.entries.last()
+        {
+            // The next part continues after the last entry of this one.
+            let next = Message { index: last.index, log_term: last.term, ..part.without_entries() };
             post(std::mem::replace(&mut part, next));
             bytes = entry_bytes(entry);
         }
@@ -187,7 +196,7 @@ fn kind_from_raft(kind: MessageType) -> MessageKind {
 
 impl Message {
     /// This message without its entries.
-    fn clone_head(&self) -> Message {
+    fn without_entries(&self) -> Message {
         Message { entries: Vec::new(), context: self.context.clone(), snapshot: None, ..*self }
     }
 }

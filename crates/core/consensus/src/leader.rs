@@ -26,9 +26,12 @@ impl Consensus {
 
     /// Returns the active voter with the longest log, other than this member.
     pub fn best_successor(&self) -> Option<RaftId> {
-        let others = self.membership.voters.iter().filter(|id| **id != self.config.raft_id);
-        let active = others.filter(|id| self.is_active(**id));
-        active.max_by_key(|id| self.progress(**id).map(|p| p.matched)).copied()
+        self.membership
+            .voters
+            .iter()
+            .copied()
+            .filter(|id| *id != self.config.raft_id && self.is_active(*id))
+            .max_by_key(|id| self.progress(*id).map(|progress| progress.matched))
     }
 
     pub(crate) fn check_leader(&self) -> Result<(), Rejected> {
@@ -49,20 +52,27 @@ impl Consensus {
             return Err(Rejected::StaleTerm { current: self.raw.raft.term });
         }
         self.check_ready()?;
+
         let max = self.config.limits.entry_bytes_max;
         if data.is_empty() || data.len() > max {
             return Err(Rejected::BadSize { bytes: data.len(), max });
         }
+
         self.append(id, eraftpb::Entry { data, ..Default::default() })
     }
 
-    pub(crate) fn change(&mut self, id: ProposalId, change: &MemberChange) -> Result<(), Rejected> {
+    pub(crate) fn change_membership(
+        &mut self,
+        id: ProposalId,
+        change: &MemberChange,
+    ) -> Result<(), Rejected> {
         self.check_leader()?;
         // A change before the first commit of the term could leave two disjoint quorums.
         self.check_ready()?;
         if self.raw.raft.has_pending_conf() {
             return Err(ChangeRefused::InFlight.into());
         }
+
         match change {
             MemberChange::AddLearner(member) => self.check_add(member)?,
             MemberChange::Promote(learner) => self.check_promote(*learner)?,
@@ -74,13 +84,14 @@ impl Consensus {
                 }
             }
         }
+
         let mut entry = eraftpb::Entry::default();
         entry.set_entry_type(EntryType::EntryConfChange);
         entry.context = codec::encode_change(change);
         self.append(id, entry)
     }
 
-    pub(crate) fn transfer(&mut self, to: Option<RaftId>) -> Result<(), Rejected> {
+    pub(crate) fn transfer_leadership(&mut self, to: Option<RaftId>) -> Result<(), Rejected> {
         self.check_leader()?;
         let to = to.or_else(|| self.best_successor()).ok_or(ChangeRefused::NoCandidate)?;
         if to == self.config.raft_id {
@@ -95,6 +106,7 @@ impl Consensus {
         if !self.is_active(to) {
             return Err(ChangeRefused::NotActive(to).into());
         }
+
         self.raw.transfer_leader(to.get());
         Ok(())
     }
@@ -103,6 +115,7 @@ impl Consensus {
         if let Some(to) = self.raw.raft.lead_transferee.and_then(RaftId::new) {
             return Err(Rejected::Transferring { to });
         }
+
         let index = self.last_index() + 1;
         let mut message =
             eraftpb::Message { from: self.config.raft_id.get(), ..Default::default() };
@@ -110,8 +123,9 @@ impl Consensus {
         message.set_entries(vec![entry].into());
         // After the checks above, raft-rs drops a proposal only if too much is uncommitted.
         self.raw.step(message).map_err(|_| Rejected::Busy)?;
+
         assert_eq!(self.last_index(), index, "an accepted proposal is the last entry");
-        self.requests.proposed(index, self.raw.raft.term, id);
+        self.requests.add_proposal(index, self.raw.raft.term, id);
         Ok(())
     }
 
@@ -150,10 +164,11 @@ impl Consensus {
         if !progress.active {
             return Err(ChangeRefused::NotActive(id));
         }
+
         let behind = progress.last_index.saturating_sub(progress.matched);
         // Never promote a learner with an empty log, because it may leave (`join_timed_out`).
-        let has_nothing = progress.matched == 0;
-        if has_nothing || behind > PROMOTE_LAG_ENTRIES_MAX || progress.snapshot_pending {
+        let has_empty_log = progress.matched == 0;
+        if has_empty_log || behind > PROMOTE_LAG_ENTRIES_MAX || progress.snapshot_pending {
             return Err(ChangeRefused::NotCaughtUp { id, behind });
         }
         Ok(())
@@ -169,9 +184,10 @@ impl Consensus {
         if !self.membership.voters.contains(&id) {
             return Ok(());
         }
-        let rest = self.membership.voters.iter().filter(|voter| **voter != id);
-        let active = rest.clone().filter(|voter| self.is_active(**voter)).count();
-        let needed = rest.count() / 2 + 1;
+
+        let remaining_voters = self.membership.voters.iter().filter(|voter| **voter != id);
+        let active = remaining_voters.clone().filter(|voter| self.is_active(**voter)).count();
+        let needed = remaining_voters.count() / 2 + 1;
         if active < needed {
             return Err(ChangeRefused::BreaksQuorum { id, active, needed });
         }

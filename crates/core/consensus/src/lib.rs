@@ -20,7 +20,8 @@
 //! 4. Answer [`Effects::reads`], [`Effects::rejected`] and [`Effects::notify_removed`], log
 //!    [`Effects::refused`], and act on [`Effects::status`] and [`Effects::want_snapshot`].
 //!
-//! This crate has no clock, randomness or I/O, and treats the data of entries as opaque.
+//! This crate has no clock, randomness or I/O, and treats the data of entries as opaque. See
+//! `design/consensus.md`.
 
 mod chains;
 mod codec;

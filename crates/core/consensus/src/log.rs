@@ -10,13 +10,13 @@ use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::convert;
-use crate::types::{HardState, Membership, RaftId, SnapshotMeta};
+use crate::types::{HardState, LogPosition, Membership, RaftId, SnapshotMeta};
 
 pub(crate) struct MemLog {
     /// The state that raft-rs starts with.
     initial: RaftState,
-    /// Index and term of the entry before the first one.
-    base: (u64, u64),
+    /// The position of the entry before the first one.
+    base: LogPosition,
     entries: VecDeque<Entry>,
     /// The newest durable snapshot. It covers `base`.
     snapshot: Option<SnapshotMeta>,
@@ -32,35 +32,37 @@ impl MemLog {
     pub(crate) fn new(
         hard_state: HardState,
         snapshot: Option<SnapshotMeta>,
-        base: (u64, u64),
+        base: LogPosition,
         entries: VecDeque<Entry>,
     ) -> Self {
-        let conf_state = snapshot
-            .as_ref()
-            .map_or_else(|| Membership::default().conf_state(), |s| s.membership.conf_state());
+        let conf_state = snapshot.as_ref().map_or_else(
+            || Membership::default().conf_state(),
+            |snapshot| snapshot.membership.conf_state(),
+        );
         let initial = RaftState::new(convert::hard_state_to_raft(hard_state), conf_state);
         Self { initial, base, entries, snapshot, wanted_by: RefCell::default() }
     }
 
     pub(crate) fn first(&self) -> u64 {
-        self.base.0 + 1
+        self.base.index + 1
     }
 
     pub(crate) fn last(&self) -> u64 {
-        self.base.0 + self.entries.len() as u64
+        self.base.index + self.entries.len() as u64
     }
 
     /// Returns the position of the last proposal. Membership changes have no `data` and are
     /// skipped.
-    pub(crate) fn last_write(&self) -> Option<crate::LogPosition> {
+    pub(crate) fn last_write(&self) -> Option<LogPosition> {
         let &Entry { term, index, .. } =
             self.entries.iter().rfind(|entry| !entry.data.is_empty())?;
-        Some(crate::LogPosition { term, index })
+        Some(LogPosition { term, index })
     }
 
+    /// Counts the entries, from `index` backwards, that together take at most `bytes`.
     pub(crate) fn entries_within(&self, index: u64, bytes: u64) -> u64 {
-        let upto = index.saturating_sub(self.base.0) as usize;
-        let sums = self.entries.iter().take(upto).rev().scan(0, |sum, entry| {
+        let end = index.saturating_sub(self.base.index) as usize;
+        let sums = self.entries.iter().take(end).rev().scan(0, |sum, entry| {
             *sum += convert::entry_bytes(entry);
             Some(*sum)
         });
@@ -68,7 +70,7 @@ impl MemLog {
     }
 
     pub(crate) fn snapshot_index(&self) -> u64 {
-        self.snapshot.as_ref().map_or(0, |s| s.index)
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.index)
     }
 
     /// Appends contiguous entries, replacing any conflicting suffix.
@@ -85,6 +87,7 @@ impl MemLog {
             entries.is_sorted_by(|a, b| a.index + 1 == b.index && a.term <= b.term),
             "entries are contiguous, and their terms never fall"
         );
+
         self.entries.truncate((first.index - self.first()) as usize);
         self.entries.extend(entries.iter().cloned());
     }
@@ -92,7 +95,7 @@ impl MemLog {
     /// Replaces the log with a received snapshot.
     pub(crate) fn install(&mut self, snapshot: SnapshotMeta) {
         assert!(snapshot.index >= self.snapshot_index(), "snapshots never go back");
-        self.base = (snapshot.index, snapshot.term);
+        self.base = snapshot.position();
         self.entries.clear();
         self.snapshot = Some(snapshot);
     }
@@ -102,13 +105,17 @@ impl MemLog {
         if snapshot.index <= self.snapshot_index() {
             return;
         }
-        assert!(self.base.0 <= self.snapshot_index(), "only what a snapshot covers is forgotten");
-        let base = snapshot.index.saturating_sub(keep_entries).max(self.base.0);
-        if base > self.base.0 {
-            let term = self.term_of(base).expect("a snapshot covers entries that were applied");
-            self.entries.drain(..(base - self.base.0) as usize);
+        assert!(
+            self.base.index <= self.snapshot_index(),
+            "only what a snapshot covers is forgotten"
+        );
+
+        let new_base = snapshot.index.saturating_sub(keep_entries);
+        if new_base > self.base.index {
+            let term = self.term_of(new_base).expect("a snapshot covers entries that were applied");
+            self.entries.drain(..(new_base - self.base.index) as usize);
             self.entries.shrink_to(2 * self.entries.len());
-            self.base = (base, term);
+            self.base = LogPosition { index: new_base, term };
         }
         self.snapshot = Some(snapshot);
     }
@@ -119,11 +126,11 @@ impl MemLog {
     }
 
     fn term_of(&self, index: u64) -> Result<u64, StorageError> {
-        if index == self.base.0 {
-            return Ok(self.base.1);
+        if index == self.base.index {
+            return Ok(self.base.term);
         }
         let offset = index.checked_sub(self.first()).ok_or(StorageError::Compacted)?;
-        self.entries.get(offset as usize).map(|e| e.term).ok_or(StorageError::Unavailable)
+        self.entries.get(offset as usize).map(|entry| entry.term).ok_or(StorageError::Unavailable)
     }
 }
 
@@ -145,6 +152,8 @@ impl Storage for MemLog {
         if high > self.entries.len() {
             return Err(StorageError::Unavailable.into());
         }
+
+        // The first entry is returned even if it exceeds the limit.
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         let mut bytes = 0u64;
         let fits = |entry: &&Entry| {
@@ -191,7 +200,8 @@ mod tests {
         let entry =
             |index| Entry { index, term: 1, data: vec![0; 10_000].into(), ..Entry::default() };
         let entries = (11..=20).map(entry).collect();
-        let log = MemLog::new(HardState::default(), None, (10, 1), entries);
+        let log =
+            MemLog::new(HardState::default(), None, LogPosition { index: 10, term: 1 }, entries);
         assert_eq!(log.entries_within(18, 35_000), 3);
         assert_eq!(log.entries_within(12, 35_000), 2);
         assert_eq!(log.entries_within(20, 5_000), 0);

@@ -21,7 +21,7 @@ pub(crate) fn logger(config: &Config) -> Logger {
     }
 }
 
-fn level(level: Level) -> Option<LogLevel> {
+fn to_log_level(level: Level) -> Option<LogLevel> {
     match level {
         Level::Critical | Level::Error => Some(LogLevel::Error),
         Level::Warning => Some(LogLevel::Warn),
@@ -37,7 +37,7 @@ impl Drain for Forward {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        if let Some(level) = level(record.level()) {
+        if let Some(level) = to_log_level(record.level()) {
             let mut line = Line(record.msg().to_string());
             // A value that cannot be formatted is missing from the line; nothing else depends
             // on it.

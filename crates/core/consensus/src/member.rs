@@ -2,6 +2,17 @@
 //!
 //! Inputs are passed to raft-rs. [`Consensus::ready`] collects the resulting work and returns it in
 //! order, for the caller to perform.
+//!
+//! A log entry passes through these steps:
+//!
+//! 1. It is *written*: the caller gets it in a [`Persist`]. Messages that depend on the write wait
+//!    in the [`Outbox`] until [`Input::Persisted`].
+//! 2. It is *delivered* once it is committed: the caller gets it in [`Effects::apply`]. A
+//!    membership change takes effect at this point.
+//! 3. It is *applied* when the caller passes [`Input::Applied`]. Reads and snapshots wait for that.
+//!
+//! The modules `leader`, `removal` and `stall` have the other methods of [`Consensus`]. See
+//! `design/consensus.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,8 +53,8 @@ pub struct Consensus {
     /// Ticks since the start.
     pub(crate) ticks: u64,
     pub(crate) outbox: Outbox,
-    /// The membership at `applied`, followed by later ones, each with its first index.
-    memberships: VecDeque<(u64, Arc<Membership>)>,
+    /// The membership at `applied`, followed by later ones.
+    memberships: VecDeque<MembershipSince>,
     /// The last index that the caller has applied.
     pub(crate) applied: u64,
     /// The last index delivered to the caller for applying.
@@ -57,15 +68,29 @@ pub struct Consensus {
     removed_until: u64,
     /// The tick of the last message from a leader.
     pub(crate) leader_seen_at: u64,
-    status: Option<Status>,
+    /// The status that the caller was last given.
+    reported_status: Option<Status>,
     pub(crate) watchdog: Watchdog,
     /// The last committed entry that may hold a proposal. The end of a snapshot counts as one.
     pub(crate) newest_write: LogPosition,
-    /// The sender and the tick of the last removal notice that this member rejected.
-    pub(crate) rival: Option<(RaftId, u64)>,
+    pub(crate) rejected_notice: Option<RejectedNotice>,
+    /// See [`Health::diverged_at`].
     diverged_at: Option<u64>,
     /// The shortened election timeout that applies after the leader's process has exited.
     early_election_timeout: Option<usize>,
+}
+
+/// A membership, and the log index from which it applies.
+struct MembershipSince {
+    index: u64,
+    membership: Arc<Membership>,
+}
+
+/// The last removal notice that this member rejected.
+#[derive(Clone, Copy)]
+pub(crate) struct RejectedNotice {
+    pub(crate) sender: RaftId,
+    pub(crate) tick: u64,
 }
 
 /// State that exists only while this member is the leader.
@@ -91,14 +116,19 @@ impl Consensus {
         let raft_config = config.raft_config(applied);
         let commit = written.commit.max(applied);
         let raw = RawNode::new(&raft_config, log, &logger::logger(&config))
-            .map_err(|e| StartError::Library(e.to_string()))?;
+            .map_err(|error| StartError::Library(error.to_string()))?;
+
         let newest_write = snapshot.as_ref().map(SnapshotMeta::position).unwrap_or_default();
-        let membership = Arc::new(snapshot.map_or_else(Membership::default, |s| s.membership));
+        let membership =
+            Arc::new(snapshot.map_or_else(Membership::default, |snapshot| snapshot.membership));
         let mut member = Self {
             raw,
             requests: Requests::default(),
             effects: Effects::default(),
-            memberships: VecDeque::from([(applied, membership.clone())]),
+            memberships: VecDeque::from([MembershipSince {
+                index: applied,
+                membership: membership.clone(),
+            }]),
             membership,
             leadership: None,
             ticks: 0,
@@ -110,14 +140,15 @@ impl Consensus {
             removal: Removal::No,
             removed_until: applied,
             leader_seen_at: 0,
-            status: None,
+            reported_status: None,
             watchdog: Watchdog::default(),
             newest_write,
-            rival: None,
+            rejected_notice: None,
             diverged_at: None,
             early_election_timeout: None,
             config,
         };
+
         if member.membership.removed.contains(&member.config.raft_id) {
             member.note_removal(Removal::Lingering);
         }
@@ -136,22 +167,23 @@ impl Consensus {
                 }
             }
             Input::ReadIndex { id } => {
-                if let Err(reason) = self.check_leader().and_then(|()| self.requests.read(id)) {
+                if let Err(reason) = self.check_leader().and_then(|()| self.requests.queue_read(id))
+                {
                     self.reject(id, reason);
                 }
             }
             Input::Change { id, change } => {
-                if let Err(reason) = self.change(id, &change) {
+                if let Err(reason) = self.change_membership(id, &change) {
                     self.reject(id, reason);
                 }
             }
             Input::TransferLeader { id, to } => {
-                if let Err(reason) = self.transfer(to) {
+                if let Err(reason) = self.transfer_leadership(to) {
                     self.reject(id, reason);
                 }
             }
-            Input::Persisted { number } => self.persisted(number),
-            Input::Applied { index } => self.applied(index),
+            Input::Persisted { number } => self.handle_persisted(number),
+            Input::Applied { index } => self.handle_applied(index),
             Input::Unreachable(id) => self.raw.report_unreachable(id.get()),
             Input::SnapshotSent { to, ok } => {
                 let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
@@ -171,10 +203,11 @@ impl Consensus {
     pub fn ready(&mut self) -> Option<Effects> {
         self.start_read_round();
         if self.raw.has_ready() || self.commit_unwritten_ticks >= COMMIT_WRITE_TICKS {
-            self.collect();
+            self.process_raft_ready();
         }
+
         self.fail_lost_proposals();
-        self.effects.reads = self.requests.readable(self.applied);
+        self.effects.reads = self.requests.take_ready_reads(self.applied);
         self.effects.want_snapshot |= self.wants_snapshot();
         self.effects.status = self.changed_status();
         (!self.effects.is_empty()).then(|| std::mem::take(&mut self.effects))
@@ -183,7 +216,7 @@ impl Consensus {
     /// Returns the metadata for a snapshot of the applied state, or `None` if nothing is applied.
     pub fn snapshot_meta(&self) -> Option<SnapshotMeta> {
         let term = self.raw.raft.raft_log.term(self.applied).ok().filter(|term| *term > 0)?;
-        let (_, membership) = self.memberships.front()?;
+        let membership = &self.memberships.front()?.membership;
         Some(SnapshotMeta { index: self.applied, term, membership: Membership::clone(membership) })
     }
 
@@ -215,7 +248,7 @@ impl Consensus {
         let ready = self.leadership.as_ref().filter(|leadership| leadership.start <= self.applied);
         Status {
             raft_id: self.config.raft_id,
-            role: role(raft.state),
+            role: to_role(raft.state),
             term: raft.term,
             leader: RaftId::new(raft.leader_id),
             ready_term: ready.map(|leadership| leadership.term),
@@ -230,26 +263,26 @@ impl Consensus {
         }
     }
 
-    pub(crate) fn reject(
-        &mut self,
-        id: impl Into<crate::types::RequestId>,
-        reason: impl Into<Rejected>,
-    ) {
+    pub(crate) fn reject(&mut self, id: impl Into<RequestId>, reason: impl Into<Rejected>) {
         self.effects.rejected.push((id.into(), reason.into()));
     }
 
     fn tick(&mut self) {
         self.ticks += 1;
         self.watch_progress();
+
         if self.join_timed_out() {
             self.note_removal(Removal::Done);
         }
-        let asks = self.removal == Removal::Lingering || self.is_leaderless_learner();
-        if asks && self.ticks.is_multiple_of(REMOVAL_PROBE_TICKS) {
+        let may_be_removed = self.removal == Removal::Lingering || self.is_leaderless_learner();
+        if may_be_removed && self.ticks.is_multiple_of(REMOVAL_PROBE_TICKS) {
             self.probe_for_removal();
         }
-        let unwritten = self.raw.raft.raft_log.committed > self.written.commit;
-        self.commit_unwritten_ticks = if unwritten { self.commit_unwritten_ticks + 1 } else { 0 };
+
+        let is_commit_unwritten = self.raw.raft.raft_log.committed > self.written.commit;
+        self.commit_unwritten_ticks =
+            if is_commit_unwritten { self.commit_unwritten_ticks + 1 } else { 0 };
+
         if !self.may_campaign() {
             return;
         }
@@ -271,8 +304,9 @@ impl Consensus {
         {
             return;
         }
-        let before = self.membership.voters.range(..self.config.raft_id);
-        let turn = before.filter(|id| **id != member).count();
+
+        let lower_ids = self.membership.voters.range(..self.config.raft_id);
+        let turn = lower_ids.filter(|id| **id != member).count();
         self.early_election_timeout =
             Some((ELECTION_TICKS + 1 + 2 * turn).min(2 * ELECTION_TICKS - 1));
         self.raw.raft.election_elapsed = ELECTION_TICKS;
@@ -287,8 +321,8 @@ impl Consensus {
     /// Returns whether this learner may have missed its removal. A removed voter finds out when it
     /// campaigns, but a learner never campaigns.
     fn is_leaderless_learner(&self) -> bool {
-        let learns = self.membership.learners.contains(&self.config.raft_id);
-        learns && self.ticks >= self.leader_seen_at + LEADERLESS_TICKS
+        let is_learner = self.membership.learners.contains(&self.config.raft_id);
+        is_learner && self.ticks >= self.leader_seen_at + LEADERLESS_TICKS
     }
 
     /// Returns whether this member has waited too long for its first entry. A member with any entry
@@ -322,10 +356,12 @@ impl Consensus {
     /// ticks until the write completes.
     fn may_campaign(&self) -> bool {
         let raft = &self.raw.raft;
-        let sole = raft.prs().is_singleton() && !self.outbox.is_durable();
-        raft.state == StateRole::Leader || !(self.outbox.is_installing() || sole)
+        let is_unsynced_sole_voter = raft.prs().is_singleton() && !self.outbox.is_durable();
+        let must_wait = self.outbox.is_installing() || is_unsynced_sole_voter;
+        raft.state == StateRole::Leader || !must_wait
     }
 
+    /// Validates a peer's message and passes it to raft-rs.
     fn step(&mut self, mut message: Message) {
         let from = message.from;
         if self.membership.removed.contains(&from) {
@@ -334,6 +370,7 @@ impl Consensus {
             }
             return;
         }
+
         let raft = &self.raw.raft;
         let receiver = Receiver {
             raft_id: self.config.raft_id,
@@ -349,15 +386,18 @@ impl Consensus {
             self.effects.refused.push((from, reason));
             return;
         }
+
         if message.kind == MessageKind::TimeoutNow
             && (!self.may_campaign() || self.avoids_leadership())
         {
             return;
         }
+
         self.record_contact(&message);
         if self.is_late_reject(&message) {
             return;
         }
+
         if message.kind == MessageKind::Heartbeat && message.commit_term == 0 {
             // The leader has compacted that entry, so ours cannot be verified. Wait for a snapshot.
             message.commit = 0;
@@ -370,15 +410,17 @@ impl Consensus {
     /// the removal durably committed. Until then, the old configuration may need another election,
     /// which two voters cannot hold if one has stopped.
     fn may_notify_removed(&self) -> bool {
-        let votes = self.membership.voters.contains(&self.config.raft_id);
-        votes && self.outbox.durable_commit() >= self.removed_until
+        let is_voter = self.membership.voters.contains(&self.config.raft_id);
+        is_voter && self.outbox.durable_commit() >= self.removed_until
     }
 
     /// Sends a heartbeat response to every voter, to prompt a removal notice. The message is
     /// harmless to voters that do not know of a removal.
     fn probe_for_removal(&mut self) {
-        let raft = &self.raw.raft;
-        let (from, term, commit) = (self.config.raft_id, raft.term, raft.raft_log.committed);
+        let from = self.config.raft_id;
+        let term = self.raw.raft.term;
+        let commit = self.commit_index();
+
         for to in self.membership.voters.clone() {
             let kind = MessageKind::HeartbeatResponse;
             let message = Message { commit, ..Message::empty(kind, from, to, term) };
@@ -394,10 +436,12 @@ impl Consensus {
             self.leader_seen_at = self.ticks;
             self.early_election_timeout = None;
         }
+
         let is_answer =
             matches!(message.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
-        if let Some(leadership) =
-            self.leadership.as_mut().filter(|l| is_answer && l.term == message.term)
+        if is_answer
+            && let Some(leadership) = &mut self.leadership
+            && leadership.term == message.term
         {
             leadership.last_response.insert(message.from, self.ticks);
         }
@@ -410,11 +454,11 @@ impl Consensus {
         message.kind == MessageKind::AppendResponse
             && message.reject
             && message.term == self.raw.raft.term
-            && progress.is_some_and(|p| message.index <= p.matched)
+            && progress.is_some_and(|progress| message.index <= progress.matched)
     }
 
-    fn persisted(&mut self, number: u64) {
-        let installed = self.outbox.durable(number, &mut self.effects.send);
+    fn handle_persisted(&mut self, number: u64) {
+        let installed = self.outbox.mark_durable(number, &mut self.effects.send);
         self.raw.on_persist_ready(number);
         if let Some(snapshot) = installed {
             // Nothing between the old log and the snapshot will ever be applied.
@@ -423,16 +467,19 @@ impl Consensus {
         }
     }
 
-    fn applied(&mut self, index: u64) {
+    fn handle_applied(&mut self, index: u64) {
         assert!(index <= self.delivered, "entry {index} was applied before it was handed out");
         if index <= self.applied {
             return;
         }
+
         self.applied = index;
         if index > self.raw.raft.raft_log.applied {
             self.raw.advance_apply_to(index);
         }
-        while self.memberships.get(1).is_some_and(|(from, _)| *from <= index) {
+
+        // Drop the memberships that the applied state has left behind.
+        while self.memberships.get(1).is_some_and(|next| next.index <= index) {
             self.memberships.pop_front();
         }
     }
@@ -442,19 +489,23 @@ impl Consensus {
     /// leadership.
     fn sync_with_raft(&mut self) {
         let raft = &mut self.raw.raft;
-        self.early_election_timeout = self.early_election_timeout.filter(|_| raft.leader_id != 0);
+        if raft.leader_id == raft::INVALID_ID {
+            self.early_election_timeout = None;
+        }
         let usual = self.config.election_timeout_ticks(raft.term);
         let timeout = self.early_election_timeout.unwrap_or(usual);
         raft.set_randomized_election_timeout(timeout);
-        let leads = (raft.state == StateRole::Leader).then_some(raft.term);
-        if leads == self.leadership.as_ref().map(|leadership| leadership.term) {
+
+        let led_term = (raft.state == StateRole::Leader).then_some(raft.term);
+        if led_term == self.leadership.as_ref().map(|leadership| leadership.term) {
             return;
         }
+
         let leader = RaftId::new(raft.leader_id);
         // A new leader's last entry is the empty one that began its term.
         let start = raft.raft_log.last_index();
         self.leadership =
-            leads.map(|term| LeaderState { term, start, last_response: BTreeMap::new() });
+            led_term.map(|term| LeaderState { term, start, last_response: BTreeMap::new() });
         for id in self.requests.forget_reads() {
             self.reject(id, Rejected::NotLeader { leader });
         }
@@ -464,25 +515,24 @@ impl Consensus {
         let raft = &self.raw.raft;
         // raft-rs drops read requests until the leader has committed an entry of its term.
         let may_ask = raft.state == StateRole::Leader && raft.commit_to_current_term();
-        if let Some(round) = may_ask.then(|| self.requests.next_round()).flatten() {
+        if may_ask && let Some(round) = self.requests.next_round() {
             self.raw.read_index(round.to_be_bytes().to_vec());
         }
     }
 
     /// Processes one `Ready` from raft-rs.
-    fn collect(&mut self) {
+    fn process_raft_ready(&mut self) {
         let mut ready = self.raw.ready();
         let number = ready.number();
-        let snapshot = Some(ready.snapshot())
-            .filter(|s| s.get_metadata().index > 0)
-            .map(convert::snapshot_from_raft);
+        let has_snapshot = ready.snapshot().get_metadata().index > 0;
+        let snapshot = has_snapshot.then(|| convert::snapshot_from_raft(ready.snapshot()));
         let entries = ready.take_entries();
-        self.write(number, ready.must_sync(), snapshot, &entries);
+        self.emit_write(number, ready.must_sync(), snapshot, &entries);
 
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
         if self.avoids_leadership() {
-            messages.retain(|m| m.get_msg_type() != MessageType::MsgRequestPreVote);
+            messages.retain(|message| message.get_msg_type() != MessageType::MsgRequestPreVote);
         }
         self.set_commit_terms(&mut messages);
         for message in &messages {
@@ -491,15 +541,18 @@ impl Consensus {
                 self.outbox.post(part, &mut self.effects.send);
             });
         }
+
         for read in ready.take_read_states() {
             let round = read.request_ctx.try_into().map_or(0, u64::from_be_bytes);
-            self.requests.answered(round, read.index);
+            self.requests.confirm_round(round, read.index);
         }
+
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         if self.outbox.is_durable() {
             self.raw.on_persist_ready(number);
         }
+
         for entry in &committed {
             self.deliver_committed(entry);
         }
@@ -519,7 +572,7 @@ impl Consensus {
 
     /// Emits a write of whatever must be durable. A changed commit index causes a write only after
     /// [`COMMIT_WRITE_TICKS`] without another write.
-    fn write(
+    fn emit_write(
         &mut self,
         number: u64,
         must_sync: bool,
@@ -528,22 +581,29 @@ impl Consensus {
     ) {
         let hard_state = convert::hard_state_from_raft(&self.raw.raft.hard_state());
         let is_due = self.commit_unwritten_ticks >= COMMIT_WRITE_TICKS;
-        self.commit_unwritten_ticks = if is_due { 0 } else { self.commit_unwritten_ticks };
-        if !must_sync && (!is_due || hard_state == self.written) {
+        if is_due {
+            self.commit_unwritten_ticks = 0;
+        }
+        let needs_write = must_sync || (is_due && hard_state != self.written);
+        if !needs_write {
             return;
         }
-        let of_vote = |state: HardState| (state.term, state.vote);
-        let changes_vote = of_vote(hard_state) != of_vote(self.written);
-        self.outbox.wrote(number, changes_vote, hard_state.commit);
+
+        let changes_vote =
+            hard_state.term != self.written.term || hard_state.vote != self.written.vote;
+        self.outbox.record_write(number, changes_vote, hard_state.commit);
+
         if let Some(meta) = &snapshot {
             self.raw.mut_store().install(meta.clone());
-            self.outbox.wrote_snapshot(number, meta.clone());
+            self.outbox.record_snapshot_write(number, meta.clone());
             self.delivered = meta.index;
-            (self.newest_write, self.diverged_at) = (meta.position(), None);
+            self.newest_write = meta.position();
+            self.diverged_at = None;
             self.removed_until = meta.index;
             self.set_membership(meta.index, Arc::new(meta.membership.clone()));
         }
         self.raw.mut_store().append(entries);
+
         self.effects.persist = Some(Persist {
             number,
             snapshot,
@@ -558,7 +618,8 @@ impl Consensus {
         let entry = convert::entry_from_raft(raft_entry);
         assert_eq!(entry.index, self.delivered + 1, "entries are handed out without a hole");
         self.delivered = entry.index;
-        let id = self.requests.committed(entry.index, entry.term);
+
+        let id = self.requests.take_committed(entry.index, entry.term);
         let payload = match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Payload::Empty,
             EntryKind::Normal => Payload::Normal(entry.data),
@@ -569,7 +630,9 @@ impl Consensus {
                 Payload::Membership(self.membership.clone())
             }
         };
-        let (index, term) = (entry.index, entry.term);
+
+        let index = entry.index;
+        let term = entry.term;
         if matches!(payload, Payload::Normal(_)) {
             self.newest_write = LogPosition { term, index };
         }
@@ -580,11 +643,13 @@ impl Consensus {
         let mut membership = Membership::clone(&self.membership);
         let raft_change = membership.apply(change);
         self.set_membership(index, Arc::new(membership));
+
         if matches!(change, MemberChange::Remove(_)) {
             self.removed_until = index;
             // Write the commit index now, because removal notices wait for it.
             self.commit_unwritten_ticks = COMMIT_WRITE_TICKS;
         }
+
         if let Some(conf_change) = raft_change.conf_change() {
             self.raw
                 .apply_conf_change(&conf_change)
@@ -593,7 +658,7 @@ impl Consensus {
     }
 
     fn set_membership(&mut self, index: u64, membership: Arc<Membership>) {
-        self.memberships.push_back((index, membership.clone()));
+        self.memberships.push_back(MembershipSince { index, membership: membership.clone() });
         self.membership = membership;
         if self.membership.removed.contains(&self.config.raft_id) {
             self.note_removal(Removal::Lingering);
@@ -606,15 +671,15 @@ impl Consensus {
         // find that member's progress.
         if self.raw.raft.state == StateRole::Leader {
             let term = self.raw.raft.term;
-            self.raw.raft.become_follower(term, 0);
+            self.raw.raft.become_follower(term, raft::INVALID_ID);
         }
     }
 
     /// Fails the uncommitted proposals of terms that this member no longer leads.
     fn fail_lost_proposals(&mut self) {
-        let leads = self.leadership.as_ref().map(|leadership| leadership.term);
+        let led_term = self.leadership.as_ref().map(|leadership| leadership.term);
         let leader = RaftId::new(self.raw.raft.leader_id);
-        for id in self.requests.forget_proposals(leads) {
+        for id in self.requests.forget_proposals(led_term) {
             self.reject(id, Rejected::LostLeadership { leader });
         }
     }
@@ -622,22 +687,23 @@ impl Consensus {
     /// Whether a snapshot taken now would help a member that lacks one.
     fn wants_snapshot(&mut self) -> bool {
         let wanted_by = self.raw.mut_store().take_wanted_by();
-        let (_, membership) = self.memberships.front().expect("the applied one is always there");
+        let membership =
+            &self.memberships.front().expect("the applied one is always there").membership;
         let is_newer = self.applied > self.raw.store().snapshot_index();
         is_newer && wanted_by.iter().any(|id| membership.members.contains_key(id))
     }
 
     fn changed_status(&mut self) -> Option<Status> {
         let status = self.status();
-        if self.status.as_ref() == Some(&status) {
+        if self.reported_status.as_ref() == Some(&status) {
             return None;
         }
-        self.status = Some(status.clone());
+        self.reported_status = Some(status.clone());
         Some(status)
     }
 }
 
-fn role(state: StateRole) -> Role {
+fn to_role(state: StateRole) -> Role {
     match state {
         StateRole::Follower => Role::Follower,
         StateRole::PreCandidate => Role::PreCandidate,

@@ -5,7 +5,7 @@
 
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 
-use crate::types::{MemberChange, Membership, RaftId};
+use crate::types::{Member, MemberChange, Membership, RaftId};
 
 /// What a change means for the raft library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,20 +21,7 @@ impl Membership {
     /// it would remove the last voter.
     pub(crate) fn apply(&mut self, change: &MemberChange) -> RaftChange {
         match change {
-            MemberChange::AddLearner(member) => {
-                let id = member.raft_id;
-                if self.members.contains_key(&id) || self.removed.contains(&id) {
-                    return RaftChange::None;
-                }
-                self.members.insert(id, member.clone());
-                // The first member starts as a voter, because no leader exists to promote it.
-                if self.voters.is_empty() {
-                    self.voters.insert(id);
-                    return RaftChange::Config(ConfChangeType::AddNode, id);
-                }
-                self.learners.insert(id);
-                RaftChange::Config(ConfChangeType::AddLearnerNode, id)
-            }
+            MemberChange::AddLearner(member) => self.add_learner(member),
             MemberChange::Promote(id) => self.promote(*id),
             MemberChange::UpdateAddr(member) => {
                 if let Some(known) = self.members.get_mut(&member.raft_id) {
@@ -42,17 +29,37 @@ impl Membership {
                 }
                 RaftChange::None
             }
-            MemberChange::Remove(id) => {
-                if self.is_last_voter(*id) || self.members.remove(id).is_none() {
-                    return RaftChange::None;
-                }
-                self.voters.remove(id);
-                self.learners.remove(id);
-                self.removed.insert(*id);
-                assert!(self.is_consistent(), "a removal leaves a voter, and no trace but the id");
-                RaftChange::Config(ConfChangeType::RemoveNode, *id)
-            }
+            MemberChange::Remove(id) => self.remove(*id),
         }
+    }
+
+    fn add_learner(&mut self, member: &Member) -> RaftChange {
+        let id = member.raft_id;
+        if self.members.contains_key(&id) || self.removed.contains(&id) {
+            return RaftChange::None;
+        }
+        self.members.insert(id, member.clone());
+
+        // The first member starts as a voter, because no leader exists to promote it.
+        if self.voters.is_empty() {
+            self.voters.insert(id);
+            return RaftChange::Config(ConfChangeType::AddNode, id);
+        }
+
+        self.learners.insert(id);
+        RaftChange::Config(ConfChangeType::AddLearnerNode, id)
+    }
+
+    fn remove(&mut self, id: RaftId) -> RaftChange {
+        if self.is_last_voter(id) || self.members.remove(&id).is_none() {
+            return RaftChange::None;
+        }
+
+        self.voters.remove(&id);
+        self.learners.remove(&id);
+        self.removed.insert(id);
+        assert!(self.is_consistent(), "a removal leaves a voter, and no trace but the id");
+        RaftChange::Config(ConfChangeType::RemoveNode, id)
     }
 
     fn promote(&mut self, id: RaftId) -> RaftChange {
@@ -74,7 +81,9 @@ impl Membership {
         !self.voters.is_empty()
             && self.voters.is_disjoint(&self.learners)
             && known.clone().count() == self.members.len()
-            && known.clone().all(|id| self.members.get(id).is_some_and(|m| m.raft_id == *id))
+            && known
+                .clone()
+                .all(|id| self.members.get(id).is_some_and(|member| member.raft_id == *id))
             && known.clone().all(|id| !self.removed.contains(id))
     }
 

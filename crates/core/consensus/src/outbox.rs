@@ -1,7 +1,7 @@
 //! Holds outgoing messages until the writes that they depend on are durable.
 //!
 //! Append responses and election messages depend on all earlier writes. A leader's messages depend
-//! only on its term and vote.
+//! only on its term and vote. See "Messages that wait for the disk" in `design/consensus.md`.
 
 use std::collections::VecDeque;
 
@@ -15,12 +15,19 @@ pub(crate) struct Outbox {
     newest_vote: u64,
     /// Number up to which writes are durable.
     durable: u64,
-    /// Writes that are not durable, and the commit index in each.
-    commits: VecDeque<(u64, u64)>,
+    /// The commit index in each write that is not durable yet.
+    commits: VecDeque<AfterWrite<u64>>,
     durable_commit: u64,
-    held: VecDeque<(u64, Message)>,
+    held: VecDeque<AfterWrite<Message>>,
     /// Received snapshots that were given to the writer.
-    snapshots: VecDeque<(u64, SnapshotMeta)>,
+    snapshots: VecDeque<AfterWrite<SnapshotMeta>>,
+}
+
+/// A value that takes effect once the write with this number is durable.
+#[derive(Debug)]
+struct AfterWrite<T> {
+    number: u64,
+    value: T,
 }
 
 // === impl Outbox ===
@@ -32,19 +39,19 @@ impl Outbox {
     }
 
     /// Records a write that was given to the log writer.
-    pub(crate) fn wrote(&mut self, number: u64, changes_vote: bool, commit: u64) {
+    pub(crate) fn record_write(&mut self, number: u64, changes_vote: bool, commit: u64) {
         assert!(number > self.newest, "numbers of writes rise");
         self.newest = number;
         assert!(commit >= self.durable_commit, "the commit index on disk never falls");
-        self.commits.push_back((number, commit));
+        self.commits.push_back(AfterWrite { number, value: commit });
         if changes_vote {
             self.newest_vote = number;
         }
     }
 
     /// Records that a write includes a received snapshot.
-    pub(crate) fn wrote_snapshot(&mut self, number: u64, snapshot: SnapshotMeta) {
-        self.snapshots.push_back((number, snapshot));
+    pub(crate) fn record_snapshot_write(&mut self, number: u64, snapshot: SnapshotMeta) {
+        self.snapshots.push_back(AfterWrite { number, value: snapshot });
     }
 
     /// Whether every write is durable.
@@ -70,34 +77,47 @@ impl Outbox {
     /// Adds a message to `send` if the writes that it depends on are durable, and holds it
     /// otherwise.
     pub(crate) fn post(&mut self, message: Message, send: &mut Vec<Message>) {
-        let needs = if depends_on_log(message.kind) { self.newest } else { self.newest_vote };
-        if needs <= self.durable {
+        let needed_write =
+            if depends_on_log(message.kind) { self.newest } else { self.newest_vote };
+        if needed_write <= self.durable {
             send.push(message);
         } else {
-            self.held.push_back((needs, message));
+            self.held.push_back(AfterWrite { number: needed_write, value: message });
         }
     }
 
     /// Marks the writes up to `number` as durable and releases their messages. Returns the newest
     /// snapshot among them.
-    pub(crate) fn durable(&mut self, number: u64, send: &mut Vec<Message>) -> Option<SnapshotMeta> {
+    pub(crate) fn mark_durable(
+        &mut self,
+        number: u64,
+        send: &mut Vec<Message>,
+    ) -> Option<SnapshotMeta> {
         assert!(number <= self.newest, "write {number} was reported durable and never given out");
         self.durable = self.durable.max(number);
-        let durable = self.durable;
-        let written = self.commits.partition_point(|(write, _)| *write <= durable);
-        if let Some((_, commit)) = self.commits.drain(..written).next_back() {
+        if let Some(commit) = drain_durable(&mut self.commits, self.durable) {
             self.durable_commit = commit;
         }
+
+        // Held messages are not sorted by write, so rotate once through all of them.
         for _ in 0..self.held.len() {
-            match self.held.pop_front() {
-                Some((needs, message)) if needs <= durable => send.push(message),
-                other => self.held.extend(other),
+            let Some(held) = self.held.pop_front() else { break };
+            if held.number <= self.durable {
+                send.push(held.value);
+            } else {
+                self.held.push_back(held);
             }
         }
         assert!(!self.is_durable() || self.held.is_empty(), "messages are held for writes alone");
-        let installed = self.snapshots.partition_point(|(needs, _)| *needs <= durable);
-        self.snapshots.drain(..installed).next_back().map(|(_, snapshot)| snapshot)
+
+        drain_durable(&mut self.snapshots, self.durable)
     }
+}
+
+/// Removes the values of the writes up to `durable` from a sorted queue, and returns the newest.
+fn drain_durable<T>(queue: &mut VecDeque<AfterWrite<T>>, durable: u64) -> Option<T> {
+    let count = queue.partition_point(|pending| pending.number <= durable);
+    queue.drain(..count).next_back().map(|pending| pending.value)
 }
 
 /// Returns whether a message depends on entries or a vote that its sender has just written.

@@ -1,7 +1,8 @@
 //! Detects a stalled disk or state machine, and transfers leadership away from it.
 //!
 //! Heartbeats wait for neither the disk nor the state machine, so followers cannot detect such a
-//! stall in their leader. The leader monitors its own progress instead.
+//! stall in their leader. The leader monitors its own progress instead. See "Stalled leaders" in
+//! `design/consensus.md`.
 
 use crate::member::Consensus;
 use crate::types::{RaftId, Stall};
@@ -17,6 +18,7 @@ const OUTRUN_TICKS: u64 = 10;
 /// Counts the ticks for which pending work has made no progress.
 #[derive(Debug, Default)]
 struct StallTimer {
+    /// How far the work had come at the last tick: a write number or a log index.
     done: u64,
     ticks: u64,
 }
@@ -26,6 +28,11 @@ impl StallTimer {
         assert!(done >= self.done, "work is never undone");
         self.ticks = if is_idle || done > self.done { 0 } else { self.ticks + 1 };
         self.done = done;
+    }
+
+    /// Whether the timer has expired, and no work was done since the last tick either.
+    fn is_stalled(&self, done: u64) -> bool {
+        self.ticks >= STALL_TICKS && self.done == done
     }
 }
 
@@ -43,14 +50,13 @@ impl Consensus {
     /// Returns the current stall. Progress clears it immediately, so a client whose write succeeded
     /// does not see it.
     pub(crate) fn stall(&self) -> Option<Stall> {
-        let watchdog = &self.watchdog;
-        let waits = [
-            (&watchdog.disk, self.outbox.durable_number(), Stall::Disk),
-            (&watchdog.apply, self.applied, Stall::Apply),
-        ];
-        waits.into_iter().find_map(|(wait, done, stall)| {
-            (wait.ticks >= STALL_TICKS && wait.done == done).then_some(stall)
-        })
+        if self.watchdog.disk.is_stalled(self.outbox.durable_number()) {
+            Some(Stall::Disk)
+        } else if self.watchdog.apply.is_stalled(self.applied) {
+            Some(Stall::Apply)
+        } else {
+            None
+        }
     }
 
     /// Runs on every tick. A stalled leader transfers leadership if the others form a working
@@ -60,17 +66,21 @@ impl Consensus {
         let watchdog = &mut self.watchdog;
         watchdog.disk.tick(self.outbox.durable_number(), self.outbox.is_durable());
         watchdog.apply.tick(self.applied, self.applied >= self.delivered);
+
+        // Nothing is waiting, or the wait has only just begun.
         if watchdog.disk.ticks.max(watchdog.apply.ticks) <= 1 {
-            (watchdog.last_index, watchdog.outrun_ticks) = (last_index, 0);
+            watchdog.last_index = last_index;
+            watchdog.outrun_ticks = 0;
             return;
         }
+
         let is_outrun = self.is_outrun();
         let watchdog = &mut self.watchdog;
         watchdog.outrun_ticks = if is_outrun { watchdog.outrun_ticks + 1 } else { 0 };
         if watchdog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
             self.watchdog.outrun_ticks = 0;
             // A failed transfer is retried after the same delay.
-            let _refused = self.transfer(None);
+            let _refused = self.transfer_leadership(None);
         }
     }
 
@@ -78,10 +88,12 @@ impl Consensus {
     /// does not count itself, because its vote for a successor would also wait for its stalled
     /// disk.
     fn is_outrun(&self) -> bool {
-        let has_written = |id: &&RaftId| {
-            let progress = self.progress(**id).filter(|_| **id != self.config.raft_id);
-            progress.is_some_and(|p| p.active && p.matched >= self.watchdog.last_index)
+        let has_written = |id: RaftId| {
+            self.progress(id).is_some_and(|progress| {
+                progress.active && progress.matched >= self.watchdog.last_index
+            })
         };
-        self.membership.voters.iter().filter(has_written).count() >= self.membership.quorum()
+        let other_voters = self.membership.voters.iter().filter(|id| **id != self.config.raft_id);
+        other_voters.filter(|id| has_written(**id)).count() >= self.membership.quorum()
     }
 }

@@ -118,7 +118,7 @@ pub fn force_new_cluster(
     }
     let log = checked_log(restored.clone(), &Limits::default())?;
     let membership = last_membership(&restored);
-    let me = membership.members.get(&raft_id).ok_or(ForceError::NotMember(raft_id))?;
+    let survivor = membership.members.get(&raft_id).ok_or(ForceError::NotMember(raft_id))?;
 
     let mut changes = Vec::new();
     if membership.learners.contains(&raft_id) {
@@ -126,8 +126,9 @@ pub fn force_new_cluster(
     }
     let others = membership.members.keys().filter(|id| **id != raft_id);
     changes.extend(others.map(|id| MemberChange::Remove(*id)));
-    if me.addr != addr {
-        changes.push(MemberChange::UpdateAddr(Member { addr: addr.to_owned(), ..me.clone() }));
+    if survivor.addr != addr {
+        changes
+            .push(MemberChange::UpdateAddr(Member { addr: addr.to_owned(), ..survivor.clone() }));
     }
 
     let term = restored.hard_state.term + 1;
@@ -138,6 +139,7 @@ pub fn force_new_cluster(
         .collect();
     let commit = log.last() + entries.len() as u64;
     let hard_state = HardState { term, vote: Some(raft_id), commit };
+
     let mut restored = Restored { hard_state, ..restored };
     restored.entries.extend(entries.iter().cloned());
     assert!(last_membership(&restored).is_last_voter(raft_id), "a forced member is its own quorum");
@@ -153,8 +155,8 @@ impl Restored {
     /// Fails if the log, the snapshot and the hard state are inconsistent.
     pub fn end(&self) -> Result<(LogPosition, Membership), StartError> {
         checked_log(self.clone(), &Limits::default())?;
-        let last = self.entries.last().map(|e| LogPosition { term: e.term, index: e.index });
-        let ends = self.snapshot.iter().map(|s| s.position()).chain(last);
+        let last = self.entries.last().map(Entry::position);
+        let ends = self.snapshot.iter().map(SnapshotMeta::position).chain(last);
         Ok((ends.max_by_key(|end| end.index).unwrap_or_default(), last_membership(self)))
     }
 }
@@ -166,11 +168,13 @@ fn change_entry(term: u64, index: u64, change: &MemberChange) -> Entry {
 
 /// Membership after every entry of a checked log.
 fn last_membership(restored: &Restored) -> Membership {
-    let start = restored.snapshot.as_ref();
-    let mut membership = start.map_or_else(Membership::default, |s| s.membership.clone());
-    let covered = start.map_or(0, |s| s.index);
-    let later = restored.entries.iter().filter(|e| e.index > covered);
-    for entry in later.filter(|e| e.kind == EntryKind::ConfChange) {
+    let base = restored.snapshot.as_ref();
+    let mut membership =
+        base.map_or_else(Membership::default, |snapshot| snapshot.membership.clone());
+    let covered = base.map_or(0, |snapshot| snapshot.index);
+
+    let later = restored.entries.iter().filter(|entry| entry.index > covered);
+    for entry in later.filter(|entry| entry.kind == EntryKind::ConfChange) {
         let change = codec::decode_change(&entry.data).expect("checked_log has read every change");
         membership.apply(&change);
     }
@@ -180,68 +184,85 @@ fn last_membership(restored: &Restored) -> Membership {
 /// Validates the stored state and builds the in-memory log.
 pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog, StartError> {
     let Restored { mut hard_state, snapshot, mut entries } = restored;
-    let mark = snapshot.as_ref().map_or((0, 0), |s| (s.index, s.term));
+    let snapshot_end = snapshot.as_ref().map(SnapshotMeta::position).unwrap_or_default();
     if let Some(meta) = &snapshot {
-        let problem = if meta.index == 0 || meta.term == 0 {
-            Some("empty")
-        } else if !meta.membership.is_consistent() {
-            Some("without a consistent membership")
-        } else {
-            None
-        };
-        if let Some(problem) = problem {
-            return Err(StartError::BadSnapshot { index: meta.index, problem });
-        }
+        check_snapshot(meta)?;
     }
-    check_entries(&entries, mark, hard_state.term, limits)?;
+    check_entries(&entries, snapshot_end, hard_state.term, limits)?;
+
     // A log that ends before the snapshot is covered by it entirely.
-    if entries.last().is_some_and(|e| e.index < mark.0) {
+    if entries.last().is_some_and(|last| last.index < snapshot_end.index) {
         entries.clear();
     }
     let mut entries: VecDeque<_> = entries.into_iter().map(convert::entry_to_raft).collect();
+
     // raft-rs needs the term of the entry before the first one. If the log overlaps the snapshot,
     // its first entry becomes that base.
     let base = match entries.front() {
-        Some(first) if first.index <= mark.0 => {
-            let base = (first.index, first.term);
+        Some(first) if first.index <= snapshot_end.index => {
+            let base = LogPosition { index: first.index, term: first.term };
             entries.pop_front();
             base
         }
-        _ => mark,
+        _ => snapshot_end,
     };
-    let last = base.0 + entries.len() as u64;
+
+    let last = base.index + entries.len() as u64;
     if hard_state.commit > last {
         return Err(StartError::CommittedMissing { commit: hard_state.commit, last });
     }
     // The commit index is written lazily; a snapshot contains only what was committed.
-    hard_state.commit = hard_state.commit.max(mark.0);
+    hard_state.commit = hard_state.commit.max(snapshot_end.index);
     Ok(MemLog::new(hard_state, snapshot, base, entries))
 }
 
+fn check_snapshot(meta: &SnapshotMeta) -> Result<(), StartError> {
+    let index = meta.index;
+    if index == 0 || meta.term == 0 {
+        return Err(StartError::BadSnapshot { index, problem: "empty" });
+    }
+    if !meta.membership.is_consistent() {
+        return Err(StartError::BadSnapshot { index, problem: "without a consistent membership" });
+    }
+    Ok(())
+}
+
+/// Checks that the entries continue or overlap the snapshot, and that none is newer than `term`.
 fn check_entries(
     entries: &[Entry],
-    mark: (u64, u64),
+    snapshot_end: LogPosition,
     term: u64,
     limits: &Limits,
 ) -> Result<(), StartError> {
     let Some(first) = entries.first() else {
-        return if term < mark.1 {
-            Err(StartError::BadSnapshot { index: mark.0, problem: "of a later term than the vote" })
-        } else {
-            Ok(())
-        };
-    };
-    if first.index == 0 || first.index > mark.0 + 1 {
-        return Err(StartError::Gap { expected: mark.0 + 1, found: first.index });
-    }
-    let mut before = (first.index - 1, if first.index == mark.0 + 1 { mark.1 } else { 0 });
-    for entry in entries {
-        if entry.index != before.0 + 1 {
-            return Err(StartError::Gap { expected: before.0 + 1, found: entry.index });
+        if term < snapshot_end.term {
+            return Err(StartError::BadSnapshot {
+                index: snapshot_end.index,
+                problem: "of a later term than the vote",
+            });
         }
-        let problem = if entry.term < before.1 || entry.term > term || entry.term == 0 {
+        return Ok(());
+    };
+
+    let after_snapshot = snapshot_end.index + 1;
+    if first.index == 0 || first.index > after_snapshot {
+        return Err(StartError::Gap { expected: after_snapshot, found: first.index });
+    }
+
+    // If the log overlaps the snapshot, the term before its first entry is unknown.
+    let mut previous = if first.index == after_snapshot {
+        snapshot_end
+    } else {
+        LogPosition { index: first.index - 1, term: 0 }
+    };
+    for entry in entries {
+        if entry.index != previous.index + 1 {
+            return Err(StartError::Gap { expected: previous.index + 1, found: entry.index });
+        }
+
+        let problem = if entry.term < previous.term || entry.term > term || entry.term == 0 {
             Some("of an impossible term")
-        } else if entry.index == mark.0 && entry.term != mark.1 {
+        } else if entry.index == snapshot_end.index && entry.term != snapshot_end.term {
             Some("not the one its snapshot ends with")
         } else {
             validate::content_problem(entry, limits.entry_bytes_max)
@@ -249,7 +270,7 @@ fn check_entries(
         if let Some(problem) = problem {
             return Err(StartError::BadEntry { index: entry.index, problem });
         }
-        before = (entry.index, entry.term);
+        previous = entry.position();
     }
     Ok(())
 }

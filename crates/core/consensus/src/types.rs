@@ -289,13 +289,20 @@ impl Effects {
             reads,
             rejected,
             refused,
-            notify_removed: tell_removed,
+            notify_removed,
             want_snapshot,
             status,
         } = self;
-        let none = persist.is_none() && status.is_none() && !want_snapshot;
-        let no_replies = rejected.is_empty() && refused.is_empty() && tell_removed.is_empty();
-        none && no_replies && send.is_empty() && apply.is_empty() && reads.is_empty()
+
+        persist.is_none()
+            && status.is_none()
+            && !want_snapshot
+            && rejected.is_empty()
+            && refused.is_empty()
+            && notify_removed.is_empty()
+            && send.is_empty()
+            && apply.is_empty()
+            && reads.is_empty()
     }
 }
 
@@ -606,6 +613,14 @@ impl fmt::Display for RaftId {
     }
 }
 
+// === impl Entry ===
+
+impl Entry {
+    pub(crate) fn position(&self) -> LogPosition {
+        LogPosition { term: self.term, index: self.index }
+    }
+}
+
 // === impl Message ===
 
 impl Message {
@@ -636,19 +651,23 @@ impl Persist {
     pub fn merge(&mut self, later: Persist) {
         assert!(later.number > self.number, "writes are joined in the order of their numbers");
         self.number = later.number;
+
         if later.snapshot.is_some() {
             self.snapshot = later.snapshot;
             self.entries.clear();
         }
+
+        // The later entries replace a conflicting suffix of the earlier ones.
         if let Some(first) = later.entries.first() {
-            let first = first.index;
-            self.entries.truncate(self.entries.partition_point(|e| e.index < first));
+            let first_index = first.index;
+            self.entries.truncate(self.entries.partition_point(|entry| entry.index < first_index));
             assert!(
-                self.entries.last().is_none_or(|e| e.index + 1 == first),
+                self.entries.last().is_none_or(|entry| entry.index + 1 == first_index),
                 "joined writes leave no gap"
             );
             self.entries.extend(later.entries);
         }
+
         if later.hard_state.is_some() {
             self.hard_state = later.hard_state;
         }

@@ -8,7 +8,9 @@ use raft::Storage;
 use crate::codec;
 use crate::config::{Limits, NUMBER_MAX};
 use crate::log::MemLog;
-use crate::types::{Entry, EntryKind, Message, MessageKind, MessageRefused, RaftId, SnapshotMeta};
+use crate::types::{
+    Entry, EntryKind, LogPosition, Message, MessageKind, MessageRefused, RaftId, SnapshotMeta,
+};
 
 /// The local state that a message is checked against.
 pub(crate) struct Receiver<'a> {
@@ -20,23 +22,24 @@ pub(crate) struct Receiver<'a> {
 }
 
 /// Checks that a message is safe to pass to raft-rs.
-pub(crate) fn check(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
-    if message.to != me.raft_id {
+pub(crate) fn check(message: &Message, receiver: &Receiver<'_>) -> Result<(), MessageRefused> {
+    if message.to != receiver.raft_id {
         return Err(MessageRefused::NotForMe(message.to));
     }
-    if message.from == me.raft_id {
+    if message.from == receiver.raft_id {
         return Err(MessageRefused::FromMyself);
     }
     check_numbers(message)?;
     check_parts(message)?;
-    if message.term < me.term {
+
+    if message.term < receiver.term {
         return Ok(()); // The library answers or drops it without looking further.
     }
     match message.kind {
-        MessageKind::Append => check_append(message, me),
-        MessageKind::Heartbeat => check_heartbeat(message, me.log),
-        MessageKind::AppendResponse => check_append_response(message, me),
-        MessageKind::Snapshot => check_snapshot(message, me),
+        MessageKind::Append => check_append(message, receiver),
+        MessageKind::Heartbeat => check_heartbeat(message, receiver.log),
+        MessageKind::AppendResponse => check_append_response(message, receiver),
+        MessageKind::Snapshot => check_snapshot(message, receiver),
         _ => Ok(()),
     }
 }
@@ -53,6 +56,7 @@ fn check_numbers(message: &Message) -> Result<(), MessageRefused> {
     if let Some((name, _)) = numbers.iter().find(|(_, n)| *n > NUMBER_MAX) {
         return Err(MessageRefused::Impossible(name));
     }
+
     // Only local messages have no term.
     if message.term == 0 {
         return Err(MessageRefused::Impossible("term"));
@@ -73,35 +77,36 @@ fn check_parts(message: &Message) -> Result<(), MessageRefused> {
     Ok(())
 }
 
-fn check_append(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
-    if me.is_leader && message.term == me.term {
+fn check_append(message: &Message, receiver: &Receiver<'_>) -> Result<(), MessageRefused> {
+    if receiver.is_leader && message.term == receiver.term {
         return Err(MessageRefused::Impossible("term"));
     }
-    let mut before = (message.index, message.log_term);
+
+    let mut previous = LogPosition { index: message.index, term: message.log_term };
     for entry in &message.entries {
-        check_entry(entry, before, message.term, me.limits.entry_bytes_max)?;
-        if entry.index <= me.log.committed && contradicts(entry, me.log) {
+        check_entry(entry, previous, message.term, receiver.limits.entry_bytes_max)?;
+        if entry.index <= receiver.log.committed && contradicts(entry, receiver.log) {
             return Err(MessageRefused::ContradictsCommitted(entry.index));
         }
-        before = (entry.index, entry.term);
+        previous = entry.position();
     }
     Ok(())
 }
 
 /// Whether an entry in the committed part differs from ours. What was compacted is not compared.
 fn contradicts(entry: &Entry, log: &raft::RaftLog<MemLog>) -> bool {
-    entry.index >= log.store.first() && log.term(entry.index).is_ok_and(|t| t != entry.term)
+    entry.index >= log.store.first() && log.term(entry.index).is_ok_and(|term| term != entry.term)
 }
 
 fn check_entry(
     entry: &Entry,
-    before: (u64, u64),
+    previous: LogPosition,
     term: u64,
     bytes_max: usize,
 ) -> Result<(), MessageRefused> {
-    let problem = if entry.index != before.0 + 1 {
+    let problem = if entry.index != previous.index + 1 {
         Some("not the next one")
-    } else if entry.term < before.1 || entry.term > term || entry.term == 0 {
+    } else if entry.term < previous.term || entry.term > term || entry.term == 0 {
         Some("of an impossible term")
     } else {
         content_problem(entry, bytes_max)
@@ -123,7 +128,7 @@ pub(crate) fn content_problem(entry: &Entry, bytes_max: usize) -> Option<&'stati
 /// entries that the receiver has acknowledged, but a log restored from an old copy may lack that
 /// entry, or hold an older one at its index.
 fn check_heartbeat(message: &Message, log: &raft::RaftLog<MemLog>) -> Result<(), MessageRefused> {
-    let (index, term) = (message.commit, message.commit_term);
+    let Message { commit: index, commit_term: term, .. } = *message;
     let differs = || term > 0 && log.term(index).is_ok_and(|ours| ours != term);
     if index > log.committed && (index > log.last_index() || differs()) {
         return Err(MessageRefused::LogLost(index));
@@ -131,27 +136,28 @@ fn check_heartbeat(message: &Message, log: &raft::RaftLog<MemLog>) -> Result<(),
     Ok(())
 }
 
-fn check_append_response(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
-    let claims_too_much = message.index > me.log.last_index();
-    if me.is_leader && message.term == me.term && !message.reject && claims_too_much {
+fn check_append_response(message: &Message, receiver: &Receiver<'_>) -> Result<(), MessageRefused> {
+    let claims_too_much = message.index > receiver.log.last_index();
+    if receiver.is_leader && message.term == receiver.term && !message.reject && claims_too_much {
         return Err(MessageRefused::Impossible("index"));
     }
     Ok(())
 }
 
-fn check_snapshot(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
+fn check_snapshot(message: &Message, receiver: &Receiver<'_>) -> Result<(), MessageRefused> {
     let Some(SnapshotMeta { index, term, membership }) = &message.snapshot else {
         return Err(MessageRefused::Impossible("snapshot"));
     };
     let numbers_fit = (1..=NUMBER_MAX).contains(index) && (1..=message.term).contains(term);
-    if !numbers_fit || (me.is_leader && message.term == me.term) {
+    if !numbers_fit || (receiver.is_leader && message.term == receiver.term) {
         return Err(MessageRefused::Impossible("snapshot"));
     }
     if !membership.is_consistent() {
         return Err(MessageRefused::Impossible("membership"));
     }
-    let store = &me.log.store;
-    let is_committed = *index <= me.log.committed && *index >= store.first();
+
+    let store = &receiver.log.store;
+    let is_committed = *index <= receiver.log.committed && *index >= store.first();
     if is_committed && store.term(*index).is_ok_and(|ours| ours != *term) {
         return Err(MessageRefused::ContradictsCommitted(*index));
     }
