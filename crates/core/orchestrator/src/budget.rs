@@ -43,7 +43,7 @@ impl Budget {
     }
 
     pub(crate) fn into_plan(mut self) -> Plan {
-        let actions = self.plan.steps.iter_mut().flat_map(|s| &mut s.actions);
+        let actions = self.plan.steps.iter_mut().flat_map(|step| &mut step.actions);
         gather_ids(actions.filter_map(|action| match action {
             Action::NewTask(new) => Some(&mut new.id),
             _ => None,
@@ -61,10 +61,12 @@ pub fn gather_ids<'a>(ids: impl IntoIterator<Item = &'a mut TaskId>) {
     if ids.len() < NEIGHBOURS_MIN {
         return;
     }
-    let place = ids[0].get();
-    let mut gathered: Vec<_> = ids.iter().map(|id| id.near(place)).collect();
+
+    let anchor = ids[0].get();
+    let mut gathered: Vec<_> = ids.iter().map(|id| id.near(anchor)).collect();
     gathered.sort_unstable();
     debug_assert!(gathered.is_sorted_by(|a, b| a < b), "ids stay distinct");
+
     for (id, gathered) in ids.into_iter().zip(gathered) {
         *id = gathered;
     }
@@ -80,17 +82,17 @@ pub(crate) struct Guarded {
 
 impl Guarded {
     pub(crate) fn by(plan: &Plan) -> Self {
-        let mut all = Self::default();
-        for guard in plan.steps.iter().flat_map(|s| &s.guards) {
+        let mut guarded = Self::default();
+        for guard in plan.steps.iter().flat_map(|step| &step.guards) {
             match *guard {
-                Guard::Task { id, .. } => all.tasks.insert(id),
-                Guard::Node { id, .. } => all.nodes.insert(id),
-                Guard::Service { id, .. } => all.services.insert(id),
+                Guard::Task { id, .. } => guarded.tasks.insert(id),
+                Guard::Node { id, .. } => guarded.nodes.insert(id),
+                Guard::Service { id, .. } => guarded.services.insert(id),
                 // Only the scheduler and the claim keeper use these.
                 Guard::Claim { .. } | Guard::Cluster { .. } => continue,
             };
         }
-        all
+        guarded
     }
 }
 

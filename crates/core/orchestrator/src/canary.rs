@@ -17,12 +17,14 @@ use crate::update_plan::UpdatePlan;
 pub(crate) fn limit_to_canaries(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
-    (limit, is_settled): (u64, bool),
+    limit: u64,
+    is_settled: bool,
     mut update_plan: UpdatePlan,
 ) -> UpdatePlan {
-    let (service, canaries) = (service_view.service, slot_index.up_to_date());
-    let remaining = limit.min(slot_index.held()).saturating_sub(canaries);
-    let remaining = usize::try_from(remaining).unwrap_or(usize::MAX);
+    let service = service_view.service;
+    let missing_canaries = limit.min(slot_index.held()).saturating_sub(slot_index.up_to_date());
+    let remaining = usize::try_from(missing_canaries).unwrap_or(usize::MAX);
+
     if remaining == 0 && is_settled && !service.is_canary_held() {
         let mut service = Service::clone(service);
         let status = service.update_status.get_or_insert_default();
@@ -30,6 +32,7 @@ pub(crate) fn limit_to_canaries(
         "the canary runs; the update waits to be promoted".clone_into(&mut status.message);
         return UpdatePlan::status(service);
     }
+
     update_plan.slots.truncate(remaining);
     // Stopping an outdated task without a node is pointless during a hold, because its slot would
     // be refilled with the previous spec.
@@ -41,10 +44,13 @@ pub(crate) fn limit_to_canaries(
 pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
     let service = service_view.service;
     let is_held = service.update_status.as_ref()?.canary == CanaryPhase::Held;
-    let previous = service.previous_spec.as_ref().filter(|_| is_held)?;
-    canary_limit(service)?;
+    if !is_held || canary_limit(service).is_none() {
+        return None;
+    }
+
+    let previous = service.previous_spec.as_ref()?;
     let can_start = dependencies::removed(service_view.view, previous).is_none();
-    service.previous_spec_version.filter(|_| can_start)
+    if can_start { service.previous_spec_version } else { None }
 }
 
 /// Lets a canary update replace the remaining tasks. Returns whether one was in progress.

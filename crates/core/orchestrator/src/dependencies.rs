@@ -9,16 +9,21 @@ use types::network::NODE_NETWORKS;
 pub fn removed(view: &State, spec: &ServiceSpec) -> Option<String> {
     let is_gone =
         |target: &str| !NODE_NETWORKS.contains(&target) && view.attached_network(target).is_none();
-    if let Some(network) = spec.attachments().iter().find(|n| is_gone(&n.target)) {
+    if let Some(network) = spec.attachments().iter().find(|network| is_gone(&network.target)) {
         let name = &network.target;
         return Some(format!("network {name:?} was removed from the cluster"));
     }
+
     let container = spec.task.container()?;
-    let mut secrets = container.secrets.iter();
-    let mut configs = container.configs.iter();
-    let secret = secrets.find(|r| !view.secrets().contains(r.secret_id));
-    let config = configs.find(|r| !view.configs().contains(r.config_id));
-    let secret = secret.map(|r| format!("secret {:?}", r.secret_name));
-    let config = config.map(|r| format!("config {:?}", r.config_name));
-    secret.or(config).map(|what| format!("{what} was removed from the cluster"))
+    for secret in &container.secrets {
+        if !view.secrets().contains(secret.secret_id) {
+            return Some(format!("secret {:?} was removed from the cluster", secret.secret_name));
+        }
+    }
+    for config in &container.configs {
+        if !view.configs().contains(config.config_id) {
+            return Some(format!("config {:?} was removed from the cluster", config.config_name));
+        }
+    }
+    None
 }

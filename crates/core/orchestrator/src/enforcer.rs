@@ -13,7 +13,7 @@
 //!
 //! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
 //! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
-//! ended immediately.)
+//! ended immediately.) See "Eviction" in `design/orchestration.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,8 @@ use crate::spec_diff::Difference;
 /// The stage that evicts tasks from nodes that no longer fit them.
 #[derive(Debug, Default)]
 pub struct Enforcer {
-    dirty: BTreeSet<NodeId>,
+    /// The nodes whose tasks must be checked.
+    dirty_nodes: BTreeSet<NodeId>,
     /// Services whose spec has changed.
     services: BTreeSet<ServiceId>,
     /// Services whose update may not have started yet. Cleared once every node is checked.
@@ -44,7 +45,7 @@ pub struct Enforcer {
     /// The guards of the latest plan. A change to one of them may have dropped an eviction.
     planned: Guarded,
     /// Whether the first plan is still to come.
-    fresh: bool,
+    is_first_plan: bool,
     shared_networks: SharedNetworks,
 }
 
@@ -52,7 +53,7 @@ impl Enforcer {
     /// Creates the stage. Its first plan checks every node.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
-            fresh: !view.nodes().is_empty(),
+            is_first_plan: !view.nodes().is_empty(),
             shared_networks: SharedNetworks::new(view),
             ..Self::default()
         }
@@ -61,24 +62,25 @@ impl Enforcer {
     /// Marks the nodes and services that a change affects.
     pub fn observe(&mut self, change: &Change) {
         self.shared_networks.observe(change);
+
         let planned = &self.planned;
         match change {
             Change::Node(Diff { old, new: Some(new) })
                 if old.as_ref().is_none_or(|old| eligibility_changed(old, new))
                     || planned.nodes.contains(&new.id) =>
             {
-                self.dirty.insert(new.id);
+                self.dirty_nodes.insert(new.id);
             }
             Change::Service(Diff { old: Some(old), new: Some(new) }) => {
                 if old.spec_version != new.spec_version {
                     self.services.insert(new.id);
                 }
                 if planned.services.contains(&new.id) {
-                    self.dirty.extend(&planned.nodes);
+                    self.dirty_nodes.extend(&planned.nodes);
                 }
             }
             Change::Task(diff) if planned.tasks.contains(&diff.latest().id) => {
-                self.dirty.extend(diff.latest().node_id);
+                self.dirty_nodes.extend(diff.latest().node_id);
             }
             _ => {}
         }
@@ -86,35 +88,38 @@ impl Enforcer {
 
     /// Plans the evictions for the marked nodes.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
-        if std::mem::take(&mut self.fresh) {
-            self.dirty.extend(nodes_with_requirements(view));
+        if std::mem::take(&mut self.is_first_plan) {
+            self.dirty_nodes.extend(nodes_with_requirements(view));
             // The previous leader may have stored a spec without starting its update.
-            self.recent.extend(view.services().iter().map(|s| s.id));
+            self.recent.extend(view.services().iter().map(|service| service.id));
         }
         let changed = std::mem::take(&mut self.services);
         for service in changed.iter().filter_map(|id| view.services().get(*id)) {
-            self.dirty.extend(violating_nodes(view, service, now));
+            self.dirty_nodes.extend(violating_nodes(view, service, now));
         }
         self.recent.extend(changed);
+
         let mut budget = Budget::new();
         while !budget.is_spent()
-            && let Some(id) = self.dirty.pop_first()
+            && let Some(id) = self.dirty_nodes.pop_first()
         {
-            let node = view.nodes().get(id);
-            let is_enforced = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
-            if let Some(node) = node.filter(is_enforced) {
-                for eviction in evictions(view, node, &self.recent) {
+            if let Some(node) = view.nodes().get(id)
+                && node.spec.availability != Availability::Pause
+            {
+                for eviction in find_evictions(view, node, &self.recent) {
                     budget.push(eviction.step(view, node, EVICTED, now));
                 }
             }
         }
+
         for (task, node) in self.shared_networks.misplaced(view) {
-            let crowded_by = Vec::new();
-            budget.push(Eviction { task, crowded_by }.step(view, node, SEPARATED, now));
+            let eviction = Eviction { task, crowded_by: Vec::new() };
+            budget.push(eviction.step(view, node, SEPARATED, now));
         }
+
         let mut plan = budget.into_plan();
         self.planned = Guarded::by(&plan);
-        if self.dirty.is_empty() {
+        if self.dirty_nodes.is_empty() {
             self.recent.clear();
         } else {
             plan.wake(now);
@@ -125,23 +130,28 @@ impl Enforcer {
 
 /// Returns the nodes that have tasks with placement or resource requirements, in one scan.
 fn nodes_with_requirements(view: &State) -> BTreeSet<NodeId> {
-    let mut services: BTreeMap<ServiceId, bool> = BTreeMap::new();
-    let asks = |spec: &TaskSpec| spec.placement.is_some() || spec.reservations().is_some();
-    let mut found = BTreeSet::new();
+    let mut by_service: BTreeMap<ServiceId, bool> = BTreeMap::new();
+    let has_requirements =
+        |spec: &TaskSpec| spec.placement.is_some() || spec.reservations().is_some();
+
+    let mut nodes = BTreeSet::new();
     for task in view.tasks().iter() {
         let Some(node) = task.node_id else { continue };
-        let asked = match task.service_id {
-            Some(id) => *services.entry(id).or_insert_with(|| {
+        let service_has_requirements = match task.service_id {
+            Some(id) => *by_service.entry(id).or_insert_with(|| {
                 let service = view.services().get(id);
-                service.is_none_or(|s| asks(&s.spec.task))
+                service.is_none_or(|service| has_requirements(&service.spec.task))
             }),
             None => true,
         };
-        if asked || asks(task.spec()) || !task.assigned_generic_resources.is_empty() {
-            found.insert(node);
+        if service_has_requirements
+            || has_requirements(task.spec())
+            || !task.assigned_generic_resources.is_empty()
+        {
+            nodes.insert(node);
         }
     }
-    found
+    nodes
 }
 
 /// Returns the nodes that violate a service's constraints and run up-to-date tasks of it. An
@@ -153,17 +163,23 @@ fn violating_nodes<'a>(
     now: Timestamp,
 ) -> impl Iterator<Item = NodeId> + 'a {
     let spec = &service.spec.task;
-    let asks = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
-    let tasks = || view.tasks().of_service(service.id).filter(move |_| asks);
+    let has_constraints =
+        spec.placement.as_ref().is_some_and(|placement| !placement.constraints.is_empty());
+    let tasks: Vec<_> =
+        if has_constraints { view.tasks().of_service(service.id).collect() } else { Vec::new() };
+
     let mut service_view = ServiceView::new(view, service, now);
-    service_view.cache_differences(tasks());
-    tasks().filter(|t| t.is_active()).filter_map(move |t| {
-        let node = view.nodes().get(t.node_id?)?;
-        let waits = service_view.is_outdated(t) && node_fit::constraints_hold(node, t.spec());
-        (!waits && !node_fit::constraints_hold(node, spec)).then_some(node.id)
+    service_view.cache_differences(tasks.iter().copied());
+
+    tasks.into_iter().filter(|task| task.is_active()).filter_map(move |task| {
+        let node = view.nodes().get(task.node_id?)?;
+        let is_left_to_update =
+            service_view.is_outdated(task) && node_fit::constraints_hold(node, task.spec());
+        (!is_left_to_update && !node_fit::constraints_hold(node, spec)).then_some(node.id)
     })
 }
 
+/// Whether a node has changed in a way that constraints or reservations can depend on.
 pub(crate) fn eligibility_changed(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
         || old.role != new.role
@@ -181,35 +197,45 @@ struct Eviction<'a> {
 
 /// Returns the tasks to evict from a node; older tasks keep their resources. `recent` lists the
 /// services whose update may not have started yet.
-fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> Vec<Eviction<'a>> {
+fn find_evictions<'a>(
+    view: &'a State,
+    node: &Node,
+    recent: &BTreeSet<ServiceId>,
+) -> Vec<Eviction<'a>> {
     let mut tasks: Vec<_> = view
         .tasks()
         .on_node(node.id)
-        .filter(|t| t.is_active() && t.desired_state <= TaskState::Complete)
-        .filter(|t| !t.is_unmanaged())
+        .filter(|task| task.is_active() && task.desired_state <= TaskState::Complete)
+        .filter(|task| !task.is_unmanaged())
         .collect();
-    tasks.sort_by_key(|t| age(t));
-    let mut left = node.description.as_ref().map(|d| d.resources.clone());
-    let mut kept = Vec::new();
+    tasks.sort_by_key(|task| age(task));
+
+    let mut available = node.description.as_ref().map(|description| description.resources.clone());
+    let mut resource_holders = Vec::new();
     let mut evictions = Vec::new();
     for task in tasks {
         let service = task.service_id.and_then(|id| view.services().get(id));
-        if service.is_some_and(|s| is_stopped_by_orchestrator(s, node)) {
+        if service.is_some_and(|service| is_stopped_by_orchestrator(service, node)) {
             continue;
         }
-        let is_recent = service.is_some_and(|s| recent.contains(&s.id));
-        let shares_node = |old: &Arc<Task>| old.node_id == task.node_id;
-        let crowded_by = if !may_stay(service, task, node, is_recent) {
-            Vec::new()
-        } else if view.predecessor(task).is_some_and(shares_node) {
+
+        let is_recent = service.is_some_and(|service| recent.contains(&service.id));
+        if !may_stay(service, task, node, is_recent) {
+            evictions.push(Eviction { task, crowded_by: Vec::new() });
             continue;
-        } else if left.as_mut().is_none_or(|left| take(left, task)) {
-            kept.extend(Some(task).filter(|t| reserves_resources(t)));
+        }
+
+        // A standby takes over the resources of its predecessor on the same node.
+        if view.predecessor(task).is_some_and(|old| old.node_id == task.node_id) {
             continue;
-        } else {
-            kept.clone()
-        };
-        evictions.push(Eviction { task, crowded_by });
+        }
+
+        let fits = available.as_mut().is_none_or(|available| try_reserve(available, task));
+        if !fits {
+            evictions.push(Eviction { task, crowded_by: resource_holders.clone() });
+        } else if reserves_resources(task) {
+            resource_holders.push(task);
+        }
     }
     evictions
 }
@@ -223,42 +249,51 @@ fn is_stopped_by_orchestrator(service: &Service, node: &Node) -> bool {
 /// Whether the node satisfies the service's constraints, or the task's own constraints while the
 /// update is unfinished. `is_recent` means that the update may not have started.
 fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent: bool) -> bool {
-    let own = || node_fit::constraints_hold(node, task.spec());
-    service.map_or_else(own, |service| {
-        let status = service.update_status.as_ref().map(|s| s.state);
-        let over = match status.unwrap_or_default() {
-            UpdateState::Unknown => !is_recent,
-            UpdateState::Completed | UpdateState::RollbackCompleted => true,
-            _ => false,
-        };
-        // An update with failure action `continue` can complete and leave outdated tasks behind.
-        let left = || Difference::between(&task.service_spec, &service.spec) == Difference::Hard;
-        let counts = || service.spec.mode.is_job() || !over || left();
-        node_fit::constraints_hold(node, &service.spec.task) || (own() && counts())
-    })
+    let Some(service) = service else {
+        return node_fit::constraints_hold(node, task.spec());
+    };
+    if node_fit::constraints_hold(node, &service.spec.task) {
+        return true;
+    }
+    if !node_fit::constraints_hold(node, task.spec()) {
+        return false;
+    }
+
+    let update_state = service.update_status.as_ref().map(|status| status.state);
+    let is_update_over = match update_state.unwrap_or_default() {
+        UpdateState::Unknown => !is_recent,
+        UpdateState::Completed | UpdateState::RollbackCompleted => true,
+        _ => false,
+    };
+    if service.spec.mode.is_job() || !is_update_over {
+        return true;
+    }
+
+    // An update with failure action `continue` can complete and leave outdated tasks behind.
+    Difference::between(&task.service_spec, &service.spec) == Difference::Hard
 }
 
 fn reserves_resources(task: &Task) -> bool {
     task.spec().reservations().is_some() || !task.assigned_generic_resources.is_empty()
 }
 
-/// Subtracts the task's resources from `left`. Returns false, and changes nothing, if they do not
-/// fit.
-fn take(left: &mut Resources, task: &Task) -> bool {
-    let mut next = left.clone();
-    let spec: &TaskSpec = task.spec();
-    if let Some(reserved) = spec.reservations() {
-        next.nano_cpus -= reserved.nano_cpus;
-        next.memory_bytes -= reserved.memory_bytes;
-        let short = (reserved.nano_cpus > 0 && next.nano_cpus < 0)
-            || (reserved.memory_bytes > 0 && next.memory_bytes < 0);
-        if short {
+/// Subtracts the task's resources from `available`. Returns false, and changes nothing, if they do
+/// not fit.
+fn try_reserve(available: &mut Resources, task: &Task) -> bool {
+    let mut remaining = available.clone();
+    if let Some(reserved) = task.spec().reservations() {
+        remaining.nano_cpus -= reserved.nano_cpus;
+        remaining.memory_bytes -= reserved.memory_bytes;
+        let is_short = (reserved.nano_cpus > 0 && remaining.nano_cpus < 0)
+            || (reserved.memory_bytes > 0 && remaining.memory_bytes < 0);
+        if is_short {
             return false;
         }
     }
-    let fits = required_units(task).all(|unit| take_generic(&mut next.generic, &unit));
+
+    let fits = required_units(task).all(|unit| try_reserve_generic(&mut remaining.generic, &unit));
     if fits {
-        *left = next;
+        *available = remaining;
     }
     fits
 }
@@ -269,44 +304,54 @@ fn required_units(task: &Task) -> impl Iterator<Item = GenericResource> {
     let held = task.assigned_generic_resources.iter().cloned();
     let (named, counted): (Vec<_>, Vec<_>) =
         held.partition(|unit| matches!(unit, GenericResource::Named { .. }));
-    let largest =
-        |(kind, value): (&str, i64)| GenericResource::Discrete { kind: kind.to_owned(), value };
-    let counted = types::resources::required_by_kind(&counted).into_iter();
-    let counted: Vec<_> = counted.map(largest).collect();
-    named.into_iter().chain(counted)
+
+    let largest_counts: Vec<_> = types::resources::required_by_kind(&counted)
+        .into_iter()
+        .map(|(kind, value)| GenericResource::Discrete { kind: kind.to_owned(), value })
+        .collect();
+    named.into_iter().chain(largest_counts)
 }
 
-fn take_generic(left: &mut Vec<GenericResource>, unit: &GenericResource) -> bool {
+fn try_reserve_generic(available: &mut Vec<GenericResource>, unit: &GenericResource) -> bool {
     match unit {
         GenericResource::Named { .. } => {
-            let place = left.iter().position(|have| have == unit);
-            place.map(|at| left.remove(at)).is_some()
+            let Some(index) = available.iter().position(|offered| offered == unit) else {
+                return false;
+            };
+            available.remove(index);
+            true
         }
-        GenericResource::Discrete { kind, value } => left.iter_mut().any(|have| match have {
-            GenericResource::Discrete { kind: k, value: v } if k == kind && *v >= *value => {
-                *v -= value;
-                true
+        GenericResource::Discrete { kind: needed_kind, value: needed } => {
+            for offered in available {
+                if let GenericResource::Discrete { kind, value } = offered
+                    && kind == needed_kind
+                    && *value >= *needed
+                {
+                    *value -= needed;
+                    return true;
+                }
             }
-            _ => false,
-        }),
+            false
+        }
     }
 }
 
 impl Eviction<'_> {
-    fn step(&self, view: &State, node: &Node, why: &str, now: Timestamp) -> Step {
+    fn step(&self, view: &State, node: &Node, reason: &str, now: Timestamp) -> Step {
         let task = self.task;
         debug_assert!(!task.is_unmanaged(), "a client's container is never evicted");
+
         let service = task.service_id.and_then(|id| view.services().get(id));
-        let guards = [Guard::task(task), Guard::node(node)].into_iter();
-        let guards = guards.chain(service.map(|s| Guard::service(s)));
-        let crowded_by = self.crowded_by.iter().map(|t| Guard::task(t));
-        let status = TaskStatus { timestamp: now, err: why.into(), ..task.status.clone() };
+        let guards = [Guard::task(task), Guard::node(node)]
+            .into_iter()
+            .chain(service.map(|service| Guard::service(service)))
+            .chain(self.crowded_by.iter().map(|holder| Guard::task(holder)))
+            .collect();
+
+        let status = TaskStatus { timestamp: now, err: reason.into(), ..task.status.clone() };
         let report = Action::Report { task: task.id, status: Box::new(status) };
         let stop = Action::Desire { task: task.id, state: TaskState::Shutdown };
         let evict = Action::Evict { task: task.id, cause: types::task::Eviction::NodeUnfit };
-        Step {
-            guards: guards.chain(crowded_by).collect(),
-            actions: [report, evict, stop].into_iter().collect(),
-        }
+        Step { guards, actions: [report, evict, stop].into_iter().collect() }
     }
 }

@@ -43,23 +43,24 @@ impl<'a> TaskInspector<'a> {
     /// Returns `None` for other slots, for completed job slots, and for a global service's slots on
     /// paused nodes.
     pub fn last_of_ended(&self, key: SlotKey) -> Option<&'a Arc<Task>> {
-        if !self.service_view.service.spec.mode.is_job() && !takes_updates(&self.service_view, key)
-        {
+        let service_view = &self.service_view;
+        if !service_view.service.spec.mode.is_job() && !takes_updates(service_view, key) {
             return None;
         }
-        let slot = Slot::read(&self.service_view, key);
-        let summary =
-            SlotSummary::of(&self.service_view, &slot, intent(&self.service_view, key), None);
-        let is_filled = slot.tasks().any(|t| self.service_view.is_wanted(t));
-        let is_updatable = summary.outdated.is_some() || summary.deferred;
+
+        let slot = Slot::read(service_view, key);
         let last = slot.newest()?;
-        let deadline = Deadline::of(&self.service_view, key);
-        let has_expired = deadline.is_some_and(|deadline| deadline.at <= last.meta.updated_at);
-        let stays = (summary.held || has_expired)
-            && !is_filled
-            && !is_updatable
-            && !is_completed(&self.service_view, &slot);
-        (stays && last.status.state.is_terminal()).then_some(last)
+        let is_filled = slot.tasks().any(|task| service_view.is_wanted(task));
+        if is_filled || !last.status.state.is_terminal() || is_completed(service_view, &slot) {
+            return None;
+        }
+
+        let summary = SlotSummary::of(service_view, &slot, intent(service_view, key), None);
+        let awaits_update = summary.outdated.is_some() || summary.deferred;
+        let has_expired = Deadline::of(service_view, key)
+            .is_some_and(|deadline| deadline.at <= last.meta.updated_at);
+        let stays_empty = (summary.held || has_expired) && !awaits_update;
+        stays_empty.then_some(last)
     }
 
     /// Returns the failed replacement of an outdated task, if there will be no further attempt.
@@ -67,6 +68,7 @@ impl<'a> TaskInspector<'a> {
         let service_view = &self.service_view;
         let slot = Slot::read(service_view, SlotKey::of(task));
         let last = slot.newest()?;
+
         let is_final = last.status.has_failed()
             && !service_view.is_wanted(last)
             && !service_view.predates_update(last)

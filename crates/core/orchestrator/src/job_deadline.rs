@@ -25,11 +25,14 @@ impl Deadline {
     /// Returns the deadline of a slot in the selected run.
     pub(crate) fn of(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
         let run = service_view.run?;
+
         // In a replicated job, slot 0 is filled first, so it has the run's first task.
         let key = key.node().map_or(SlotKey::Number(0), SlotKey::Node);
-        let all = records(service_view.view, service_view.service.id, key).into_iter();
-        let of_run = all.filter(|t| t.job_iteration == Some(run));
-        Self::after(of_run.min_by_key(|t| age(t))?)
+        let first_task = records(service_view.view, service_view.service.id, key)
+            .into_iter()
+            .filter(|task| task.job_iteration == Some(run))
+            .min_by_key(|task| age(task))?;
+        Self::after(first_task)
     }
 
     /// Returns the deadline if it has passed.
@@ -58,8 +61,10 @@ pub(crate) fn has_expired(service_view: &ServiceView<'_>) -> bool {
 /// Returns an error message if the current run of a replicated job had passed its deadline when the
 /// cluster state last changed.
 pub fn exceeded_deadline(view: &State, service: &Arc<Service>) -> Option<String> {
+    if service.spec.mode.is_global() {
+        return None;
+    }
+
     let service_view = ServiceView::new(view, service, view.time());
-    let is_replicated = !service.spec.mode.is_global();
-    let passed = is_replicated.then(|| Deadline::passed(&service_view, SlotKey::Number(0)));
-    passed.flatten().map(Deadline::reason)
+    Deadline::passed(&service_view, SlotKey::Number(0)).map(Deadline::reason)
 }

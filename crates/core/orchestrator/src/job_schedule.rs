@@ -3,7 +3,7 @@
 //! A run is one iteration of the job. `last_execution` is the latest due time that was run or
 //! skipped. It is committed with that decision, so a new leader neither repeats nor misses a due
 //! time. Iteration 0 is the time before the first run; it has tasks only if the job ran before it
-//! had a schedule.
+//! had a schedule. See "Scheduled jobs" in `design/orchestration.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,14 +57,17 @@ impl RunState {
 
 /// Whether a slot of a job is between two attempts, after repeated failures.
 pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
-    let works = |t: &Arc<Task>| t.is_runnable() && t.desired_state > TaskState::Ready;
-    if service_view.run.is_none() || slot.tasks().any(works) {
+    let is_attempting =
+        |task: &Arc<Task>| task.is_runnable() && task.desired_state > TaskState::Ready;
+    if service_view.run.is_none() || slot.tasks().any(is_attempting) {
         return false;
     }
+
     // The next attempt counts towards the history limit, and the last failure is always kept.
-    let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
-    let failures = slot.tasks().filter(|t| t.status.has_failed()).count();
-    failures >= kept.clamp(1, FAILURES_MIN)
+    let history_length =
+        retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
+    let failures = slot.tasks().filter(|task| task.status.has_failed()).count();
+    failures >= history_length.clamp(1, FAILURES_MIN)
 }
 
 /// Whether an outdated task of a scheduled job is replaced with one from the current spec. That
@@ -76,9 +79,16 @@ pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool 
 
 /// Returns when the next run is due, or `None` if there is no schedule or no further due time.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
-    let schedule = schedule(service).filter(|_| service.spec.options.stopped.is_none())?;
-    let calendar = Calendar::of(schedule).ok()?;
+    let calendar = Calendar::of(active_schedule(service)?).ok()?;
     calendar.next_after(now.max(handled_until(service)))
+}
+
+/// Returns the schedule of a job, unless the job is stopped.
+fn active_schedule(service: &Service) -> Option<&Schedule> {
+    if service.spec.options.stopped.is_some() {
+        return None;
+    }
+    schedule(service)
 }
 
 /// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
@@ -90,51 +100,54 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     if !spec.mode.is_job() {
         return None;
     }
-    let had = before.job_status.unwrap_or_default();
-    let again = JobStatus {
-        iteration: before.job_status.map_or(0, |j| j.iteration + 1),
+
+    let same_run = before.job_status.unwrap_or_default();
+    let new_run = JobStatus {
+        iteration: before.job_status.map_or(0, |job| job.iteration + 1),
         last_execution: now,
     };
+
     let old = &before.spec;
     let Some(schedule) = &spec.options.schedule else {
         // Cancelling a schedule does not start a run.
         let is_cancelled = old.options.schedule.is_some() && old.task == spec.task;
         let keeps_run =
             is_cancelled || changes_only_backups(old, spec) || only_stops_or_starts(old, spec);
-        return Some(if keeps_run { had } else { again });
+        return Some(if keeps_run { same_run } else { new_run });
     };
-    let due = |s: &Schedule| (s.cron.clone(), s.time_zone.clone());
-    Some(if old.task.force_update != spec.task.force_update {
-        again
-    } else if old.options.schedule.as_ref().map(due) != Some(due(schedule))
-        || old.options.stopped.is_some()
-    {
-        JobStatus { last_execution: now, ..had }
-    } else {
-        had
-    })
+    if old.task.force_update != spec.task.force_update {
+        return Some(new_run);
+    }
+
+    let has_same_due_times = old.options.schedule.as_ref().is_some_and(|previous| {
+        previous.cron == schedule.cron && previous.time_zone == schedule.time_zone
+    });
+    if !has_same_due_times || old.options.stopped.is_some() {
+        return Some(JobStatus { last_execution: now, ..same_run });
+    }
+    Some(same_run)
 }
 
 /// Whether a job has a schedule, or had one that was cancelled before it was ever due.
 pub fn runs_only_when_due(service: &Service) -> bool {
-    let had_one =
+    let had_schedule =
         service.previous_spec.as_ref().is_some_and(|spec| spec.options.schedule.is_some());
     let was_never_due = service.job_status.is_some_and(|job| job.iteration == 0);
-    schedule(service).is_some() || (had_one && was_never_due)
+    schedule(service).is_some() || (had_schedule && was_never_due)
 }
 
 /// Whether the service waits for the first run of its schedule.
 pub(crate) fn is_before_first_run(service_view: &ServiceView<'_>) -> bool {
     service_view.run == Some(0)
         && runs_only_when_due(service_view.service)
-        && !tasks_of_run(service_view).any(|_| true)
+        && tasks_of_run(service_view).next().is_none()
 }
 
 /// Returns all records of the selected run.
 fn tasks_of_run<'a>(service_view: &ServiceView<'a>) -> impl Iterator<Item = &'a Arc<Task>> {
-    let (tasks, run) = (service_view.view.tasks(), service_view.run);
-    let tasks = tasks.of_service(service_view.service.id);
-    tasks.filter(move |t| t.job_iteration == run)
+    let run = service_view.run;
+    let tasks = service_view.view.tasks().of_service(service_view.service.id);
+    tasks.filter(move |task| task.job_iteration == run)
 }
 
 /// Whether a task belongs to an unfinished run that may overlap later ones.
@@ -147,23 +160,24 @@ pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, Ser
     if !runs_overlap(service_view.service) {
         return Vec::new();
     }
-    let present = iteration(service_view.service);
+
+    let current_run = iteration(service_view.service);
     let tasks = service_view.view.tasks().of_service(service_view.service.id);
-    let earlier = tasks.filter(|t| t.job_iteration < present && is_of_open_run(t));
-    let mut runs: BTreeMap<u64, &Task> = BTreeMap::new();
-    for task in earlier {
-        let newest = task.job_iteration.map(|run| runs.entry(run).or_insert(task));
-        if let Some(newest) = newest.filter(|n| n.spec_version < task.spec_version) {
+    let mut newest_by_run: BTreeMap<u64, &Task> = BTreeMap::new();
+    for task in tasks.filter(|task| task.job_iteration < current_run && is_of_open_run(task)) {
+        let Some(run) = task.job_iteration else { continue };
+        let newest = newest_by_run.entry(run).or_insert(task);
+        if newest.spec_version < task.spec_version {
             *newest = task;
         }
     }
-    let mode = |(run, newest): (u64, &Task)| (run, newest.service_spec.mode);
-    runs.into_iter().map(mode).collect()
+
+    newest_by_run.into_iter().map(|(run, newest)| (run, newest.service_spec.mode)).collect()
 }
 
 /// Whether a job run has finished.
 pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> bool {
-    let begun = match service_view.mode {
+    let needs_no_more_slots = match service_view.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => {
             slot_index.held() >= total_completions
                 || is_before_first_run(service_view)
@@ -171,45 +185,54 @@ pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         }
         _ => true,
     };
-    begun && slot_index.busy() == 0
+    needs_no_more_slots && slot_index.busy() == 0
 }
 
 /// Starts or skips the run that is due. A run that keeps failing does not block it.
-pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
+pub(crate) fn plan_due_run(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     let service = service_view.service;
-    let Some(schedule) = schedule(service).filter(|_| !service_view.is_stopped()) else {
+    let Some(schedule) = active_schedule(service) else {
         return UpdatePlan::default();
     };
+
     // Validation rejects invalid schedules.
     let Ok(calendar) = Calendar::of(schedule) else {
         return UpdatePlan::default();
     };
-    let after = handled_until(service);
+
+    let handled = handled_until(service);
     let last_due = calendar.last_until(service_view.now);
-    let Some(due) = last_due.filter(|due| *due > after) else {
+    let Some(due) = last_due.filter(|due| *due > handled) else {
         // No new run is due. If this run blocked the last due time and is now failing, start the
         // next run anyway. Otherwise, slow failing attempts could block every due time.
-        let was_blocking = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
+        let was_blocking = |due| tasks_of_run(service_view).any(|task| task.meta.created_at < due);
         if run == RunState::Failing && last_due.is_some_and(was_blocking) {
-            let mut next = Service::clone(service);
-            next.job_status.get_or_insert_default().iteration += 1;
-            return UpdatePlan::status(next);
+            let mut updated = Service::clone(service);
+            updated.job_status.get_or_insert_default().iteration += 1;
+            return UpdatePlan::status(updated);
         }
-        return UpdatePlan::wait(calendar.next_after(service_view.now.max(after)));
+        return UpdatePlan::wait(calendar.next_after(service_view.now.max(handled)));
     };
-    let over = run != RunState::Active;
-    let beside = schedule.concurrency == Concurrency::Allow;
-    if beside && !over && !tasks_of_run(service_view).all(|t| runs_beside_others(t)) {
+
+    let is_running = run == RunState::Active;
+    let may_overlap = schedule.concurrency == Concurrency::Allow;
+    if may_overlap && is_running && !tasks_of_run(service_view).all(|task| runs_beside_others(task))
+    {
         // A run that started under a different policy cannot overlap, so it must finish first.
         return UpdatePlan::wait(calendar.next_after(service_view.now));
     }
-    let missed = service_view.now.since(due) > ON_TIME_MAX && schedule.missed == MissedRuns::Skip;
-    let is_blocked = !over && schedule.concurrency == Concurrency::Forbid;
-    let mut next = Service::clone(service);
-    let job = next.job_status.get_or_insert_default();
-    job.iteration += u64::from(!missed && !is_blocked);
+
+    // The due time is recorded even if its run is skipped.
+    let is_missed =
+        service_view.now.since(due) > ON_TIME_MAX && schedule.missed == MissedRuns::Skip;
+    let is_blocked = is_running && schedule.concurrency == Concurrency::Forbid;
+    let mut updated = Service::clone(service);
+    let job = updated.job_status.get_or_insert_default();
+    if !is_missed && !is_blocked {
+        job.iteration += 1;
+    }
     job.last_execution = due;
-    UpdatePlan::status(next)
+    UpdatePlan::status(updated)
 }
 
 /// Returns the time up to which all due times were run or skipped.
@@ -219,7 +242,7 @@ fn handled_until(service: &Service) -> Timestamp {
 }
 
 /// Shuts down the remaining tasks of a finished run, so that it no longer counts as open.
-pub(crate) fn close(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
-    let open = tasks_of_run(service_view).filter(|t| is_of_open_run(t));
+pub(crate) fn close_run(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
+    let open = tasks_of_run(service_view).filter(|task| is_of_open_run(task));
     open.map(|task| Step::unguarded(Action::Desire { task: task.id, state: TaskState::Shutdown }))
 }

@@ -22,8 +22,11 @@
 //! - A *slot* is one replica's position in a service, which one task fills at a time.
 //! - The *records* of a slot are its stored tasks, including those that have ended.
 //! - A task is *wanted* until it is asked to stop, and *outdated* if an update must replace it.
+//! - A slot is *held* if it counts as a replica: it has a wanted task, or one that ended for good.
 //! - A *standby* is a replacement task that pulls its image while the old task still runs.
 //! - A *run* is one iteration of a job.
+//!
+//! See `design/orchestration.md` and `design/task-model.md`.
 
 mod budget;
 mod canary;

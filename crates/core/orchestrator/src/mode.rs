@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState};
 
+use crate::budget::ACTIONS_PER_PLAN_MAX;
 use crate::job_deadline::{Deadline, has_expired};
 use crate::job_schedule;
 use crate::node_fit;
@@ -22,6 +23,7 @@ pub(crate) enum SlotIntent {
     Remove,
 }
 
+/// Decides what should happen to a slot. A stopped service and an expired job run keep no task.
 pub(crate) fn intent(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     match intent_by_mode(service_view, key) {
         SlotIntent::Keep if service_view.is_stopped() => SlotIntent::Stop,
@@ -51,7 +53,7 @@ fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
 }
 
 /// Whether this is a node's slot that gets a task as soon as it is empty. For numbered slots, see
-/// [`missing`].
+/// [`missing_slots`].
 pub(crate) fn is_filled_when_empty(service_view: &ServiceView<'_>, key: SlotKey) -> bool {
     let SlotKey::Node(node) = key else {
         return false;
@@ -59,10 +61,11 @@ pub(crate) fn is_filled_when_empty(service_view: &ServiceView<'_>, key: SlotKey)
     if !service_view.is_current_run() || job_schedule::is_before_first_run(service_view) {
         return false;
     }
+
     let is_job = service_view.service.spec.mode.is_job();
-    service_view.view.nodes().get(node).is_some_and(|n| {
-        n.spec.availability == Availability::Active
-            && (!is_job || n.status.state == NodeState::Ready)
+    service_view.view.nodes().get(node).is_some_and(|node| {
+        node.spec.availability == Availability::Active
+            && (!is_job || node.status.state == NodeState::Ready)
     })
 }
 
@@ -79,27 +82,31 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
 
 /// Returns the numbered slots to fill. Slots with history come first, because their task may have
 /// to be recreated with its old spec.
-pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
+pub(crate) fn missing_slots(
+    service_view: &ServiceView<'_>,
+    slot_index: &SlotIndex,
+) -> Vec<SlotKey> {
     if service_view.is_stopped()
         || job_schedule::is_before_first_run(service_view)
         || has_expired(service_view)
     {
         return Vec::new();
     }
-    let (first, end, count) = match service_view.mode {
+
+    let (numbers, missing) = match service_view.mode {
         ServiceMode::Replicated { replicas } => {
-            (1, u64::MAX, replicas.saturating_sub(slot_index.held()))
+            (1..u64::MAX, replicas.saturating_sub(slot_index.held()))
         }
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            let remaining = max_concurrent.saturating_sub(slot_index.busy());
-            let open = total_completions.saturating_sub(slot_index.held());
-            (0, total_completions, remaining.min(open))
+            let free_concurrency = max_concurrent.saturating_sub(slot_index.busy());
+            let unstarted = total_completions.saturating_sub(slot_index.held());
+            (0..total_completions, free_concurrency.min(unstarted))
         }
         ServiceMode::Global | ServiceMode::GlobalJob => return Vec::new(),
     };
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let count = count.min(crate::budget::ACTIONS_PER_PLAN_MAX);
-    slot_index.free_numbers(first..end).take(count).collect()
+
+    let count = usize::try_from(missing).unwrap_or(usize::MAX).min(ACTIONS_PER_PLAN_MAX);
+    slot_index.free_numbers(numbers).take(count).collect()
 }
 
 /// Returns the slots to remove when a replicated service is scaled down.
@@ -110,60 +117,76 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 ///
 /// A service with volume claims gives up its highest slots instead. Scaling up fills the lowest
 /// ones, so scaling down and up again never exchanges a slot's data for an empty volume.
-pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
+pub(crate) fn surplus_slots(
+    service_view: &ServiceView<'_>,
+    slot_index: &SlotIndex,
+) -> Vec<SlotKey> {
     let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
         return Vec::new();
     };
     if slot_index.held() <= replicas {
         return Vec::new();
     }
+
     let mut ranked: Vec<ScaleDownRank> = Slot::read_all(service_view)
         .iter()
         .filter(|slot| slot_index.holds(slot.key))
         .map(|slot| ScaleDownRank::of(service_view, slot))
         .collect();
-    let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
+
     let spec = &service_view.service.spec;
     if volume_claims::has_claims(spec) || volume_claims::has_image_volumes(service_view.view, spec)
     {
-        ranked.sort_by_key(|r| r.key);
-        return ranked.into_iter().skip(keep).map(|r| r.key).collect();
+        ranked.sort_by_key(|rank| rank.key);
+    } else {
+        sort_for_even_spread(&mut ranked);
     }
-    ranked.sort_by_key(|r| (!r.runs, r.key));
-    let mut copies = BTreeMap::new();
-    for slot in &mut ranked {
-        if let Some(node) = slot.node {
-            let copy = copies.entry(node).or_insert(0u64);
-            slot.copy = Some(*copy);
-            *copy += 1;
+
+    let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
+    ranked.into_iter().skip(keep).map(|rank| rank.key).collect()
+}
+
+/// Sorts the slots to keep to the front: the first replica on each node, then the second, and so
+/// on.
+fn sort_for_even_spread(ranked: &mut [ScaleDownRank]) {
+    ranked.sort_by_key(|rank| (!rank.is_running, rank.key));
+
+    let mut replicas_by_node = BTreeMap::new();
+    for rank in ranked.iter_mut() {
+        if let Some(node) = rank.node {
+            let replicas = replicas_by_node.entry(node).or_insert(0u64);
+            rank.position_on_node = Some(*replicas);
+            *replicas += 1;
         }
     }
-    ranked.sort_by_key(|r| (r.ended, r.copy.unwrap_or(u64::MAX)));
-    ranked.into_iter().skip(keep).map(|r| r.key).collect()
+
+    ranked.sort_by_key(|rank| (rank.has_ended, rank.position_on_node.unwrap_or(u64::MAX)));
 }
 
 struct ScaleDownRank {
     key: SlotKey,
     /// Whether its last task ended and will not be restarted.
-    ended: bool,
-    runs: bool,
+    has_ended: bool,
+    is_running: bool,
+    /// The node of its task, if it has exactly one.
     node: Option<types::NodeId>,
-    copy: Option<u64>,
+    /// How many of the service's slots on that node rank before this one.
+    position_on_node: Option<u64>,
 }
 
 impl ScaleDownRank {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Self {
-        let live: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
-        let single = match live.as_slice() {
-            [one] => Some(*one),
+        let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
+        let single = match wanted.as_slice() {
+            [task] => Some(*task),
             _ => None,
         };
         Self {
             key: slot.key,
-            ended: live.is_empty(),
-            runs: live.iter().any(|t| t.status.state == TaskState::Running),
-            node: single.and_then(|t| t.node_id),
-            copy: None,
+            has_ended: wanted.is_empty(),
+            is_running: wanted.iter().any(|task| task.status.state == TaskState::Running),
+            node: single.and_then(|task| task.node_id),
+            position_on_node: None,
         }
     }
 }

@@ -7,7 +7,7 @@ use types::{Availability, Node, NodeState, TaskSpec};
 /// validation rejects those.
 pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
-    placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
+    placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
 }
 
 /// Whether a global service keeps a task on this node.

@@ -1,4 +1,14 @@
 //! The stage that turns services into tasks.
+//!
+//! [`Orchestrator::observe`] and timers mark slots as dirty. For each service with dirty slots,
+//! [`Orchestrator::plan`] then takes these steps:
+//!
+//! 1. It reconciles each dirty slot, and stores the slot's summary in the service's [`SlotIndex`].
+//! 2. It fills missing slots and removes surplus ones, based on the totals of that index.
+//! 3. Unless it scaled the service down, it advances the update or the job's schedule.
+//!
+//! Work that does not fit into the plan's [`Budget`] stays marked for the next plan. See
+//! `design/orchestration.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -30,8 +40,31 @@ enum Dirty {
     Slots(BTreeSet<SlotKey>),
 }
 
-/// The key of a timer: a whole service, or one slot with its job run.
-type TimerKey = (ServiceId, Option<(Option<u64>, SlotKey)>);
+/// The key of a timer. The timers of a service are adjacent, and begin with its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TimerKey {
+    service: ServiceId,
+    scope: TimerScope,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TimerScope {
+    Service,
+    Slot { run: Option<u64>, key: SlotKey },
+}
+
+impl TimerKey {
+    fn of_service(service: ServiceId) -> Self {
+        Self { service, scope: TimerScope::Service }
+    }
+
+    fn of_slot(service_view: &ServiceView<'_>, key: SlotKey) -> Self {
+        Self {
+            service: service_view.service.id,
+            scope: TimerScope::Slot { run: service_view.run, key },
+        }
+    }
+}
 
 /// The stage that creates, replaces, starts and stops the tasks of all services.
 #[derive(Debug, Default)]
@@ -44,15 +77,15 @@ pub struct Orchestrator {
     /// volume. Any node, claim or setting may end that wait.
     stalled: BTreeSet<(ServiceId, SlotKey)>,
     /// Whether a node, claim or setting has changed since the last plan.
-    is_stalled_stale: bool,
+    must_recheck_stalled: bool,
     timers: Timers<TimerKey>,
     /// The guards of the latest plan. Even an otherwise irrelevant change to one can drop a step.
     planned: Guarded,
     /// The service that was reconciled last. Round robin keeps a large one from starving the
     /// others.
-    last: Option<ServiceId>,
+    last_reconciled: Option<ServiceId>,
     /// Whether the first plan is still to come.
-    fresh: bool,
+    is_first_plan: bool,
 }
 
 /// Tasks by service, each with its slot number.
@@ -61,10 +94,10 @@ type TasksByService<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
 impl Orchestrator {
     /// Creates the stage. Its first plan reconciles every service.
     pub fn new(view: &State, _now: Timestamp) -> Self {
-        let services = view.services().iter().map(|s| s.id);
+        let services = view.services().iter().map(|service| service.id);
         Self {
             dirty: services.map(|id| (id, Dirty::All)).collect(),
-            fresh: true,
+            is_first_plan: true,
             ..Self::default()
         }
     }
@@ -76,25 +109,24 @@ impl Orchestrator {
                 self.dirty.insert(diff.latest().id, Dirty::All);
             }
             Change::Claim(_) | Change::Inventory(_) | Change::Cluster(_) => {
-                self.is_stalled_stale = true;
+                self.must_recheck_stalled = true;
             }
             Change::Node(diff)
                 if node_matters(diff) || self.planned.nodes.contains(&diff.latest().id) =>
             {
-                self.is_stalled_stale = true;
+                self.must_recheck_stalled = true;
                 self.nodes.insert(diff.latest().id);
             }
             Change::Task(diff)
                 if task_matters(diff) || self.planned.tasks.contains(&diff.latest().id) =>
             {
                 let task = diff.latest();
+                let Some(service) = task.service_id else { return };
+
                 // A service without an index is either removed or about to be fully reconciled.
-                let needs_nothing = |service: &ServiceId| {
-                    (diff.new.is_none() || task.desired_state == TaskState::Remove)
-                        && !self.slot_indexes.contains_key(service)
-                };
-                if let Some(service) = task.service_id.filter(|id| !needs_nothing(id)) {
-                    self.mark(service, SlotKey::of(task));
+                let is_removed = diff.new.is_none() || task.desired_state == TaskState::Remove;
+                if !is_removed || self.slot_indexes.contains_key(&service) {
+                    self.mark_slot(service, SlotKey::of(task));
                 }
             }
             _ => {}
@@ -105,22 +137,24 @@ impl Orchestrator {
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.fire_timers(now);
         self.mark_nodes(view);
-        if std::mem::take(&mut self.is_stalled_stale) {
+        if std::mem::take(&mut self.must_recheck_stalled) {
             for (service, key) in std::mem::take(&mut self.stalled) {
-                self.mark(service, key);
+                self.mark_slot(service, key);
             }
         }
-        let grouped = self.initial_scan(view);
-        let mut work = Work { view, now, entropy, budget: Budget::new(), grouped };
+
+        let scanned_tasks = self.initial_scan(view);
+        let mut work = Work { view, now, entropy, budget: Budget::new(), scanned_tasks };
         while let Some(id) = self.next_service() {
             if work.budget.is_spent() {
                 break;
             }
-            self.last = Some(id);
+            self.last_reconciled = Some(id);
             if let Some(dirty) = self.dirty.remove(&id) {
-                self.reconcile(id, dirty, &mut work);
+                self.reconcile_service(id, dirty, &mut work);
             }
         }
+
         let mut plan = work.budget.into_plan();
         self.planned = Guarded::by(&plan);
         if !self.dirty.is_empty() {
@@ -132,7 +166,7 @@ impl Orchestrator {
         plan
     }
 
-    fn mark(&mut self, service: ServiceId, key: SlotKey) {
+    fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {
         let dirty = self.dirty.entry(service).or_insert_with(|| Dirty::Slots(BTreeSet::new()));
         if let Dirty::Slots(slots) = dirty {
             slots.insert(key);
@@ -141,20 +175,20 @@ impl Orchestrator {
 
     /// Marks the slots and services whose timers have expired.
     fn fire_timers(&mut self, now: Timestamp) {
-        while let Some((service, slot)) = self.timers.pop(now) {
-            match slot {
-                Some((_, key)) => self.mark(service, key),
-                None => self.mark_whole(service),
+        while let Some(timer) = self.timers.pop(now) {
+            match timer.scope {
+                TimerScope::Slot { key, .. } => self.mark_slot(timer.service, key),
+                TimerScope::Service => self.mark_service(timer.service),
             }
         }
     }
 
     fn clear_timers(&mut self, service: ServiceId) {
-        let timers = &mut self.timers;
-        timers.clear_while((service, None), |(id, _)| *id == service);
+        self.timers.clear_while(TimerKey::of_service(service), |timer| timer.service == service);
     }
 
-    fn mark_whole(&mut self, service: ServiceId) {
+    /// Marks a service for its service-wide decisions, without marking any slot.
+    fn mark_service(&mut self, service: ServiceId) {
         self.dirty.entry(service).or_insert_with(|| Dirty::Slots(BTreeSet::new()));
     }
 
@@ -163,17 +197,23 @@ impl Orchestrator {
         if self.nodes.is_empty() {
             return;
         }
-        let globals = view.services().iter().filter(|s| s.spec.mode.is_global());
-        let globals: Vec<_> = globals.map(|service| service.id).collect();
+
+        let global_services: Vec<_> = view
+            .services()
+            .iter()
+            .filter(|service| service.spec.mode.is_global())
+            .map(|service| service.id)
+            .collect();
         for node in std::mem::take(&mut self.nodes) {
             for task in view.tasks().on_node(node) {
-                if let Some(service) = task.service_id.filter(|_| !task.status.state.is_terminal())
+                if let Some(service) = task.service_id
+                    && !task.status.state.is_terminal()
                 {
-                    self.mark(service, SlotKey::of(task));
+                    self.mark_slot(service, SlotKey::of(task));
                 }
             }
-            for service in &globals {
-                self.mark(*service, SlotKey::Node(node));
+            for service in &global_services {
+                self.mark_slot(*service, SlotKey::Node(node));
             }
         }
     }
@@ -181,29 +221,31 @@ impl Orchestrator {
     /// Groups all tasks by service for the first plan. One scan is several times faster than a
     /// lookup per service, and also finds the tasks of removed services.
     fn initial_scan<'a>(&mut self, view: &'a State) -> TasksByService<'a> {
-        let mut grouped = TasksByService::new();
-        if std::mem::take(&mut self.fresh) {
-            for task in view.tasks().iter() {
-                if let Some(service) = task.service_id {
-                    let tasks = grouped.entry(service).or_default();
-                    tasks.push((task.slot, task));
-                }
-            }
-            for service in grouped.keys() {
-                self.dirty.insert(*service, Dirty::All);
+        let mut scanned_tasks = TasksByService::new();
+        if !std::mem::take(&mut self.is_first_plan) {
+            return scanned_tasks;
+        }
+
+        for task in view.tasks().iter() {
+            if let Some(service) = task.service_id {
+                scanned_tasks.entry(service).or_default().push((task.slot, task));
             }
         }
-        grouped
+        for service in scanned_tasks.keys() {
+            self.dirty.insert(*service, Dirty::All);
+        }
+        scanned_tasks
     }
 
+    /// Returns the next dirty service in round-robin order.
     fn next_service(&self) -> Option<ServiceId> {
-        let after = self.last.map_or(Unbounded, Excluded);
+        let after = self.last_reconciled.map_or(Unbounded, Excluded);
         let mut rest = self.dirty.range((after, Unbounded));
         let (id, _) = rest.next().or_else(|| self.dirty.first_key_value())?;
         Some(*id)
     }
 
-    fn reconcile(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
+    fn reconcile_service(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
         let view = work.view;
         let Some(service) = view.services().get(id) else {
             self.slot_indexes.remove(&id);
@@ -211,36 +253,41 @@ impl Orchestrator {
             return self.remove_service(id, dirty, work);
         };
         let mut service_view = ServiceView::new(view, service, work.now);
-        let known = self.slot_indexes.remove(&id);
-        let (slots, mut slot_index, before) = match (dirty, known) {
+
+        // A rebuilt index starts empty, but the old one still knows when the tasks of an update
+        // ran.
+        let (slots, mut slot_index, replaced_index) = match (dirty, self.slot_indexes.remove(&id)) {
             (Dirty::Slots(keys), Some(slot_index)) => {
                 let slots = keys.iter().map(|key| Slot::read(&service_view, *key));
                 (slots.collect(), slot_index, SlotIndex::default())
             }
-            (_, before) => {
+            (_, old_index) => {
                 self.clear_timers(id);
-                let slots = match work.grouped.remove(&id) {
-                    Some(tasks) => Slot::sort_all(&service_view, tasks),
+                let slots = match work.scanned_tasks.remove(&id) {
+                    Some(tasks) => Slot::group_tasks(&service_view, tasks),
                     None => Slot::read_all(&service_view),
                 };
                 let mut slot_index = SlotIndex::default();
                 slot_index.has_earlier_runs =
                     !job_schedule::open_earlier_runs(&service_view).is_empty();
-                (slots, slot_index, before.unwrap_or_default())
+                (slots, slot_index, old_index.unwrap_or_default())
             }
         };
-        service_view.cache_differences(slots.iter().flat_map(|s| s.records.iter().copied()));
-        let remaining = work.budget.left();
+        service_view.cache_differences(slots.iter().flat_map(|slot| slot.records.iter().copied()));
+
+        let budget_before = work.budget.left();
         for slot in &slots {
-            let before = slot_index.get(slot.key).or(before.get(slot.key)).copied();
-            let summary = self.visit(&service_view, slot, before, work);
+            let previous = slot_index.get(slot.key).or(replaced_index.get(slot.key)).copied();
+            let summary = self.visit_slot(&service_view, slot, previous, work);
             slot_index.put(slot.key, summary);
         }
-        self.fill(&service_view, &slot_index, work);
+
+        self.fill_missing_slots(&service_view, &slot_index, work);
         if !self.scale_down(&service_view, &slot_index, work) {
-            let untouched = work.budget.left() == remaining;
-            self.update(&service_view, &slot_index, untouched, work);
+            let untouched = work.budget.left() == budget_before;
+            self.advance_update(&service_view, &slot_index, untouched, work);
         }
+
         if slot_index.has_earlier_runs {
             slot_index.has_earlier_runs = self.reconcile_earlier_runs(&service_view, work);
         }
@@ -248,23 +295,32 @@ impl Orchestrator {
     }
 
     /// Reconciles the job runs that overlap the current one. Returns whether there are any.
-    fn reconcile_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
-        let runs = job_schedule::open_earlier_runs(present);
+    fn reconcile_earlier_runs(
+        &mut self,
+        current_run: &ServiceView<'_>,
+        work: &mut Work<'_>,
+    ) -> bool {
+        let runs = job_schedule::open_earlier_runs(current_run);
         for (run, mode) in &runs {
-            let service_view = present.of_run(*run, *mode);
-            let (mut slot_index, remaining) = (SlotIndex::default(), work.budget.left());
+            let service_view = current_run.of_run(*run, *mode);
+            let mut slot_index = SlotIndex::default();
+            let budget_before = work.budget.left();
             for slot in Slot::read_all(&service_view) {
-                let summary = self.visit(&service_view, &slot, None, work);
+                let summary = self.visit_slot(&service_view, &slot, None, work);
                 slot_index.put(slot.key, summary);
             }
-            self.fill(&service_view, &slot_index, work);
-            let untouched = work.budget.left() == remaining;
+            self.fill_missing_slots(&service_view, &slot_index, work);
+            let untouched = work.budget.left() == budget_before;
+
             // Also close a run that keeps failing, or each due time would add another open run.
-            let over = job_schedule::is_over(&service_view, &slot_index)
+            let must_close = job_schedule::is_over(&service_view, &slot_index)
                 || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
-            for step in job_schedule::close(&service_view).filter(|_| over) {
+            if !must_close {
+                continue;
+            }
+            for step in job_schedule::close_run(&service_view) {
                 if work.budget.is_spent() {
-                    self.mark_whole(service_view.service.id);
+                    self.mark_service(service_view.service.id);
                     break;
                 }
                 work.budget.push(step);
@@ -275,20 +331,22 @@ impl Orchestrator {
 
     /// Removes the tasks of a removed service. Finished tasks are deleted immediately.
     fn remove_service(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
-        let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
+        let needs_removal = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
         let mut slots = match dirty {
             Dirty::Slots(slots) => slots,
             Dirty::All => {
-                let tasks = work.view.tasks().of_service(id).filter(stays);
+                let tasks = work.view.tasks().of_service(id).filter(needs_removal);
                 tasks.map(|task| SlotKey::of(task)).collect()
             }
         };
+
         while let Some(key) = slots.first().copied() {
-            for task in records(work.view, id, key).into_iter().filter(stays) {
+            for task in records(work.view, id, key).into_iter().filter(needs_removal) {
                 if work.budget.is_spent() {
                     self.dirty.insert(id, Dirty::Slots(slots));
                     return;
                 }
+
                 // Delete a finished task directly. Marking it for removal would send the whole task
                 // to its node once more.
                 if task.desired_state == TaskState::Shutdown && task.status.state.is_terminal() {
@@ -304,37 +362,44 @@ impl Orchestrator {
         }
     }
 
-    /// Reconciles one slot and returns its summary.
-    fn visit<'a>(
+    /// Reconciles one slot and returns its summary, or `None` if it has no records.
+    fn visit_slot<'a>(
         &mut self,
         service_view: &ServiceView<'a>,
         slot: &Slot<'a>,
-        before: Option<SlotSummary>,
+        previous: Option<SlotSummary>,
         work: &mut Work<'_>,
     ) -> Option<SlotSummary> {
         let service = service_view.service.id;
-        let place = (service, Some((service_view.run, slot.key)));
+        let timer = TimerKey::of_slot(service_view, slot.key);
         let intent = mode::intent(service_view, slot.key);
         if is_stalled(service_view, slot) {
             self.stalled.insert((service, slot.key));
         }
+
+        // Most slots have one current task and need nothing.
         if intent == SlotIntent::Keep
             && let Some(summary) = SlotSummary::of_steady(service_view, slot)
             && Deadline::of(service_view, slot.key).is_none()
         {
-            self.timers.clear(place);
-            debug_assert_eq!(summary, SlotSummary::of(service_view, slot, intent, before.as_ref()));
+            self.timers.clear(timer);
+            debug_assert_eq!(
+                summary,
+                SlotSummary::of(service_view, slot, intent, previous.as_ref())
+            );
             debug_assert!(reconcile_slot(service_view, slot, intent, work.entropy).is_settled());
             return Some(summary);
         }
-        let mut summary = SlotSummary::of(service_view, slot, intent, before.as_ref());
+
+        let mut summary = SlotSummary::of(service_view, slot, intent, previous.as_ref());
         if work.budget.is_spent() {
-            self.mark(service, slot.key);
+            self.mark_slot(service, slot.key);
             summary.defer();
-            return slot.newest().map(|_| summary);
+            return slot.newest().is_some().then_some(summary);
         }
+
         let slot_plan = reconcile_slot(service_view, slot, intent, work.entropy);
-        self.timers.set(place, slot_plan.wake_at);
+        self.timers.set(timer, slot_plan.wake_at);
         if !slot_plan.step.actions.is_empty() {
             summary.defer();
             work.budget.push(slot_plan.step);
@@ -342,25 +407,26 @@ impl Orchestrator {
             && !summary.held
             && mode::is_filled_when_empty(service_view, slot.key)
         {
-            work.fill(service_view, slot);
+            work.fill_slot(service_view, slot);
         }
-        slot.newest().map(|_| summary)
+
+        slot.newest().is_some().then_some(summary)
     }
 
     /// Fills numbered slots.
-    fn fill(
+    fn fill_missing_slots(
         &mut self,
         service_view: &ServiceView<'_>,
         slot_index: &SlotIndex,
         work: &mut Work<'_>,
     ) {
-        for key in mode::missing(service_view, slot_index) {
+        for key in mode::missing_slots(service_view, slot_index) {
             if work.budget.is_spent() {
                 return;
             }
-            work.fill(service_view, &Slot::read(service_view, key));
+            work.fill_slot(service_view, &Slot::read(service_view, key));
             if work.budget.is_spent() {
-                self.mark_whole(service_view.service.id);
+                self.mark_service(service_view.service.id);
             }
         }
     }
@@ -376,13 +442,15 @@ impl Orchestrator {
         let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
             return false;
         };
-        let mut slots = mode::surplus(service_view, slot_index);
+
+        let mut slots = mode::surplus_slots(service_view, slot_index);
         if slot_index.held() >= replicas {
             slots.extend(slot_index.vacant());
         }
+
         for key in &slots {
             if work.budget.is_spent() {
-                self.mark_whole(service_view.service.id);
+                self.mark_service(service_view.service.id);
                 break;
             }
             work.remove_slot(service_view, &Slot::read(service_view, *key));
@@ -391,7 +459,7 @@ impl Orchestrator {
     }
 
     /// Advances the service's update. `untouched` means that this plan changes none of its slots.
-    fn update(
+    fn advance_update(
         &mut self,
         service_view: &ServiceView<'_>,
         slot_index: &SlotIndex,
@@ -399,32 +467,35 @@ impl Orchestrator {
         work: &mut Work<'_>,
     ) {
         let update_plan = if !service_view.mode.is_job() {
-            update::next(service_view, slot_index)
+            update::plan(service_view, slot_index)
         } else if work.budget.is_spent() {
             // All tasks of a run are created before the next run starts.
-            return self.mark_whole(service_view.service.id);
+            return self.mark_service(service_view.service.id);
         } else {
             let run = RunState::of(service_view, slot_index, untouched);
-            update::next_of_job(service_view, run)
+            update::plan_for_job(service_view, run)
         };
-        self.timers.set((service_view.service.id, None), update_plan.wake_at);
+
+        self.timers.set(TimerKey::of_service(service_view.service.id), update_plan.wake_at);
         if let Some(step) = update_plan.status {
             work.budget.push(step);
         }
+
         for key in update_plan.unplaced {
             if work.budget.is_spent() {
-                return self.mark_whole(service_view.service.id);
+                return self.mark_service(service_view.service.id);
             }
             let slot = Slot::read(service_view, key);
-            let step = update::empty(service_view, &slot, work.entropy);
+            let step = update::empty_slot(service_view, &slot, work.entropy);
             work.budget.push(step);
         }
+
         for key in update_plan.slots {
             if work.budget.is_spent() {
-                return self.mark_whole(service_view.service.id);
+                return self.mark_service(service_view.service.id);
             }
             let slot = Slot::read(service_view, key);
-            let step = update::replace(service_view, &slot, work.entropy);
+            let step = update::replace_task(service_view, &slot, work.entropy);
             work.budget.push(step);
         }
     }
@@ -436,20 +507,23 @@ struct Work<'a> {
     now: Timestamp,
     entropy: &'a mut dyn Entropy,
     budget: Budget,
-    grouped: TasksByService<'a>,
+    scanned_tasks: TasksByService<'a>,
 }
 
 impl Work<'_> {
     /// Creates a task in an empty slot. A preempted or evicted task is recreated with its old spec.
-    fn fill<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
-        if slot.tasks().any(|t| service_view.is_wanted(t)) {
+    fn fill_slot<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
+        if slot.tasks().any(|task| service_view.is_wanted(task)) {
             return;
         }
-        let displaced = slot.displaced(service_view);
-        let version = displaced.and_then(|t| version_after(service_view, t));
-        let version = version.or_else(|| crate::canary::stable_version(service_view));
+
+        let version = slot
+            .displaced(service_view)
+            .and_then(|task| version_after(service_view, task))
+            .or_else(|| crate::canary::stable_version(service_view))
+            .unwrap_or(service_view.service.spec_version);
         let mut step = SlotStep::new(service_view, slot, self.entropy);
-        step.create(version.unwrap_or(service_view.service.spec_version));
+        step.create(version);
         self.budget.push(step.finish());
     }
 
@@ -479,12 +553,14 @@ fn task_matters(diff: &Diff<Task>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;
     };
-    let (was, is) = (old.status.state, new.status.state);
-    let crossed = |state| was < state && is >= state;
+    let old_state = old.status.state;
+    let new_state = new.status.state;
+    let crossed = |state| old_state < state && new_state >= state;
+
     // Becoming unschedulable matters, because an update replaces unschedulable tasks last.
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
-        || (was != is && is >= TaskState::Running)
+        || (old_state != new_state && new_state >= TaskState::Running)
         || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)
         || crossed(TaskState::Assigned)
@@ -495,13 +571,15 @@ fn node_matters(diff: &Diff<Node>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;
     };
-    let described = |n: &Node| {
-        let d = n.description.as_ref();
-        d.map(|d| (d.hostname.clone(), d.platform.clone(), d.engine.labels.clone()))
+    let constraint_inputs = |node: &Node| {
+        let description = node.description.as_ref()?;
+        let labels = description.engine.labels.clone();
+        Some((description.hostname.clone(), description.platform.clone(), labels))
     };
+
     old.status.state != new.status.state
         || old.status.addr != new.status.addr
         || old.spec != new.spec
         || old.role != new.role
-        || described(old) != described(new)
+        || constraint_inputs(old) != constraint_inputs(new)
 }

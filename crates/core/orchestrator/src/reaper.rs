@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
+use cluster_state::{Action, Change, Diff, Guard, Key, Plan, State, Step};
 use types::{
-    Cluster, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
+    Cluster, NodeId, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
 
 use crate::budget::{Budget, Guarded};
@@ -32,10 +32,14 @@ const STRAY_RETENTION: Duration = Duration::from_secs(60);
 /// Deletes task records.
 #[derive(Debug, Default)]
 pub struct Reaper {
+    /// The slots to check.
     slots: BTreeSet<(ServiceId, SlotKey)>,
+    /// The tasks without a service to check.
     strays: BTreeSet<TaskId>,
-    /// Tasks without a service, and when to check them again.
-    kept: BTreeSet<(Timestamp, TaskId)>,
+    /// The strays that are kept for now, by the time at which they expire.
+    expiring_strays: BTreeSet<(Timestamp, TaskId)>,
+    /// The removed nodes whose tasks are yet to be marked.
+    removed_nodes: BTreeSet<NodeId>,
     /// Services whose update ended or that had no replicas, so that their records may be obsolete.
     updated: BTreeSet<ServiceId>,
     /// The tasks that the latest plan deletes. A change to one may have dropped its deletion.
@@ -51,8 +55,8 @@ impl Reaper {
     pub fn new(view: &State, _now: Timestamp) -> Self {
         let mut reaper = Self::default();
         reaper.mark_all(view);
-        let scheduled = view.services().iter().filter(|s| schedule(s).is_some());
-        reaper.rescheduled = scheduled.map(|s| s.id).collect();
+        let scheduled = view.services().iter().filter(|service| schedule(service).is_some());
+        reaper.rescheduled = scheduled.map(|service| service.id).collect();
         reaper
     }
 
@@ -60,30 +64,35 @@ impl Reaper {
     fn mark_rescheduled(&mut self, view: &State) {
         for service in std::mem::take(&mut self.rescheduled) {
             let tasks = view.tasks().of_service(service);
-            self.slots.extend(tasks.map(|t| (service, SlotKey::of(t))));
+            self.slots.extend(tasks.map(|task| (service, SlotKey::of(task))));
         }
     }
 
     /// Marks every slot that may have records to delete, and all tasks without a service.
     fn mark_all(&mut self, view: &State) {
         for task in view.tasks().iter() {
-            match task.service_id {
-                None => _ = self.strays.insert(task.id),
-                Some(service) if task.desired_state == TaskState::Remove => {
-                    self.slots.insert((service, SlotKey::of(task)));
-                }
-                Some(_) => {}
+            if task.service_id.is_none() || task.desired_state == TaskState::Remove {
+                self.mark_task(task);
             }
         }
+
         let limit = retention(view).unwrap_or(usize::MAX);
         for (service, number) in view.tasks().crowded_slots(limit) {
             let first = view.tasks().of_slot(service, number).next();
-            if first.is_some_and(|t| t.service_spec.mode.is_global()) {
+            if first.is_some_and(|task| task.service_spec.mode.is_global()) {
+                // All tasks of a global service have the same slot number, so count them by node.
                 self.mark_crowded(view, view.tasks().of_service(service));
             } else {
                 self.slots.insert((service, SlotKey::Number(number)));
             }
         }
+    }
+
+    fn mark_task(&mut self, task: &Task) {
+        match task.service_id {
+            Some(service) => self.slots.insert((service, SlotKey::of(task))),
+            None => self.strays.insert(task.id),
+        };
     }
 
     /// Marks the slots of these tasks that may have something to delete.
@@ -94,6 +103,7 @@ impl Reaper {
             let Some(service) = task.service_id else {
                 continue;
             };
+
             let slot = (service, SlotKey::of(task));
             let count = counts.entry(slot).or_default();
             *count += 1;
@@ -108,45 +118,39 @@ impl Reaper {
         match change {
             Change::Task(diff) => {
                 let Some(task) = &diff.new else { return };
-                let settled = diff.old.as_ref().is_some_and(|old| {
+                let has_same_states = diff.old.as_ref().is_some_and(|old| {
                     old.status.state == task.status.state && old.desired_state == task.desired_state
                 });
-                let settled = settled && !self.planned.contains(&task.id);
-                match task.service_id {
-                    _ if settled => {}
-                    None => _ = self.strays.insert(task.id),
-                    Some(service) => _ = self.slots.insert((service, SlotKey::of(task))),
+                if !has_same_states || self.planned.contains(&task.id) {
+                    self.mark_task(task);
                 }
             }
-            Change::Service(diff) => {
-                let ended = |s: &Arc<Service>| !is_updating(s);
-                if diff.old.as_ref().is_some_and(|s| is_updating(s))
-                    && diff.new.as_ref().is_some_and(ended)
-                {
-                    self.updated.insert(diff.latest().id);
-                }
-                if diff.old.as_ref().is_some_and(|s| is_scaled_to_zero(s)) {
-                    self.updated.insert(diff.latest().id);
-                }
-                let runs = |s: &Arc<Service>| Some((iteration(s), schedule(s)?.history));
-                let new = diff.new.as_ref().and_then(runs);
-                if new.is_some() && new != diff.old.as_ref().and_then(runs) {
-                    self.rescheduled.insert(diff.latest().id);
-                }
-            }
+            Change::Service(diff) => self.observe_service(diff),
             Change::Cluster(diff) => {
-                let limit = |c: &Arc<Cluster>| c.spec.task_history_retention_limit;
-                let (old, new) = (diff.old.as_ref().map(limit), diff.new.as_ref().map(limit));
-                self.limit_changed |= old != new;
+                let limit = |cluster: &Arc<Cluster>| cluster.spec.task_history_retention_limit;
+                self.limit_changed |= diff.old.as_ref().map(limit) != diff.new.as_ref().map(limit);
             }
             Change::Node(diff) if diff.new.is_none() => {
-                self.slots.extend(diff.old.iter().map(|n| {
-                    // The affected services are not known here. `ServiceId::MIN` is a placeholder
-                    // that `mark_removed_nodes` resolves from the node's tasks.
-                    (ServiceId::MIN, SlotKey::Node(n.id))
-                }));
+                self.removed_nodes.insert(diff.latest().id);
             }
             _ => {}
+        }
+    }
+
+    fn observe_service(&mut self, diff: &Diff<Service>) {
+        let old = diff.old.as_deref();
+        let new = diff.new.as_deref();
+
+        let update_ended = old.is_some_and(is_updating) && new.is_some_and(|new| !is_updating(new));
+        if update_ended || old.is_some_and(is_scaled_to_zero) {
+            self.updated.insert(diff.latest().id);
+        }
+
+        let retained_runs =
+            |service: &Service| Some((iteration(service), schedule(service)?.history));
+        let new_runs = new.and_then(retained_runs);
+        if new_runs.is_some() && new_runs != old.and_then(retained_runs) {
+            self.rescheduled.insert(diff.latest().id);
         }
     }
 
@@ -154,6 +158,7 @@ impl Reaper {
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         let mut budget = Budget::new();
         self.delete_strays(view, now, &mut budget);
+
         self.mark_removed_nodes(view);
         self.mark_rescheduled(view);
         for service in std::mem::take(&mut self.updated) {
@@ -162,6 +167,7 @@ impl Reaper {
         if std::mem::take(&mut self.limit_changed) {
             self.mark_crowded(view, view.tasks().iter());
         }
+
         while !budget.is_spent()
             && let Some((service, key)) = self.slots.pop_first()
         {
@@ -169,48 +175,46 @@ impl Reaper {
                 delete(task, &mut budget);
             }
         }
+
         let mut plan = budget.into_plan();
         self.planned = Guarded::by(&plan).tasks;
         if !self.slots.is_empty() || !self.strays.is_empty() {
             plan.wake(now);
         }
-        if let Some((at, _)) = self.kept.first() {
-            plan.wake(*at);
+        if let Some((expiry, _)) = self.expiring_strays.first() {
+            plan.wake(*expiry);
         }
         plan
     }
 
     fn delete_strays(&mut self, view: &State, now: Timestamp, budget: &mut Budget) {
-        while self.kept.first().is_some_and(|(at, _)| *at <= now) {
-            self.strays.extend(self.kept.pop_first().map(|(_, id)| id));
+        while self.expiring_strays.first().is_some_and(|(expiry, _)| *expiry <= now) {
+            self.strays.extend(self.expiring_strays.pop_first().map(|(_, id)| id));
         }
+
         while !budget.is_spent()
             && let Some(id) = self.strays.pop_first()
         {
-            match view.tasks().get(id).and_then(|t| Some((t, stray_expiry(t)?))) {
-                Some((task, at)) if at <= now => delete(task, budget),
-                Some((_, at)) => _ = self.kept.insert((at, id)),
-                None => {}
+            let Some(task) = view.tasks().get(id) else { continue };
+            let Some(expiry) = stray_expiry(task) else { continue };
+            if expiry <= now {
+                delete(task, budget);
+            } else {
+                self.expiring_strays.insert((expiry, id));
             }
         }
-        debug_assert!(self.kept.first().is_none_or(|(at, _)| *at > now), "what is kept is not due");
+        debug_assert!(
+            self.expiring_strays.first().is_none_or(|(expiry, _)| *expiry > now),
+            "what is kept is not due"
+        );
     }
 
     /// Marks the slots with tasks on removed nodes, which will never report that they stopped.
     fn mark_removed_nodes(&mut self, view: &State) {
-        let first = (ServiceId::MIN, SlotKey::Number(0));
-        let marks: Vec<_> = self
-            .slots
-            .range(first..)
-            .take_while(|(service, _)| *service == ServiceId::MIN)
-            .copied()
-            .collect();
-        for mark in marks {
-            self.slots.remove(&mark);
-            if let (_, SlotKey::Node(node)) = mark {
-                for task in view.tasks().on_node(node) {
-                    let service = task.service_id.into_iter();
-                    self.slots.extend(service.map(|s| (s, SlotKey::of(task))));
+        for node in std::mem::take(&mut self.removed_nodes) {
+            for task in view.tasks().on_node(node) {
+                if let Some(service) = task.service_id {
+                    self.slots.insert((service, SlotKey::of(task)));
                 }
             }
         }
@@ -231,13 +235,19 @@ pub(crate) fn delete(task: &Task, budget: &mut Budget) {
 fn stray_expiry(task: &Task) -> Option<Timestamp> {
     let state = task.status.state;
     let was_shut_down = state.is_terminal() && task.desired_state >= TaskState::Shutdown;
-    match state {
-        _ if was_shut_down || state == TaskState::Orphaned => Some(Timestamp::ZERO),
-        _ if !task.is_unmanaged() || task.is_active() => None,
-        TaskState::Complete | TaskState::Shutdown => Some(Timestamp::ZERO),
-        _ if state.is_terminal() => Some(task.meta.updated_at.plus(STRAY_RETENTION)),
-        _ => Some(task.meta.created_at.plus(STRAY_RETENTION)),
+    if was_shut_down || state == TaskState::Orphaned {
+        return Some(Timestamp::ZERO);
     }
+    if !task.is_unmanaged() || task.is_active() {
+        return None;
+    }
+    if matches!(state, TaskState::Complete | TaskState::Shutdown) {
+        return Some(Timestamp::ZERO);
+    }
+
+    // The task has failed, or never got a node.
+    let since = if state.is_terminal() { task.meta.updated_at } else { task.meta.created_at };
+    Some(since.plus(STRAY_RETENTION))
 }
 
 fn is_scaled_to_zero(service: &Service) -> bool {
@@ -246,56 +256,62 @@ fn is_scaled_to_zero(service: &Service) -> bool {
 
 /// Returns the records to delete from a slot.
 fn deletable_records(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<&Arc<Task>> {
-    let mut all = records(view, id, key);
-    all.sort_by_key(|t| age(t));
-    let (mut out, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|t| is_removable(view, t));
+    let mut oldest_first = records(view, id, key);
+    oldest_first.sort_by_key(|task| age(task));
+    let (mut deletable, history): (Vec<_>, Vec<_>) =
+        oldest_first.into_iter().partition(|task| is_removable(view, task));
     let limit = retention(view).unwrap_or(usize::MAX);
     let service = view.services().get(id);
+
     // Keep the last failed task. Users stop a crash loop by scaling to 0, and then look for the
     // task's error and logs.
     if limit > 0
-        && service.is_some_and(|s| is_scaled_to_zero(s))
-        && let Some(last) = out.iter().rposition(|t| t.status.has_failed())
+        && service.is_some_and(|service| is_scaled_to_zero(service))
+        && let Some(last) = deletable.iter().rposition(|task| task.status.has_failed())
     {
-        out.remove(last);
+        deletable.remove(last);
     }
-    let service_view = service.map(|s| ServiceView::new(view, s, now));
-    let service_view = service_view.as_ref();
-    let Some((service, schedule)) = service.and_then(|s| Some((s, schedule(s)?))) else {
-        out.extend(excess(service_view, rest, limit));
-        return out;
+
+    let service_view = service.map(|service| ServiceView::new(view, service, now));
+    let Some((service, schedule)) = service.and_then(|service| Some((service, schedule(service)?)))
+    else {
+        deletable.extend(excess_records(service_view.as_ref(), history, limit));
+        return deletable;
     };
+
+    // A scheduled job applies the limit to each run.
     let mut runs: BTreeMap<Option<u64>, Vec<&Arc<Task>>> = BTreeMap::new();
-    for task in rest {
+    for task in history {
         runs.entry(task.job_iteration).or_default().push(task);
     }
-    let present = iteration(service);
-    let oldest = present.map(|run| run.saturating_sub(u64::from(schedule.history)));
+
+    let current_run = iteration(service);
+    let oldest_kept_run = current_run.map(|run| run.saturating_sub(u64::from(schedule.history)));
     for (run, records) in runs {
-        let open = records.iter().any(|t| is_of_open_run(t));
-        if run == present {
-            out.extend(excess(service_view, records, limit));
-        } else if run >= oldest || open {
-            out.extend(excess(service_view, records, limit.max(1)));
+        let is_open = records.iter().any(|task| is_of_open_run(task));
+        if run == current_run {
+            deletable.extend(excess_records(service_view.as_ref(), records, limit));
+        } else if run >= oldest_kept_run || is_open {
+            deletable.extend(excess_records(service_view.as_ref(), records, limit.max(1)));
         } else {
-            out.extend(records.into_iter().filter(|t| has_ended(t)));
+            deletable.extend(records.into_iter().filter(|task| has_ended(task)));
         }
     }
-    out
+    deletable
 }
 
 /// Returns the records that exceed the limit and are not needed. `records` is oldest first. The
 /// newest always stay, however many older ones are needed, because they reveal a crash loop.
-fn excess<'a>(
+fn excess_records<'a>(
     service_view: Option<&ServiceView<'_>>,
     mut records: Vec<&'a Arc<Task>>,
     limit: usize,
 ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-    let beyond = records.len().saturating_sub(limit);
-    if beyond > 0 {
+    let over_limit = records.len().saturating_sub(limit);
+    if over_limit > 0 {
         let needed = needed_records(service_view, &records);
-        records.truncate(beyond);
-        records.retain(|t| has_ended(t) && !needed.contains(&t.id));
+        records.truncate(over_limit);
+        records.retain(|task| has_ended(task) && !needed.contains(&task.id));
     } else {
         records.clear();
     }
@@ -324,50 +340,65 @@ fn needed_records(
     tasks: &[&Arc<Task>],
 ) -> BTreeSet<TaskId> {
     let mut needed = BTreeSet::new();
+
     // The restart delay of a waiting task depends on its predecessor.
-    let is_held = |t: &&Arc<Task>| t.desired_state < TaskState::Running;
-    let newest = 1 + usize::from(tasks.last().is_some_and(is_held));
-    needed.extend(tasks.iter().rev().take(newest).map(|t| t.id));
+    let is_held = |task: &&Arc<Task>| task.desired_state < TaskState::Running;
+    let newest_count = 1 + usize::from(tasks.last().is_some_and(is_held));
+    needed.extend(tasks.iter().rev().take(newest_count).map(|task| task.id));
+
     // Keep the newest task that has network addresses, because the slot's next task inherits them.
-    let addressed = tasks.iter().rev().find(|t| !t.networks.is_empty());
-    needed.extend(addressed.map(|t| t.id));
+    let addressed = tasks.iter().rev().find(|task| !task.networks.is_empty());
+    needed.extend(addressed.map(|task| task.id));
+
     // The deadline of a run counts from its first task.
-    let run = tasks.last().and_then(|t| t.job_iteration);
-    let first = tasks.iter().find(|t| t.job_iteration == run);
-    needed.extend(first.filter(|t| Deadline::after(t).is_some()).map(|t| t.id));
+    let latest_run = tasks.last().and_then(|task| task.job_iteration);
+    let first = tasks.iter().find(|task| task.job_iteration == latest_run);
+    needed.extend(first.filter(|task| Deadline::after(task).is_some()).map(|task| task.id));
+
     let Some(service_view) = service_view else {
         return needed;
     };
-    let run = iteration(service_view.service);
+
+    // A job must remember that the slot has completed.
+    let current_run = iteration(service_view.service);
     needed.extend(
         tasks
             .iter()
-            .filter(|t| run.is_some() && t.job_iteration == run)
-            .filter(|t| t.status.has_finished())
-            .map(|t| t.id),
+            .filter(|task| current_run.is_some() && task.job_iteration == current_run)
+            .filter(|task| task.status.has_finished())
+            .map(|task| task.id),
     );
-    needed.extend(attempts(tasks));
+
+    needed.extend(counted_attempts(tasks));
     needed.extend(monitored_by_update(service_view, tasks));
+
     if let Some(task) = tasks.first()
-        && !tasks.iter().any(|t| service_view.is_wanted(t))
+        && !tasks.iter().any(|task| service_view.is_wanted(task))
     {
         // The replacement of a displaced task is created from its record.
         let slot = Slot::read(service_view, SlotKey::of(task));
-        needed.extend(slot.displaced(service_view).map(|t| t.id));
+        needed.extend(slot.displaced(service_view).map(|task| task.id));
     }
     needed
 }
 
 /// Returns the attempts that the newest task's restart policy counts, and the exit before them.
-fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
+fn counted_attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
     let newest = tasks.last();
-    let policy = newest.and_then(|t| t.spec().restart.as_ref());
-    let max = policy.map_or(0, |p| p.max_attempts);
-    let count = if max == 0 { 0 } else { max.saturating_add(1) };
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let version = newest.and_then(|t| t.spec_version);
-    let ends = tasks.iter().rev();
-    ends.filter(move |t| ended_by_itself(t) && t.spec_version == version).take(count).map(|t| t.id)
+    let policy = newest.and_then(|task| task.spec().restart.as_ref());
+    let count = match policy.map_or(0, |policy| policy.max_attempts) {
+        // Unlimited attempts need no counting.
+        0 => 0,
+        max_attempts => usize::try_from(max_attempts.saturating_add(1)).unwrap_or(usize::MAX),
+    };
+
+    let version = newest.and_then(|task| task.spec_version);
+    tasks
+        .iter()
+        .rev()
+        .filter(move |task| ended_by_itself(task) && task.spec_version == version)
+        .take(count)
+        .map(|task| task.id)
 }
 
 /// Returns the records that an unfinished update needs in a slot: the last outdated task, and the
@@ -377,17 +408,20 @@ fn monitored_by_update(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> 
     if !is_updating(service_view.service) {
         return Vec::new();
     }
-    let Some(old) = tasks.iter().rposition(|t| service_view.is_outdated(t)) else {
+    let Some(last_outdated) = tasks.iter().rposition(|task| service_view.is_outdated(task)) else {
         return Vec::new();
     };
-    let mut new = tasks.iter().skip(old + 1);
-    let first = new.find(|t| !was_stopped(t) && !service_view.stopped_before_update(t));
-    let kept = tasks.iter().skip(old).take(2).chain(first);
-    kept.map(|t| t.id).collect()
+
+    let deciding_task = tasks
+        .iter()
+        .skip(last_outdated + 1)
+        .find(|task| !was_stopped(task) && !service_view.stopped_before_update(task));
+    let outdated_and_successor = tasks.iter().skip(last_outdated).take(2);
+    outdated_and_successor.chain(deciding_task).map(|task| task.id).collect()
 }
 
 /// Whether an update or rollback is in progress, or paused and so may be resumed.
 fn is_updating(service: &Service) -> bool {
     let status = service.update_status.as_ref();
-    status.is_some_and(|s| !s.state.is_over())
+    status.is_some_and(|status| !status.state.is_over())
 }

@@ -6,7 +6,7 @@
 //!
 //! A slot is *unsettled* until its task has been running for a while. The update policy's
 //! parallelism limits how many slots of a service may be unsettled for any reason, so a service
-//! that is short of tasks is not rebalanced.
+//! that is short of tasks is not rebalanced. See "Rebalancing" in `design/orchestration.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,21 +35,15 @@ pub const REQUEST_IDLE_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub struct Rebalancer {
     /// Whether anything changed since the last evaluation.
-    stale: bool,
+    is_stale: bool,
     evaluated_at: Timestamp,
     wake_at: Option<Timestamp>,
     /// The services in the last evaluation; `None` means all.
     watched: Option<BTreeSet<ServiceId>>,
     /// The services with `rebalance auto`.
-    autos: BTreeSet<ServiceId>,
+    auto_services: BTreeSet<ServiceId>,
     /// The nodes on which tasks keep failing, tracked as in the scheduler.
     failures: Failures,
-}
-
-/// The services to rebalance.
-struct Work<'a> {
-    autos: BTreeSet<ServiceId>,
-    request: Option<(&'a Cluster, Rebalancing)>,
 }
 
 /// How many tasks of a service may move now.
@@ -65,10 +59,10 @@ struct MoveBudget {
 impl Rebalancer {
     /// Creates the stage. Its first plan evaluates all services.
     pub fn new(view: &State, now: Timestamp) -> Self {
-        let autos = view.services().iter().filter(|s| is_auto(s));
+        let auto_services = view.services().iter().filter(|service| is_auto(service));
         Self {
-            stale: true,
-            autos: autos.map(|s| s.id).collect(),
+            is_stale: true,
+            auto_services: auto_services.map(|service| service.id).collect(),
             failures: Failures::new(view, now),
             ..Self::default()
         }
@@ -78,15 +72,16 @@ impl Rebalancer {
     pub fn observe(&mut self, change: &Change) {
         self.failures.observe(change);
         if let Change::Service(diff) = change {
-            self.autos.remove(&diff.latest().id);
-            let auto = diff.new.iter().filter(|s| is_auto(s));
-            self.autos.extend(auto.map(|s| s.id));
+            self.auto_services.remove(&diff.latest().id);
+            let auto = diff.new.iter().filter(|service| is_auto(service));
+            self.auto_services.extend(auto.map(|service| service.id));
         }
-        let watched = |id| self.watched.as_ref().is_none_or(|all| all.contains(&id));
-        self.stale |= match change {
+
+        let is_watched = |id| self.watched.as_ref().is_none_or(|services| services.contains(&id));
+        self.is_stale |= match change {
             Change::Cluster(_) | Change::Service(_) => true,
-            Change::Node(_) => self.watched.as_ref().is_none_or(|all| !all.is_empty()),
-            Change::Task(diff) => diff.latest().service_id.is_some_and(watched),
+            Change::Node(_) => self.watched.as_ref().is_none_or(|services| !services.is_empty()),
+            Change::Task(diff) => diff.latest().service_id.is_some_and(is_watched),
             _ => false,
         };
     }
@@ -94,17 +89,19 @@ impl Rebalancer {
     /// Plans the moves that are allowed now.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
-        let due = self.wake_at.is_some_and(|at| at <= now);
-        if self.stale || due {
-            let next = self.evaluated_at.plus(EVALUATION_INTERVAL);
-            if next > now && self.evaluated_at.is_set() {
-                plan.wake(next);
+        let is_due = self.wake_at.is_some_and(|at| at <= now);
+        if self.is_stale || is_due {
+            let earliest = self.evaluated_at.plus(EVALUATION_INTERVAL);
+            if earliest > now && self.evaluated_at.is_set() {
+                plan.wake(earliest);
                 return plan;
             }
-            self.stale = false;
+
+            self.is_stale = false;
             self.wake_at = None;
             self.evaluate(view, now, entropy, &mut plan);
         }
+
         if let Some(at) = self.wake_at {
             plan.wake(at);
         }
@@ -118,14 +115,13 @@ impl Rebalancer {
         entropy: &mut dyn Entropy,
         plan: &mut Plan,
     ) {
-        let work = Work::of(view, self.autos.clone());
-        self.watched = match work.request {
-            Some(_) => None,
-            None => Some(work.autos.clone()),
-        };
-        if work.request.is_none() && work.autos.is_empty() {
+        let cluster = view.cluster();
+        let request = cluster.and_then(|cluster| cluster.spec.options.rebalancing);
+        self.watched = if request.is_some() { None } else { Some(self.auto_services.clone()) };
+        if request.is_none() && self.auto_services.is_empty() {
             return;
         }
+
         self.evaluated_at = now;
         self.failures.expire(now);
         let mut evaluation = Evaluation {
@@ -136,23 +132,28 @@ impl Rebalancer {
             budgets: BTreeMap::new(),
             wake_at: None,
         };
-        if let Some((cluster, request)) = work.request {
-            plan.steps.extend(evaluation.advance(cluster, request));
+        if let Some(cluster) = cluster
+            && let Some(request) = request
+        {
+            plan.steps.extend(evaluation.advance_request(cluster, request));
         }
+
         // Skip the services that the request covers, so that no slot is moved twice.
-        let asked = work.request.map(|(_, request)| request.service);
-        let free = |id: &ServiceId| asked.is_none_or(|only| only.is_some_and(|s| s != *id));
+        let is_requested = |id: ServiceId| request.is_some_and(|request| covers(&request, id));
         let scope = Scope {
-            services: Some(work.autos.into_iter().filter(free).collect()),
+            services: Some(
+                self.auto_services.iter().copied().filter(|id| !is_requested(*id)).collect(),
+            ),
             overall: false,
             moves_max: AUTO_MOVES_MAX,
         };
-        for found in &planner::plan_with_failures(view, &scope, &self.failures).moves {
+        for task_move in &planner::plan_with_failures(view, &scope, &self.failures).moves {
             // Nothing limits automatic moves, so one that has failed is not repeated.
-            if !was_tried(view, found, Timestamp::ZERO, now) {
-                plan.steps.extend(evaluation.plan_move(found));
+            if !was_tried(view, task_move, Timestamp::ZERO, now) {
+                plan.steps.extend(evaluation.plan_move(task_move));
             }
         }
+
         self.wake_at = evaluation.wake_at;
     }
 }
@@ -169,31 +170,39 @@ struct Evaluation<'a> {
 
 impl Evaluation<'_> {
     /// Plans and counts the moves of a request that are allowed now, or ends the request.
-    fn advance(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
+    fn advance_request(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
         let mut proposal =
             planner::plan_with_failures(self.view, &scope_of(&request), self.failures);
         // A request tries each move once, and does not wait for one that has failed.
-        proposal.moves.retain(|found| !was_tried(self.view, found, request.asked_at, self.now));
+        proposal
+            .moves
+            .retain(|task_move| !was_tried(self.view, task_move, request.asked_at, self.now));
+
         let mut step = Step::default();
-        let mut created = 0;
-        for found in &proposal.moves {
-            if let Some(replaced) = self.plan_move(found) {
+        let mut moves_started = 0;
+        for task_move in &proposal.moves {
+            if let Some(replaced) = self.plan_move(task_move) {
                 step.guards.extend(replaced.guards);
                 step.actions.extend(replaced.actions);
-                created += 1;
+                moves_started += 1;
             }
         }
+
+        // Keep the request open while moves wait for their budget, or new tasks are starting.
         let idle_until = cluster.meta.updated_at.plus(REQUEST_IDLE_MAX);
-        let blocked = !proposal.moves.is_empty() && idle_until > self.now;
-        let settles_at = self.settling(&request);
-        if created == 0 && (blocked || settles_at.is_some()) {
+        let has_blocked_moves = !proposal.moves.is_empty() && idle_until > self.now;
+        let settles_at = self.new_tasks_deadline(&request);
+        if moves_started == 0 && (has_blocked_moves || settles_at.is_some()) {
             self.wake(idle_until);
-            settles_at.into_iter().for_each(|at| self.wake(at));
+            if let Some(settles_at) = settles_at {
+                self.wake(settles_at);
+            }
             return None;
         }
+
         let mut cluster = cluster.clone();
-        cluster.spec.options.rebalancing = (created > 0).then_some(Rebalancing {
-            moves_left: request.moves_left.saturating_sub(created),
+        cluster.spec.options.rebalancing = (moves_started > 0).then_some(Rebalancing {
+            moves_left: request.moves_left.saturating_sub(moves_started),
             ..request
         });
         step.actions.push(Action::Update(Object::from(cluster)));
@@ -202,38 +211,40 @@ impl Evaluation<'_> {
 
     /// Returns how long to wait for tasks that were created since the request and are not running.
     /// Jobs are never moved, so their runs do not count.
-    fn settling(&self, request: &Rebalancing) -> Option<Timestamp> {
-        let in_scope = |id| request.service.is_none_or(|only| only == id);
-        let fresh = self.view.tasks().iter().filter(|t| {
-            t.is_runnable()
-                && t.status.state < TaskState::Running
-                && t.meta.created_at >= request.asked_at
-                && t.service_id.is_some_and(in_scope)
-                && !t.service_spec.mode.is_job()
+    fn new_tasks_deadline(&self, request: &Rebalancing) -> Option<Timestamp> {
+        let starting = self.view.tasks().iter().filter(|task| {
+            task.is_runnable()
+                && task.status.state < TaskState::Running
+                && task.meta.created_at >= request.asked_at
+                && task.service_id.is_some_and(|id| covers(request, id))
+                && !task.service_spec.mode.is_job()
         });
-        let until = fresh.map(|t| t.meta.created_at.plus(REQUEST_IDLE_MAX));
-        until.max().filter(|at| *at > self.now)
+        let deadlines = starting.map(|task| task.meta.created_at.plus(REQUEST_IDLE_MAX));
+        deadlines.max().filter(|deadline| *deadline > self.now)
     }
 
     /// Returns the step for a move, if the service's budget allows it.
-    fn plan_move(&mut self, found: &Move) -> Option<Step> {
-        let service = self.view.services().get(found.service)?;
+    fn plan_move(&mut self, task_move: &Move) -> Option<Step> {
+        let service = self.view.services().get(task_move.service)?;
         let service_view = ServiceView::new(self.view, service, self.now);
-        let remaining = self.budgets.entry(service.id);
-        let remaining = remaining.or_insert_with(|| MoveBudget::of(&service_view));
-        if remaining.moves == 0 {
-            let settled_at = remaining.settled_at;
-            settled_at.into_iter().for_each(|at| self.wake(at));
+        let budget =
+            self.budgets.entry(service.id).or_insert_with(|| MoveBudget::of(&service_view));
+        if budget.moves == 0 {
+            if let Some(settled_at) = budget.settled_at {
+                self.wake(settled_at);
+            }
             return None;
         }
-        let slot = Slot::read(&service_view, SlotKey::Number(found.slot));
+
+        let slot = Slot::read(&service_view, SlotKey::Number(task_move.slot));
         // A failed start-first update leaves records that are newer than the running task.
-        let newest = slot.tasks().rfind(|t| service_view.is_wanted(t));
-        if newest.is_none_or(|t| t.id != found.task || service_view.is_outdated(t)) {
+        let newest = slot.tasks().rfind(|task| service_view.is_wanted(task));
+        if newest.is_none_or(|task| task.id != task_move.task || service_view.is_outdated(task)) {
             return None;
         }
-        remaining.moves -= 1;
-        Some(update::replace(&service_view, &slot, self.entropy))
+
+        budget.moves -= 1;
+        Some(update::replace_task(&service_view, &slot, self.entropy))
     }
 
     fn wake(&mut self, at: Timestamp) {
@@ -245,14 +256,20 @@ impl Evaluation<'_> {
 
 /// Whether a task with the current spec was created at or after `since` to replace the task of a
 /// move, and was given up. Each further attempt may count against the slot's restart policy.
-fn was_tried(view: &State, found: &Move, since: Timestamp, now: Timestamp) -> bool {
-    let Some(service) = view.services().get(found.service) else {
+fn was_tried(view: &State, task_move: &Move, since: Timestamp, now: Timestamp) -> bool {
+    let Some(service) = view.services().get(task_move.service) else {
         return false;
     };
     let service_view = ServiceView::new(view, service, now);
-    let slot = Slot::read(&service_view, SlotKey::Number(found.slot));
-    let mut newer = slot.tasks().rev().take_while(|t| t.id != found.task);
-    newer.any(|t| t.meta.created_at >= since && !t.is_runnable() && !service_view.is_outdated(t))
+    let slot = Slot::read(&service_view, SlotKey::Number(task_move.slot));
+    let mut newer = slot.tasks().rev().take_while(|task| task.id != task_move.task);
+    newer.any(|task| {
+        task.meta.created_at >= since && !task.is_runnable() && !service_view.is_outdated(task)
+    })
+}
+
+fn covers(request: &Rebalancing, service: ServiceId) -> bool {
+    request.service.is_none_or(|only| only == service)
 }
 
 fn is_auto(service: &Service) -> bool {
@@ -267,15 +284,6 @@ fn scope_of(request: &Rebalancing) -> Scope {
     }
 }
 
-// === impl Work ===
-
-impl<'a> Work<'a> {
-    fn of(view: &'a State, autos: BTreeSet<ServiceId>) -> Self {
-        let cluster = view.cluster().map(AsRef::as_ref);
-        Self { autos, request: cluster.and_then(|c| Some((c, c.spec.options.rebalancing?))) }
-    }
-}
-
 // === impl MoveBudget ===
 
 impl MoveBudget {
@@ -286,28 +294,30 @@ impl MoveBudget {
             return Self::default();
         };
         let config = service_view.update_config();
-        let watched = config.delay.max(config.monitor.unwrap_or(UPDATE_MONITOR));
+        let settle_time = config.delay.max(config.monitor.unwrap_or(UPDATE_MONITOR));
+
         let mut settled = 0;
         let mut settled_at: Option<Timestamp> = None;
         for slot in Slot::read_all(service_view) {
-            let mut wanted = slot.tasks().filter(|t| service_view.is_wanted(t));
+            let mut wanted = slot.tasks().filter(|task| service_view.is_wanted(task));
             let (Some(task), None) = (wanted.next(), wanted.next()) else {
                 continue;
             };
             if task.status.state != TaskState::Running || service_view.is_lost(task) {
                 continue;
             }
-            let at = reached_at(task).plus(watched);
-            if at <= service_view.now {
+
+            let settles_at = reached_at(task).plus(settle_time);
+            if settles_at <= service_view.now {
                 settled += 1;
             } else {
-                settled_at = Some(settled_at.map_or(at, |known| known.min(at)));
+                settled_at =
+                    Some(settled_at.map_or(settles_at, |earliest| earliest.min(settles_at)));
             }
         }
-        let most = match config.parallelism {
-            0 => u64::MAX,
-            n => n,
-        };
-        Self { moves: most.saturating_sub(replicas.saturating_sub(settled)), settled_at }
+
+        let parallelism = if config.parallelism == 0 { u64::MAX } else { config.parallelism };
+        let unsettled = replicas.saturating_sub(settled);
+        Self { moves: parallelism.saturating_sub(unsettled), settled_at }
     }
 }

@@ -1,5 +1,9 @@
 //! Restart policies: whether and when an ended task is replaced. The only history is the slot's
 //! retained records, so it survives a leader change.
+//!
+//! [`may_restart`] decides whether there is a replacement. The replacement is created at once, and
+//! held at `Ready` until [`start_at`], which allows for the restart [`delay`] and for the old task
+//! to stop. See "Replacing a task" in `design/orchestration.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,19 +65,20 @@ impl<'a> Candidate<'a> {
     }
 }
 
-fn policy(spec: &ServiceSpec) -> RestartPolicy {
+fn restart_policy(spec: &ServiceSpec) -> RestartPolicy {
     spec.task.restart.clone().unwrap_or_default()
 }
 
 /// Whether the restart policy allows replacing a task that no longer runs. Losing a node does not
 /// count as an attempt.
 pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
-    let policy = policy(&task.service_spec);
+    let policy = restart_policy(&task.service_spec);
     let is_job = task.service_spec.mode.is_job();
     let condition = match policy.condition {
         RestartCondition::Any if is_job => RestartCondition::OnFailure,
         other => other,
     };
+
     let allowed = match condition {
         RestartCondition::None => {
             crate::shared_networks::was_interrupted(task) && !ended_by_itself(task)
@@ -81,26 +86,29 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
         RestartCondition::OnFailure => !task.status.has_finished(),
         RestartCondition::Any => true,
     };
+
     if !allowed || policy.max_attempts == 0 || !ended_by_itself(task) {
         return allowed;
     }
-    exits(task, slot, policy.window) <= policy.max_attempts
+    count_exits(task, slot, policy.window) <= policy.max_attempts
 }
 
 /// Whether a task completed and its policy does not restart it.
 pub(crate) fn is_done(task: &Task) -> bool {
-    task.status.has_finished() && policy(&task.service_spec).condition != RestartCondition::Any
+    task.status.has_finished()
+        && restart_policy(&task.service_spec).condition != RestartCondition::Any
 }
 
 /// Counts the exits of this spec version in the window that ends with the latest exit. With
 /// start-first, that need not be the newest task's. The first exit is not an attempt, so `n` exits
 /// mean `n - 1` attempts.
-fn exits(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
-    let window = window.filter(|w| !w.is_zero()).unwrap_or(Duration::MAX);
-    let counts = |t: &&Arc<Task>| t.spec_version == last.spec_version && ended_by_itself(t);
-    let ends = || slot.tasks().filter(counts).map(|t| reached_at(t));
-    let closes = ends().max().unwrap_or(Timestamp::ZERO);
-    ends().filter(|at| closes.since(*at) < window).count() as u64
+fn count_exits(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
+    let window = window.filter(|window| !window.is_zero()).unwrap_or(Duration::MAX);
+    let is_counted =
+        |task: &&Arc<Task>| task.spec_version == last.spec_version && ended_by_itself(task);
+    let exit_times = || slot.tasks().filter(is_counted).map(|task| reached_at(task));
+    let window_end = exit_times().max().unwrap_or(Timestamp::ZERO);
+    exit_times().filter(|exit| window_end.since(*exit) < window).count() as u64
 }
 
 /// Returns the restart delay. It is zero if the predecessor was stopped, lost its node or had a
@@ -110,47 +118,55 @@ pub(crate) fn delay(
     candidate: &Candidate<'_>,
     slot: &Slot<'_>,
 ) -> Duration {
-    let before =
-        |t: &&Arc<Task>| Some(t.id) != candidate.id && t.meta.created_at <= candidate.created_at;
-    let same = |t: &Task| {
-        Arc::ptr_eq(&t.service_spec, candidate.spec) || t.service_spec.task == candidate.spec.task
+    let is_earlier = |task: &&Arc<Task>| {
+        Some(task.id) != candidate.id && task.meta.created_at <= candidate.created_at
     };
-    let predecessor = slot.tasks().rfind(before);
-    if !predecessor.is_some_and(|t| ended_by_itself(t) && same(t)) {
+    let has_same_spec = |task: &Task| {
+        Arc::ptr_eq(&task.service_spec, candidate.spec)
+            || task.service_spec.task == candidate.spec.task
+    };
+    let predecessor = slot.tasks().rfind(is_earlier);
+    if !predecessor.is_some_and(|task| ended_by_itself(task) && has_same_spec(task)) {
         return Duration::ZERO;
     }
-    let base = policy(candidate.spec).delay.unwrap_or(RESTART_DELAY);
-    let base = base.max(DELAY_MIN);
-    let is_rejected = |t: &&Arc<Task>| t.status.reason() == Some(TaskReason::Rejected) && same(t);
-    let rejected = slot.tasks().filter(before).rev().take_while(is_rejected);
-    if let Some(delay) = on_another_node(service_view, candidate, rejected, base) {
+
+    let base = restart_policy(candidate.spec).delay.unwrap_or(RESTART_DELAY).max(DELAY_MIN);
+    let is_rejected = |task: &&Arc<Task>| {
+        task.status.reason() == Some(TaskReason::Rejected) && has_same_spec(task)
+    };
+    let rejected = slot.tasks().filter(is_earlier).rev().take_while(is_rejected);
+    if let Some(delay) = delay_on_another_node(service_view, candidate, rejected, base) {
         return delay;
     }
-    let timeout = base.saturating_mul(BACKOFF_FACTOR_MAX) + EARLY_EXIT;
-    let ended_quickly = |t: &&Arc<Task>| {
-        let lived = reached_at(t).since(t.meta.created_at);
-        ended_by_itself(t) && same(t) && lived <= timeout
+
+    // Back off if the latest tasks form a crash loop.
+    let early_exit_max = base.saturating_mul(BACKOFF_FACTOR_MAX) + EARLY_EXIT;
+    let ended_quickly = |task: &&Arc<Task>| {
+        let lived = reached_at(task).since(task.meta.created_at);
+        ended_by_itself(task) && has_same_spec(task) && lived <= early_exit_max
     };
-    let failed = |t: &&Arc<Task>| t.status.has_failed();
-    let earlier = || slot.tasks().filter(before).rev().take_while(ended_quickly);
-    backoff_delay(base, earlier().count(), earlier().take_while(failed).count())
+    let failed = |task: &&Arc<Task>| task.status.has_failed();
+    let early_exits = || slot.tasks().filter(is_earlier).rev().take_while(ended_quickly);
+    backoff_delay(base, early_exits().count(), early_exits().take_while(failed).count())
 }
 
 /// Returns the delay after rejections, if the candidate is on a node that has not rejected it. An
 /// image or directory that is missing on one node may exist on the next.
-fn on_another_node<'t>(
+fn delay_on_another_node<'t>(
     service_view: &ServiceView<'_>,
     candidate: &Candidate<'_>,
     rejected: impl Iterator<Item = &'t Arc<Task>>,
     base: Duration,
 ) -> Option<Duration> {
-    let nodes: Vec<_> = rejected.map(|t| t.node_id).collect();
+    let nodes: Vec<_> = rejected.map(|task| task.node_id).collect();
     if nodes.is_empty() || candidate.node.is_none() || nodes.contains(&candidate.node) {
         return None;
     }
+
     // The candidate's own record counts towards the history limit.
-    let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
-    let is_quick = nodes.len() <= QUICK_REJECTIONS_MAX && nodes.len() < kept;
+    let history_length =
+        retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
+    let is_quick = nodes.len() <= QUICK_REJECTIONS_MAX && nodes.len() < history_length;
     Some(if is_quick { DELAY_MIN } else { base.max(LOOP_DELAY_MIN) })
 }
 
@@ -160,17 +176,22 @@ fn backoff_delay(base: Duration, ends: usize, failures: usize) -> Duration {
     if ends < CRASH_LOOP_MIN {
         return base;
     }
+
     let base = base.max(LOOP_DELAY_MIN);
-    let doublings = (failures + 1).saturating_sub(CRASH_LOOP_MIN);
-    let doublings = doublings.min(BACKOFF_FACTOR_MAX.ilog2() as usize);
+    let doublings_max = BACKOFF_FACTOR_MAX.ilog2() as usize;
+    let doublings = (failures + 1).saturating_sub(CRASH_LOOP_MIN).min(doublings_max);
     Backoff::new(base, BACKOFF_DELAY_MAX.max(base)).delay(doublings as u32)
 }
 
 /// Returns when the restart delay of a task that is held at `Ready` ends, or `None` if it is not
 /// held. The task may have to wait longer for its predecessor.
 pub fn delayed_until(view: &State, task: &Task, now: Timestamp) -> Option<Timestamp> {
-    let held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
-    let service = view.services().get(task.service_id.filter(|_| held)?)?;
+    let is_held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
+    if !is_held {
+        return None;
+    }
+
+    let service = view.services().get(task.service_id?)?;
     let service_view = ServiceView::new(view, service, now);
     let slot = Slot::read(&service_view, SlotKey::of(task));
     let delay = delay(&service_view, &Candidate::task(task), &slot);
@@ -184,32 +205,34 @@ pub(crate) fn start_at(
     slot: &Slot<'_>,
     candidate: &Candidate<'_>,
 ) -> Option<Timestamp> {
-    let others = || slot.records.iter().filter(|t| Some(t.id) != candidate.id);
-    if others().any(|t| volume_claims::blocks_successor(service_view.view, t, candidate.spec)) {
+    let others = || slot.records.iter().filter(|task| Some(task.id) != candidate.id);
+    if others().any(|task| volume_claims::blocks_successor(service_view.view, task, candidate.spec))
+    {
         return None;
     }
     let after_delay = candidate.created_at.plus(delay(service_view, candidate, slot));
+
     // A standby is created long before its predecessor is asked to stop, so its wait counts from
     // the predecessor's last change instead.
-    let since = |old: &Task| {
+    let wait_start = |old: &Task| {
         if standby::may_follow(service_view, old, candidate.spec) {
             candidate.created_at.max(old.meta.updated_at)
         } else {
             candidate.created_at
         }
     };
-    let waits = others()
-        .filter(|t| service_view.occupies(t))
-        .map(|t| since(t).plus(wait_max(t, service_view.service)));
-    waits.chain([after_delay]).max()
+    let stop_deadlines = others()
+        .filter(|task| service_view.occupies(task))
+        .map(|task| wait_start(task).plus(wait_max(task, service_view.service)));
+    stop_deadlines.chain([after_delay]).max()
 }
 
 /// Returns how long a replacement waits for a task to end. SwarmKit waits one minute. A longer stop
 /// grace period extends the wait, or two tasks would run in one slot.
 pub(crate) fn wait_max(task: &Task, service: &Service) -> Duration {
     // A stop in progress keeps its grace period if the change that set it is rolled back.
-    let before = service.previous_spec.as_ref().unwrap_or(&service.spec);
-    wait_under(task, &service.spec).max(wait_under(task, before))
+    let previous_spec = service.previous_spec.as_ref().unwrap_or(&service.spec);
+    wait_under(task, &service.spec).max(wait_under(task, previous_spec))
 }
 
 fn wait_under(task: &Task, spec: &ServiceSpec) -> Duration {

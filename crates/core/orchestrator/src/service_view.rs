@@ -25,6 +25,7 @@ pub(crate) struct ServiceView<'a> {
     pub(crate) run: Option<u64>,
     /// The mode of that run, or of the service.
     pub(crate) mode: ServiceMode,
+    /// How each spec version differs from the current spec. See [`Self::cache_differences`].
     differences: BTreeMap<u64, Difference>,
     /// Whether any node could take a new task of the service.
     has_node: OnceCell<bool>,
@@ -89,8 +90,9 @@ impl<'a> ServiceView<'a> {
             let Some(version) = task.spec_version else {
                 continue;
             };
-            let (old, new) = (&task.service_spec, &self.service.spec);
-            self.differences.entry(version).or_insert_with(|| difference(old, new));
+            self.differences
+                .entry(version)
+                .or_insert_with(|| compare_specs(&task.service_spec, &self.service.spec));
         }
     }
 
@@ -108,25 +110,31 @@ impl<'a> ServiceView<'a> {
     /// misplace its tasks; only a service update does.
     fn is_misplaced(&self, difference: Difference, node: Option<&Node>) -> bool {
         let spec = &self.service.spec;
-        let before = self.service.previous_spec.as_ref();
-        let is_old = || before.is_some_and(|s| s.task.placement == spec.task.placement);
-        let keeps = |n: &Node| {
-            let paused = n.spec.availability == Availability::Pause;
-            let is_newer = || n.meta.version > self.service.meta.version;
-            paused && self.is_over() && (is_newer() || is_old())
+        if !difference.misplaces(node, spec) {
+            return false;
+        }
+        let Some(node) = node else {
+            return true;
         };
-        difference.misplaces(node, spec) && !node.is_some_and(keeps)
+        if node.spec.availability != Availability::Pause || !self.is_update_over() {
+            return true;
+        }
+
+        let node_changed_last = node.meta.version > self.service.meta.version;
+        let previous_spec = self.service.previous_spec.as_ref();
+        let placement_changed =
+            previous_spec.is_none_or(|previous| previous.task.placement != spec.task.placement);
+        placement_changed && !node_changed_last
     }
 
     /// Whether no update is under way or paused.
-    fn is_over(&self) -> bool {
+    fn is_update_over(&self) -> bool {
         self.update_state().is_over()
     }
 
     fn difference(&self, task: &Task) -> Difference {
-        let known = task.spec_version.and_then(|v| self.differences.get(&v));
-        let found = || difference(&task.service_spec, &self.service.spec);
-        known.copied().unwrap_or_else(found)
+        let cached = task.spec_version.and_then(|version| self.differences.get(&version));
+        cached.copied().unwrap_or_else(|| compare_specs(&task.service_spec, &self.service.spec))
     }
 
     /// Whether the task's replacement uses the task's own spec instead of the current one. A
@@ -137,13 +145,15 @@ impl<'a> ServiceView<'a> {
     pub(crate) fn restarts_with_own_spec(&self, task: &Task) -> bool {
         match self.difference(task) {
             Difference::Hard => true,
-            soft => !self.is_over() && soft.misplaces(self.node_of(task), &self.service.spec),
+            soft => {
+                !self.is_update_over() && soft.misplaces(self.node_of(task), &self.service.spec)
+            }
         }
     }
 
     /// Whether an update must visit the slot whose latest task this is. `is_final` means that the
     /// restart policy will not replace the task.
-    pub(crate) fn is_due(&self, task: &Task, is_final: bool) -> bool {
+    pub(crate) fn needs_update(&self, task: &Task, is_final: bool) -> bool {
         if !task.status.state.is_terminal() {
             self.is_outdated(task)
         } else if is_final {
@@ -160,12 +170,12 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a task was created before the latest update started.
     pub(crate) fn predates_update(&self, task: &Task) -> bool {
-        !self.update().has_created(task)
+        !self.latest_update().has_created(task)
     }
 
     /// Whether a task was stopped before the latest update started, and so does not count for it.
     pub(crate) fn stopped_before_update(&self, task: &Task) -> bool {
-        task.desired_state >= TaskState::Shutdown && !self.update().has_changed(task)
+        task.desired_state >= TaskState::Shutdown && !self.latest_update().has_changed(task)
     }
 
     pub(crate) fn node_of(&self, task: &Task) -> Option<&'a Node> {
@@ -183,8 +193,8 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a task stays although its node is down, because no replacement could run anywhere
     /// else. If the node was only cut off, the task then continues without a restart.
-    pub(crate) fn is_kept(&self, task: &Task) -> bool {
-        let may_return = |node: &Node| is_node_gone(Some(node)) && !drains(node);
+    pub(crate) fn stays_on_down_node(&self, task: &Task) -> bool {
+        let may_return = |node: &Node| is_node_gone(Some(node)) && !is_draining(node);
         let has_node = || node_fit::has_available_node(self.view, &self.service.spec.task);
         self.node_of(task).is_some_and(may_return)
             && !self.service.spec.mode.is_global()
@@ -199,7 +209,7 @@ impl<'a> ServiceView<'a> {
 
     /// Whether the task's node is being drained.
     pub(crate) fn is_leaving(&self, task: &Task) -> bool {
-        self.node_of(task).is_some_and(drains)
+        self.node_of(task).is_some_and(is_draining)
     }
 
     pub(crate) fn condition(&self, task: &Task) -> TaskCondition {
@@ -209,10 +219,11 @@ impl<'a> ServiceView<'a> {
                 _ => TaskCondition::Ended,
             };
         }
+
         let node = self.node_of(task);
-        if task.node_id.is_some() && is_node_gone(node) && !self.is_kept(task) {
+        if task.node_id.is_some() && is_node_gone(node) && !self.stays_on_down_node(task) {
             TaskCondition::Lost
-        } else if node.is_some_and(drains) {
+        } else if node.is_some_and(is_draining) {
             TaskCondition::Leaving
         } else if self.is_outdated_on(task, node) {
             TaskCondition::Outdated
@@ -237,7 +248,7 @@ impl<'a> ServiceView<'a> {
     }
 
     /// The number of the service's newest update.
-    pub(crate) fn update(&self) -> UpdateNumber {
+    pub(crate) fn latest_update(&self) -> UpdateNumber {
         UpdateNumber::of(self.service)
     }
 
@@ -248,7 +259,7 @@ impl<'a> ServiceView<'a> {
 
     pub(crate) fn update_state(&self) -> UpdateState {
         let status = self.service.update_status.as_ref();
-        status.map_or(UpdateState::Unknown, |s| s.state)
+        status.map_or(UpdateState::Unknown, |status| status.state)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -259,12 +270,13 @@ impl<'a> ServiceView<'a> {
     /// Returns the rollback policy during a rollback, and otherwise the update policy.
     pub(crate) fn update_config(&self) -> UpdateConfig {
         let spec = &self.service.spec;
-        let back = matches!(
+        let is_rollback = matches!(
             self.update_state(),
             UpdateState::RollbackStarted | UpdateState::RollbackPaused
         );
-        let config = if back { spec.rollback } else { spec.update };
-        let mut config = config.unwrap_or_default();
+        let configured = if is_rollback { spec.rollback } else { spec.update };
+        let mut config = configured.unwrap_or_default();
+
         // The parallelism was chosen for an update that keeps the old tasks running.
         if config.order == UpdateOrder::StartFirst
             && volume_claims::has_image_volumes(self.view, spec)
@@ -284,13 +296,13 @@ impl<'a> ServiceView<'a> {
 
 /// Whether a node is down or removed.
 fn is_node_gone(node: Option<&Node>) -> bool {
-    node.is_none_or(|n| n.status.state == NodeState::Down)
+    node.is_none_or(|node| node.status.state == NodeState::Down)
 }
 
-fn drains(node: &Node) -> bool {
+fn is_draining(node: &Node) -> bool {
     node.spec.availability == Availability::Drain
 }
 
-fn difference(old: &Arc<types::ServiceSpec>, new: &Arc<types::ServiceSpec>) -> Difference {
+fn compare_specs(old: &Arc<types::ServiceSpec>, new: &Arc<types::ServiceSpec>) -> Difference {
     if Arc::ptr_eq(old, new) { Difference::NONE } else { Difference::between(old, new) }
 }

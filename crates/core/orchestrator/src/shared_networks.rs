@@ -5,7 +5,7 @@
 //! - An owner is evicted if a member waits for a node, and another node suits all of them.
 //!
 //! An owner that is replaced on the same node needs no eviction: the node stops the members of a
-//! container before the container itself.
+//! container before the container itself. See `design/shared-networks.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,14 +68,18 @@ impl SharedNetworks {
             return Vec::new();
         }
         let tasks = || self.tasks.iter().filter_map(|id| view.tasks().get(*id));
-        let awaited: BTreeSet<_> = tasks()
+
+        // These owners have a member that finds no node.
+        let awaited_owners: BTreeSet<_> = tasks()
             .filter(|task| task.status.reason() == Some(TaskReason::Unplaceable))
             .filter_map(|task| shared_network::joined(&task.service_spec))
             .collect();
+
         let is_misplaced = |task: &Task| match shared_network::joined(&task.service_spec) {
-            Some(owner) => !has_task(view, owner, task.node_id),
+            Some(owner) => !has_owner_task(view, owner, task.node_id),
+            // The task is an owner.
             None => {
-                awaited.contains(task.service_annotations().name.as_str())
+                awaited_owners.contains(task.service_annotations().name.as_str())
                     && must_make_way(view, task)
             }
         };
@@ -83,6 +87,7 @@ impl SharedNetworks {
             .filter(|task| task.is_active() && is_misplaced(task))
             .filter_map(|task| Some((task, &**view.nodes().get(task.node_id?)?)))
             .collect();
+
         // An eviction may be dropped, so the next plan checks again.
         self.is_dirty = !misplaced.is_empty();
         misplaced
@@ -91,7 +96,7 @@ impl SharedNetworks {
 
 /// Whether a node has a task of `owner` that is meant to run. One that is not shareable counts too:
 /// the affinity would put the member's replacement beside it again.
-fn has_task(view: &State, owner: &str, node: Option<NodeId>) -> bool {
+fn has_owner_task(view: &State, owner: &str, node: Option<NodeId>) -> bool {
     let is_there =
         |task: &Arc<Task>| task.node_id == node && task.is_active() && task.is_runnable();
     let mut services = view.services().by_name(owner);
@@ -104,13 +109,20 @@ fn must_make_way(view: &State, task: &Task) -> bool {
     if restart.is_some_and(|policy| policy.condition == RestartCondition::None) {
         return false;
     }
+
     let Ok(binding) = scheduler::pinning::binding(view, task) else {
         return false;
     };
     let required = binding.required.map(|required| required.nodes);
-    required.or(binding.common).is_some_and(|allowed| {
-        let mut nodes = allowed.iter().filter_map(|id| view.nodes().get(*id));
-        task.node_id.is_some_and(|own| !allowed.contains(&own))
-            && nodes.any(|node| node.accepts_tasks() && constraints_hold(node, task.spec()))
-    })
+    let Some(allowed) = required.or(binding.common) else {
+        return false;
+    };
+    if task.node_id.is_none_or(|current_node| allowed.contains(&current_node)) {
+        return false;
+    }
+
+    allowed
+        .iter()
+        .filter_map(|id| view.nodes().get(*id))
+        .any(|node| node.accepts_tasks() && constraints_hold(node, task.spec()))
 }

@@ -26,14 +26,16 @@ impl<'a> Slot<'a> {
         if runs_overlap(service_view.service) {
             // Ignore overlapping runs. The current run still sees tasks that were created while
             // overlap was forbidden, because it must stop them.
-            let left = |t: &Task| service_view.is_current_run() && !runs_beside_others(t);
-            records.retain(|t| t.job_iteration == service_view.run || left(t));
+            let must_stop =
+                |task: &Task| service_view.is_current_run() && !runs_beside_others(task);
+            records.retain(|task| task.job_iteration == service_view.run || must_stop(task));
         }
         debug_assert!(
-            records.iter().all(|t| t.service_id == Some(service_view.service.id)),
+            records.iter().all(|task| task.service_id == Some(service_view.service.id)),
             "a slot holds tasks of its service"
         );
-        records.sort_by_key(|t| age(t));
+
+        records.sort_by_key(|task| age(task));
         Self { key, records, run: service_view.run }
     }
 
@@ -44,31 +46,31 @@ impl<'a> Slot<'a> {
     /// Reads all slots that have records. For a global service, includes every node's slot.
     pub(crate) fn read_all(service_view: &ServiceView<'a>) -> Vec<Self> {
         let tasks = service_view.view.tasks().of_service(service_view.service.id);
-        Self::sort_all(service_view, tasks.map(|t| (t.slot, t)).collect())
+        Self::group_tasks(service_view, tasks.map(|task| (task.slot, task)).collect())
     }
 
     /// Like [`Self::read_all`], from the service's tasks and slot numbers in any order.
-    pub(crate) fn sort_all(
+    pub(crate) fn group_tasks(
         service_view: &ServiceView<'a>,
         mut tasks: Vec<(u64, &'a Arc<Task>)>,
     ) -> Vec<Self> {
         if !service_view.service.spec.mode.is_global() {
             tasks.sort_by_key(|(slot, _)| *slot);
-            let slots = tasks.chunk_by(|a, b| a.0 == b.0);
-            let read = |slot: &[(u64, &'a Arc<Task>)]| {
-                let records = slot.iter().map(|(_, task)| *task).collect();
-                Self::new(service_view, SlotKey::Number(slot[0].0), records)
+            let to_slot = |group: &[(u64, &'a Arc<Task>)]| {
+                let (number, _) = group[0];
+                let records = group.iter().map(|(_, task)| *task).collect();
+                Self::new(service_view, SlotKey::Number(number), records)
             };
-            return slots.map(read).collect();
+            return tasks.chunk_by(|(left, _), (right, _)| left == right).map(to_slot).collect();
         }
+
         let nodes = service_view.view.nodes().iter();
         let mut slots: BTreeMap<SlotKey, Vec<&Arc<Task>>> =
-            nodes.map(|n| (SlotKey::Node(n.id), Vec::new())).collect();
+            nodes.map(|node| (SlotKey::Node(node.id), Vec::new())).collect();
         for (_, task) in tasks {
             slots.entry(SlotKey::of(task)).or_default().push(task);
         }
-        let slots = slots.into_iter();
-        slots.map(|(key, records)| Self::new(service_view, key, records)).collect()
+        slots.into_iter().map(|(key, records)| Self::new(service_view, key, records)).collect()
     }
 
     /// Returns the records, oldest first, except those marked for removal or from an earlier job
@@ -77,7 +79,7 @@ impl<'a> Slot<'a> {
         self.records
             .iter()
             .copied()
-            .filter(|t| t.desired_state < TaskState::Remove && !self.is_past(t))
+            .filter(|task| task.desired_state < TaskState::Remove && !self.is_past(task))
     }
 
     /// The newest of [`Self::tasks`].
@@ -89,15 +91,19 @@ impl<'a> Slot<'a> {
     /// because an update may have tried a different spec alongside it.
     pub(crate) fn displaced(&self, service_view: &ServiceView<'_>) -> Option<&'a Arc<Task>> {
         let newest = self.newest()?;
-        let last = self.tasks().rfind(|t| service_view.view.eviction(t).is_some())?;
-        let younger = || self.tasks().filter(|t| age(t) > age(last));
-        let tried = || {
-            version_after(service_view, last) == last.spec_version
-                && younger().all(|t| t.spec_version != last.spec_version)
-                && ended_by_itself(newest)
-                && reached_at(newest) <= reached_at(last)
-        };
-        (last.id == newest.id || tried()).then_some(last)
+        let evicted = self.tasks().rfind(|task| service_view.view.eviction(task).is_some())?;
+        if evicted.id == newest.id {
+            return Some(evicted);
+        }
+
+        // The newer tasks do not replace it if they tried a different spec, and ended before it
+        // did.
+        let mut newer = self.tasks().filter(|task| age(task) > age(evicted));
+        let is_unreplaced = version_after(service_view, evicted) == evicted.spec_version
+            && newer.all(|task| task.spec_version != evicted.spec_version)
+            && ended_by_itself(newest)
+            && reached_at(newest) <= reached_at(evicted);
+        is_unreplaced.then_some(evicted)
     }
 
     /// Whether a record belongs to an earlier run of a job.
@@ -140,19 +146,23 @@ pub(crate) fn ended_by_itself(task: &Task) -> bool {
 pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
     let keeps_spec = service_view.restarts_with_own_spec(task)
         && !(task.status.has_failed() && retries_with_current_spec(service_view));
-    // If the task's spec was amended, its revision would bring back what has been taken out.
-    let is_original = |version: &u64| {
-        let revision = service_view.view.revision(service_view.service.id, *version);
-        revision.is_none_or(|revision| {
-            Arc::ptr_eq(&revision.spec, &task.service_spec) || revision.spec == task.service_spec
-        })
-    };
-    let own = task.spec_version.filter(|_| keeps_spec).filter(is_original);
-    match own {
-        Some(_) if dependencies::removed(service_view.view, &task.service_spec).is_some() => None,
-        Some(own) => Some(own),
-        None => Some(service_view.service.spec_version),
+
+    if keeps_spec
+        && let Some(version) = task.spec_version
+        && !was_amended(service_view, task, version)
+    {
+        let can_start = dependencies::removed(service_view.view, &task.service_spec).is_none();
+        return can_start.then_some(version);
     }
+
+    Some(service_view.service.spec_version)
+}
+
+/// Whether a task's spec differs from its revision, which would bring back what was taken out.
+fn was_amended(service_view: &ServiceView<'_>, task: &Task, version: u64) -> bool {
+    service_view.view.revision(service_view.service.id, version).is_some_and(|revision| {
+        !Arc::ptr_eq(&revision.spec, &task.service_spec) && revision.spec != task.service_spec
+    })
 }
 
 /// Whether the run's retries use the current spec. Updating a scheduled job does not start a run,

@@ -41,7 +41,7 @@ pub(crate) struct SlotUpdate {
     /// The update's first task that was not stopped before it ran.
     pub(crate) task: TaskId,
     /// Whether `task` belongs to the current update.
-    pub(crate) present: bool,
+    pub(crate) is_current: bool,
     /// When `task` started running. The task's record loses this time when the task ends, so a new
     /// leader assumes that the task exited within the monitor period.
     pub(crate) ran_at: Option<Timestamp>,
@@ -61,7 +61,9 @@ pub(crate) enum Progress {
 impl SlotSummary {
     /// Whether the current update has visited the slot or still has to.
     fn is_in_update(&self) -> bool {
-        self.deferred || self.outdated.is_some() || self.slot_update.is_some_and(|t| t.present)
+        self.deferred
+            || self.outdated.is_some()
+            || self.slot_update.is_some_and(|update| update.is_current)
     }
 
     /// Postpones the slot's update until its other changes are done.
@@ -70,7 +72,7 @@ impl SlotSummary {
     }
 }
 
-/// The slots of one service.
+/// The slots of one service. Each counter is the number of summaries with the flag of that name.
 #[derive(Debug, Default)]
 pub(crate) struct SlotIndex {
     slots: BTreeMap<SlotKey, SlotSummary>,
@@ -82,8 +84,11 @@ pub(crate) struct SlotIndex {
     deferred: u64,
     /// The deferred slots that are occupied.
     deferred_held: u64,
+    /// The slots that wait for the update, in the order in which it visits them.
     outdated: BTreeSet<(Outdated, SlotKey)>,
+    /// The slots whose new task has not run yet, by progress deadline.
     waiting: BTreeSet<(Timestamp, SlotKey)>,
+    /// The updated slots, by the time at which their new task ran or ended.
     done: BTreeSet<(Timestamp, SlotKey)>,
     /// Slots that belong to the update under way.
     in_update: u64,
@@ -100,33 +105,44 @@ impl SlotIndex {
     /// Replaces the summary of a slot. `None` means that it has no records.
     pub(crate) fn put(&mut self, key: SlotKey, summary: Option<SlotSummary>) {
         if let Some(old) = self.slots.remove(&key) {
-            self.held -= u64::from(old.held);
-            self.busy -= u64::from(old.busy);
-            self.failing -= u64::from(old.failing);
-            self.deferred -= u64::from(old.deferred);
-            self.deferred_held -= u64::from(old.deferred && old.held);
-            self.in_update -= u64::from(old.is_in_update());
-            self.vacant.remove(&key);
-            if let Some(outdated) = old.outdated {
-                self.outdated.remove(&(outdated, key));
-            }
-            if let Some(slot_update) = old.slot_update {
-                self.unindex_update(key, slot_update);
-            }
+            self.unindex(key, old);
         }
-        let Some(summary) = summary else {
-            return;
-        };
+        if let Some(summary) = summary {
+            self.insert(key, summary);
+        }
+    }
+
+    /// Takes a removed summary out of the totals and lists.
+    fn unindex(&mut self, key: SlotKey, old: SlotSummary) {
+        self.held -= u64::from(old.held);
+        self.busy -= u64::from(old.busy);
+        self.failing -= u64::from(old.failing);
+        self.deferred -= u64::from(old.deferred);
+        self.deferred_held -= u64::from(old.deferred && old.held);
+        self.in_update -= u64::from(old.is_in_update());
+
+        self.vacant.remove(&key);
+        if let Some(outdated) = old.outdated {
+            self.outdated.remove(&(outdated, key));
+        }
+        if let Some(slot_update) = old.slot_update {
+            self.unindex_update(key, slot_update);
+        }
+    }
+
+    fn insert(&mut self, key: SlotKey, summary: SlotSummary) {
         debug_assert!(
             summary.outdated.is_none() || (summary.held && !summary.deferred),
             "a slot has its turn when it is taken and nothing else comes first"
         );
+
         self.held += u64::from(summary.held);
         self.busy += u64::from(summary.busy);
         self.failing += u64::from(summary.failing);
         self.deferred += u64::from(summary.deferred);
         self.deferred_held += u64::from(summary.deferred && summary.held);
         self.in_update += u64::from(summary.is_in_update());
+
         if !summary.held {
             self.vacant.insert(key);
         }
@@ -136,6 +152,7 @@ impl SlotIndex {
         if let Some(slot_update) = summary.slot_update {
             self.index_update(key, slot_update);
         }
+
         self.slots.insert(key, summary);
         debug_assert_eq!(
             self.held + self.vacant.len() as u64,
@@ -179,7 +196,7 @@ impl SlotIndex {
 
     /// Whether a slot is occupied.
     pub(crate) fn holds(&self, key: SlotKey) -> bool {
-        self.slots.get(&key).is_some_and(|f| f.held)
+        self.slots.get(&key).is_some_and(|summary| summary.held)
     }
 
     /// Counts the job slots that have an unfinished task.
@@ -201,13 +218,15 @@ impl SlotIndex {
     pub(crate) fn free_numbers(&self, range: Range<u64>) -> impl Iterator<Item = SlotKey> + '_ {
         let numbers = SlotKey::Number(range.start)..SlotKey::Number(range.end);
         let vacant = self.vacant.range(numbers.clone()).copied();
+
+        // Walk the remaining numbers beside the sorted slots, and skip those that are in use.
         let start = self.end_of_sequence(range.start).min(range.end);
-        let known = self.slots.range(SlotKey::Number(start)..numbers.end);
-        let mut known = known.map(|(key, _)| *key).peekable();
-        let new = (start..range.end)
+        let mut used =
+            self.slots.range(SlotKey::Number(start)..numbers.end).map(|(key, _)| *key).peekable();
+        let unused = (start..range.end)
             .map(SlotKey::Number)
-            .filter(move |key| known.next_if_eq(key).is_none());
-        vacant.chain(new)
+            .filter(move |key| used.next_if_eq(key).is_none());
+        vacant.chain(unused)
     }
 
     /// Returns the number after the last slot if the slots are contiguous and include `start`,
@@ -225,28 +244,28 @@ impl SlotIndex {
     }
 
     /// Whether slots are left to update.
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub(crate) fn has_outdated(&self) -> bool {
         !self.outdated.is_empty()
     }
 
     /// Returns the schedulable outdated slots, in update order.
     pub(crate) fn in_update_order(&self) -> impl Iterator<Item = SlotKey> + '_ {
-        let outdated = self.outdated.iter();
-        let placed = outdated.take_while(|(how, _)| *how != Outdated::Unplaced);
-        placed.map(|(_, key)| *key)
+        self.outdated
+            .iter()
+            .take_while(|(priority, _)| *priority != Outdated::Unplaced)
+            .map(|(_, key)| *key)
     }
 
     /// Returns the unschedulable outdated slots. They run nothing, so parallelism does not limit
     /// them.
     pub(crate) fn unplaced(&self) -> impl Iterator<Item = SlotKey> + '_ {
         let first = (Outdated::Unplaced, SlotKey::Number(0));
-        let unplaced = self.outdated.range(first..);
-        unplaced.map(|(_, key)| *key)
+        self.outdated.range(first..).map(|(_, key)| *key)
     }
 
     /// Whether any slot needs an update. Empty slots do not, because they get the current spec.
     pub(crate) fn needs_update(&self) -> bool {
-        self.is_outdated() || self.deferred_held > 0
+        self.has_outdated() || self.deferred_held > 0
     }
 
     /// Whether any slot's update is deferred, so that the update cannot finish yet.
@@ -255,7 +274,7 @@ impl SlotIndex {
     }
 
     /// Returns the earliest progress deadline, and its slot.
-    pub(crate) fn waiting(&self) -> Option<(Timestamp, SlotKey)> {
+    pub(crate) fn first_waiting(&self) -> Option<(Timestamp, SlotKey)> {
         self.waiting.first().copied()
     }
 
@@ -270,7 +289,7 @@ impl SlotIndex {
     }
 
     /// Returns the times at which slots finished updating, latest first.
-    pub(crate) fn done(&self) -> impl Iterator<Item = Timestamp> + '_ {
+    pub(crate) fn done_times(&self) -> impl Iterator<Item = Timestamp> + '_ {
         self.done.iter().rev().map(|(at, _)| *at)
     }
 
@@ -322,6 +341,6 @@ mod tests {
         assert_eq!((slot_index.held(), slot_index.busy(), slot_index.update_total()), (1, 1, 1));
         slot_index.put(key, None);
         assert_eq!((slot_index.held(), slot_index.busy(), slot_index.update_total()), (0, 0, 0));
-        assert!(slot_index.get(key).is_none() && !slot_index.is_outdated());
+        assert!(slot_index.get(key).is_none() && !slot_index.has_outdated());
     }
 }

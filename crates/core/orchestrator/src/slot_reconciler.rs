@@ -3,6 +3,18 @@
 //! A slot is settled when it has one current task, one outdated task that waits for the update, or
 //! a last task that ended and may not be restarted. Scaling and updates are decided for the whole
 //! service, in `mode` and `update`.
+//!
+//! In a slot that is kept, the wanted tasks are grouped by [`TaskCondition`]. The best one decides
+//! what happens:
+//!
+//! | Best task | Action |
+//! |---|---|
+//! | Current | It takes over from the others, and starts when it is due. |
+//! | Outdated | It keeps running, and a failed replacement is retried beside it. |
+//! | Leaving | It is replaced on another node. |
+//! | Ended or lost | It is replaced if the restart policy allows. |
+//!
+//! See "Replacing a task" in `design/orchestration.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +60,7 @@ impl SlotPlan {
 /// The tasks of a slot that are meant to run, by condition. Each list is oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct TasksByCondition<'a> {
+    /// The tasks that have ended or lost their node.
     pub(crate) gone: Vec<&'a Arc<Task>>,
     pub(crate) leaving: Vec<&'a Arc<Task>>,
     pub(crate) outdated: Vec<&'a Arc<Task>>,
@@ -57,7 +70,7 @@ pub(crate) struct TasksByCondition<'a> {
 impl<'a> TasksByCondition<'a> {
     pub(crate) fn of(service_view: &ServiceView<'_>, slot: &Slot<'a>) -> Self {
         let mut by_condition = Self::default();
-        for task in slot.tasks().filter(|t| service_view.is_wanted(t)) {
+        for task in slot.tasks().filter(|task| service_view.is_wanted(task)) {
             match service_view.condition(task) {
                 TaskCondition::Ended | TaskCondition::Lost => by_condition.gone.push(task),
                 TaskCondition::Leaving => by_condition.leaving.push(task),
@@ -82,10 +95,11 @@ pub(crate) fn reconcile_slot<'a>(
         step: SlotStep::new(service_view, slot, entropy),
         wake_at: None,
     };
+
     reconciler.stop_past_runs();
     match intent {
-        SlotIntent::Keep => reconciler.keep(),
-        SlotIntent::Stop => reconciler.stop(),
+        SlotIntent::Keep => reconciler.keep_slot(),
+        SlotIntent::Stop => reconciler.stop_slot(),
         SlotIntent::Remove => reconciler.step.remove_slot(),
     }
     SlotPlan { step: reconciler.step.finish(), wake_at: reconciler.wake_at }
@@ -100,14 +114,16 @@ struct SlotReconciler<'a, 'g> {
 
 impl SlotReconciler<'_, '_> {
     fn stop_past_runs(&mut self) {
-        let scheduled = schedule(self.service_view.service).is_some();
-        for task in self.slot.records.iter().filter(|t| self.slot.is_past(t)) {
-            let ended = task.status.state.is_terminal();
-            match scheduled {
+        let is_scheduled = schedule(self.service_view.service).is_some();
+        for task in self.slot.records.iter().filter(|task| self.slot.is_past(task)) {
+            let has_ended = task.status.state.is_terminal();
+            if is_scheduled {
                 // The runs of a schedule are kept as history.
-                true if !ended || job_schedule::is_of_open_run(task) => self.stop_if_wanted(task),
-                false if !ended => self.step.remove(task),
-                _ => {}
+                if !has_ended || job_schedule::is_of_open_run(task) {
+                    self.stop_if_wanted(task);
+                }
+            } else if !has_ended {
+                self.step.remove(task);
             }
         }
     }
@@ -118,30 +134,39 @@ impl SlotReconciler<'_, '_> {
         }
     }
 
-    fn stop(&mut self) {
-        let done = |t: &Task| t.status.has_finished();
-        let deadline = Deadline::passed(self.service_view, self.slot.key);
-        let stopped = || self.service_view.is_stopped().then(|| SERVICE_STOPPED.to_owned());
-        let why = deadline.map(Deadline::reason).or_else(stopped);
-        let why = why.unwrap_or_default();
-        for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
-            if !(self.service_view.service.spec.mode.is_job() && done(task)) {
-                self.step.stop_because(task, &why);
+    /// Stops the wanted tasks, except those that have completed a job.
+    fn stop_slot(&mut self) {
+        let reason = if let Some(deadline) = Deadline::passed(self.service_view, self.slot.key) {
+            deadline.reason()
+        } else if self.service_view.is_stopped() {
+            SERVICE_STOPPED.to_owned()
+        } else {
+            String::new()
+        };
+
+        let is_job = self.service_view.service.spec.mode.is_job();
+        for task in self.slot.tasks().filter(|task| self.service_view.is_wanted(task)) {
+            let has_completed = is_job && task.status.has_finished();
+            if !has_completed {
+                self.step.stop_because(task, &reason);
             }
         }
     }
 
-    fn keep(&mut self) {
+    fn keep_slot(&mut self) {
         let by_condition = TasksByCondition::of(self.service_view, self.slot);
         if is_completed(self.service_view, self.slot) {
-            return self.stop();
+            return self.stop_slot();
         }
         if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
             self.wake(deadline.at);
         }
-        let current = self.reconcile_move(&by_condition.current);
-        let current = current.or_else(|| self.keep_one(&by_condition.current));
+
+        let current = self
+            .reconcile_move(&by_condition.current)
+            .or_else(|| self.keep_one(&by_condition.current));
         let outdated = self.keep_one(&by_condition.outdated);
+
         match (current, outdated) {
             (Some(current), Some(old)) if self.needs_another_node(current, old) => {
                 self.stop_all(&by_condition.leaving);
@@ -171,14 +196,15 @@ impl SlotReconciler<'_, '_> {
             (None, None) if !by_condition.leaving.is_empty() => {
                 self.move_away(&by_condition.leaving, &by_condition.gone);
             }
-            (None, None) => self.replace(&by_condition.gone),
+            (None, None) => self.restart_last(&by_condition.gone),
         }
     }
 
     /// Whether a standby does not fit on the node of its predecessor.
     fn needs_another_node(&self, standby: &Task, old: &Task) -> bool {
         let predecessor = self.service_view.view.predecessor(standby);
-        standby::misfits_preassigned_node(standby) && predecessor.is_some_and(|t| t.id == old.id)
+        standby::misfits_preassigned_node(standby)
+            && predecessor.is_some_and(|task| task.id == old.id)
     }
 
     /// Handles a start-first move, in which a slot has two current tasks, and returns the new one.
@@ -191,23 +217,25 @@ impl SlotReconciler<'_, '_> {
         if !self.service_view.starts_first() || old.status.state != TaskState::Running {
             return None;
         }
+
         if new.status.state == TaskState::Running {
             self.take_over(new, [*old].into_iter());
             return Some(new);
         }
-        let until = move_deadline(new);
-        if until <= self.service_view.now {
+
+        let deadline = move_deadline(new);
+        if deadline <= self.service_view.now {
             return None;
         }
-        self.wake(until);
+        self.wake(deadline);
         Some(new)
     }
 
     /// Keeps one of several equivalent tasks, a running one or else the oldest, and stops the rest.
     fn keep_one<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
-        let running = |t: &&&Arc<Task>| t.status.state == TaskState::Running;
-        let keeper = *tasks.iter().find(running).or(tasks.first())?;
-        for task in tasks.iter().filter(|t| t.id != keeper.id) {
+        let running = tasks.iter().find(|task| task.status.state == TaskState::Running);
+        let keeper = *running.or(tasks.first())?;
+        for task in tasks.iter().filter(|task| task.id != keeper.id) {
             self.step.stop_beside(task, keeper);
         }
         Some(keeper)
@@ -217,7 +245,8 @@ impl SlotReconciler<'_, '_> {
     /// when a standby is prepared. With start-first, `new` must be running, and an old task that is
     /// running also continues while `new` is monitored.
     fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
-        if self.service_view.view.predecessor(new).is_some() {
+        let is_standby = self.service_view.view.predecessor(new).is_some();
+        if is_standby {
             let is_awaited = standby::is_awaited(new, self.slot);
             for task in old {
                 // On a draining node, stop the old task even if the standby is still pulling.
@@ -227,12 +256,15 @@ impl SlotReconciler<'_, '_> {
             }
             return;
         }
-        let monitored_until = if self.service_view.starts_first() {
-            monitored_until(self.service_view, new)
-        } else {
-            Some(Timestamp::ZERO)
-        };
-        let Some(monitored_until) = monitored_until else {
+
+        if !self.service_view.starts_first() {
+            for task in old {
+                self.step.stop_beside(task, new);
+            }
+            return;
+        }
+
+        let Some(monitored_until) = monitored_until(self.service_view, new) else {
             return;
         };
         for task in old {
@@ -245,16 +277,21 @@ impl SlotReconciler<'_, '_> {
     }
 
     fn stop_all(&mut self, tasks: &[&Arc<Task>]) {
-        tasks.iter().for_each(|t| self.step.stop(t));
+        for task in tasks {
+            self.step.stop(task);
+        }
     }
 
+    /// Starts a task that is held at `Ready`, or sets the timer for its start.
     fn start_when_due(&mut self, task: &Task) {
+        // A standby waits until its predecessor is asked to stop.
         if self.service_view.view.predecessor(task).is_some() {
             return;
         }
         if standby::misfits_preassigned_node(task) {
             return self.stop_and_replace(task, version_after(self.service_view, task));
         }
+
         if task.desired_state >= self.service_view.goal() {
             return;
         }
@@ -274,6 +311,7 @@ impl SlotReconciler<'_, '_> {
             self.stop_all(gone);
             return self.step.stop(task);
         }
+
         let version = version_after(self.service_view, task);
         // No replacement of a pinned task can start first: it needs the node that is drained.
         let starts_first = self.service_view.starts_first() && !self.service_view.is_pinned(task);
@@ -281,18 +319,19 @@ impl SlotReconciler<'_, '_> {
             self.stop_all(gone);
             return self.stop_and_replace(task, version);
         }
-        let present = || self.service_view.is_paused().then_some(self.current_version());
-        let Some(version) = version.or_else(present) else {
+
+        let current_if_paused = || self.service_view.is_paused().then_some(self.current_version());
+        let Some(version) = version.or_else(current_if_paused) else {
             // The task keeps running until the update reaches its slot.
             return self.stop_all(gone);
         };
+
         // Attempts of a paused update have a different spec, and do not count here.
-        let alike = |t: &Task| t.spec_version == Some(version);
-        let tried = |t: &&Arc<Task>| {
-            let later = t.id != task.id && t.meta.created_at >= task.meta.created_at;
-            later && alike(t) && ended_by_itself(t)
-        };
-        match self.slot.tasks().rfind(tried) {
+        let last_attempt = self.slot.tasks().rfind(|attempt| {
+            let is_later = attempt.id != task.id && attempt.meta.created_at >= task.meta.created_at;
+            is_later && attempt.spec_version == Some(version) && ended_by_itself(attempt)
+        });
+        match last_attempt {
             Some(last) if !may_restart(last, self.slot) => self.stop_all(gone),
             Some(last) if self.retry_at(last, version) > self.service_view.now => {
                 self.wake(self.retry_at(last, version));
@@ -312,13 +351,13 @@ impl SlotReconciler<'_, '_> {
             id: None,
             node: None,
             created_at: self.service_view.now,
-            spec: revision.map_or(&service.spec, |r| &r.spec),
+            spec: revision.map_or(&service.spec, |revision| &revision.spec),
         };
         reached_at(last).plus(delay(self.service_view, &next, self.slot))
     }
 
     /// Replaces the last task of a slot in which nothing runs, if its restart policy allows.
-    fn replace(&mut self, gone: &[&Arc<Task>]) {
+    fn restart_last(&mut self, gone: &[&Arc<Task>]) {
         let Some((last, earlier)) = gone.split_last() else {
             return;
         };
@@ -326,14 +365,16 @@ impl SlotReconciler<'_, '_> {
         if !may_restart(last, self.slot) {
             return self.step.stop(last);
         }
+
         // A task that ends while it is still held back must not shorten the delay.
-        let held = last.desired_state < self.service_view.goal()
+        let ended_while_held = last.desired_state < self.service_view.goal()
             && self.service_view.condition(last) == TaskCondition::Ended;
-        let pause = delay(self.service_view, &Candidate::task(last), self.slot);
-        let due = last.meta.created_at.plus(pause);
-        if held && due > self.service_view.now {
+        let restart_delay = delay(self.service_view, &Candidate::task(last), self.slot);
+        let due = last.meta.created_at.plus(restart_delay);
+        if ended_while_held && due > self.service_view.now {
             return self.wake(due);
         }
+
         self.stop_and_replace(last, version_after(self.service_view, last));
     }
 
@@ -354,23 +395,29 @@ impl SlotReconciler<'_, '_> {
             return;
         };
         self.stop_all(earlier);
+
         let starts_first = self.service_view.starts_first();
-        let replaces = age(last) > age(outdated) && !self.service_view.is_outdated(last);
-        if replaces && is_done(last) && outdated.status.state == TaskState::Running {
+        let was_replacement = age(last) > age(outdated) && !self.service_view.is_outdated(last);
+        if was_replacement && is_done(last) && outdated.status.state == TaskState::Running {
             self.step.stop(outdated);
         }
+
         // A paused update creates no more standbys. If the old task exits, it is then restarted
         // with its old spec instead of being replaced by a standby.
-        let stands_by =
+        let needs_standby =
             || !self.service_view.is_paused() && standby::is_needed(self.service_view, outdated);
-        if !replaces || !(starts_first || stands_by()) || !may_restart(last, self.slot) {
+        let may_retry =
+            was_replacement && (starts_first || needs_standby()) && may_restart(last, self.slot);
+        if !may_retry {
             return self.step.stop(last);
         }
+
         let version = self.current_version();
         let due = self.retry_at(last, version);
         if due > self.service_view.now {
             return self.wake(due);
         }
+
         self.step.stop(last);
         if starts_first {
             self.step.create_beside(outdated, version)
@@ -384,7 +431,7 @@ impl SlotReconciler<'_, '_> {
     }
 
     fn wake(&mut self, at: Timestamp) {
-        self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
+        self.wake_at = Some(self.wake_at.map_or(at, |earliest| earliest.min(at)));
     }
 }
 
@@ -404,18 +451,23 @@ fn move_deadline(new: &Task) -> Timestamp {
 /// Whether an outdated task is moving to another node with start-first. An update must wait for the
 /// move. Otherwise it would stop the replacement, and the move would create another one.
 pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
-    let runs = |t: &Task| t.status.state == TaskState::Running;
-    let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
-    wanted().next_back().is_some_and(|replacement| {
-        monitored_until(service_view, replacement).is_none_or(|at| at > service_view.now)
-            && service_view.condition(replacement) == TaskCondition::Outdated
-            && move_deadline(replacement) > service_view.now
-            && wanted().any(|t| runs(t) && service_view.condition(t) == TaskCondition::Leaving)
-    })
+    let wanted = || slot.tasks().filter(|task| service_view.is_wanted(task));
+    let Some(replacement) = wanted().next_back() else {
+        return false;
+    };
+
+    let is_starting = monitored_until(service_view, replacement)
+        .is_none_or(|until| until > service_view.now)
+        && service_view.condition(replacement) == TaskCondition::Outdated
+        && move_deadline(replacement) > service_view.now;
+    let runs_on_drained_node = |task: &Arc<Task>| {
+        task.status.state == TaskState::Running
+            && service_view.condition(task) == TaskCondition::Leaving
+    };
+    is_starting && wanted().any(runs_on_drained_node)
 }
 
 /// Whether a job's slot has completed.
 pub(crate) fn is_completed(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
-    let done = |t: &Arc<Task>| t.status.has_finished();
-    service_view.service.spec.mode.is_job() && slot.tasks().any(done)
+    service_view.service.spec.mode.is_job() && slot.tasks().any(|task| task.status.has_finished())
 }

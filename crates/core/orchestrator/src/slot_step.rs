@@ -1,4 +1,7 @@
 //! Builds the step that changes one slot.
+//!
+//! A step is applied atomically, and only if the objects that *guard* it are unchanged. Each method
+//! adds the guards that its action depends on.
 
 use cluster_state::{Action, Guard, NewTask, Step};
 use types::task::{TaskStatus, message};
@@ -42,11 +45,12 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     /// Like [`Self::stop`], and records a reason unless the task has ended.
-    pub(crate) fn stop_because(&mut self, task: &Task, why: &str) {
-        self.guard(task);
+    pub(crate) fn stop_because(&mut self, task: &Task, reason: &str) {
+        self.guard_task(task);
         if task.desired_state < TaskState::Shutdown {
-            self.desire(task, TaskState::Shutdown);
+            self.set_desired_state(task, TaskState::Shutdown);
         }
+
         let status = if task.status.state < TaskState::Assigned {
             TaskStatus {
                 timestamp: self.service_view.now,
@@ -54,51 +58,52 @@ impl<'a, 'g> SlotStep<'a, 'g> {
                 message: message("stopped before it was placed"),
                 ..TaskStatus::default()
             }
-        } else if task.is_active() && !why.is_empty() {
+        } else if task.is_active() && !reason.is_empty() {
             task.status.clone()
         } else {
             return;
         };
-        let err = why.into();
-        self.step
-            .actions
-            .push(Action::Report { task: task.id, status: Box::new(TaskStatus { err, ..status }) });
+
+        let status = Box::new(TaskStatus { err: reason.into(), ..status });
+        self.step.actions.push(Action::Report { task: task.id, status });
     }
 
     /// Stops a task and marks its record for deletion.
     pub(crate) fn remove(&mut self, task: &Task) {
         if task.desired_state < TaskState::Remove {
-            self.guard(task);
-            self.desire(task, TaskState::Remove);
+            self.guard_task(task);
+            self.set_desired_state(task, TaskState::Remove);
         }
     }
 
     /// Stops a task, provided that `other`, which replaces it, is unchanged.
     pub(crate) fn stop_beside(&mut self, task: &Task, other: &Task) {
         debug_assert_ne!(task.id, other.id, "another task does its work");
-        self.guard(other);
+        self.guard_task(other);
         self.stop(task);
     }
 
     /// Marks all records of the slot for deletion.
     pub(crate) fn remove_slot(&mut self) {
-        let slot = self.slot;
-        slot.records.iter().for_each(|t| self.remove(t));
+        for task in &self.slot.records {
+            self.remove(task);
+        }
     }
 
     /// Starts a task that was held at `Ready`.
     pub(crate) fn start(&mut self, task: &Task) {
-        self.guard(task);
-        self.guard_open();
-        self.desire(task, self.service_view.goal());
+        self.guard_task(task);
+        self.guard_unfinished_job_tasks();
+        self.set_desired_state(task, self.service_view.goal());
     }
 
     /// Creates a task that starts once its restart delay has passed and the slot is free.
     pub(crate) fn create(&mut self, spec_version: u64) {
-        let spec = self.service_view.view.revision(self.service_view.service.id, spec_version);
-        let Some(revision) = spec else {
-            return self.create_as(self.service_view.service.spec_version, TaskState::Ready);
+        let service = self.service_view.service;
+        let Some(revision) = self.service_view.view.revision(service.id, spec_version) else {
+            return self.create_as(service.spec_version, TaskState::Ready);
         };
+
         let candidate = Candidate {
             id: None,
             node: None,
@@ -106,9 +111,9 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             spec: &revision.spec,
         };
         let start = start_at(self.service_view, self.slot, &candidate);
-        let due = start.is_some_and(|at| at <= self.service_view.now);
-        let goal = self.service_view.goal();
-        self.create_as(spec_version, if due { goal } else { TaskState::Ready });
+        let is_due = start.is_some_and(|start| start <= self.service_view.now);
+        let desired_state = if is_due { self.service_view.goal() } else { TaskState::Ready };
+        self.create_as(spec_version, desired_state);
     }
 
     /// Creates a task that starts immediately, alongside `old`. If `old` exits first, the step is
@@ -118,18 +123,18 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             self.service_view.starts_first(),
             "two tasks of a slot run only where replacements start first"
         );
-        self.guard(old);
+        self.guard_task(old);
         self.create_as(spec_version, self.service_view.goal());
     }
 
     /// Creates a task from the current spec that is prepared while `old` keeps running.
     pub(crate) fn create_standby(&mut self, old: &Task) {
-        self.create_standby_on(old, standby::node(self.service_view, old));
+        self.create_standby_on(old, standby::choose_node(self.service_view, old));
     }
 
     /// Creates a standby on the given node. `None` leaves the choice to the scheduler.
     pub(crate) fn create_standby_on(&mut self, old: &Task, node: Option<NodeId>) {
-        self.guard(old);
+        self.guard_task(old);
         let node = self.slot.key.node().or(node);
         let version = self.service_view.service.spec_version;
         self.create_on(node, version, TaskState::Ready);
@@ -141,11 +146,12 @@ impl<'a, 'g> SlotStep<'a, 'g> {
 
     fn create_on(&mut self, node: Option<NodeId>, spec_version: u64, desired_state: TaskState) {
         debug_assert!(
-            !self.step.actions.iter().any(|a| matches!(a, Action::NewTask(_))),
+            !self.step.actions.iter().any(|action| matches!(action, Action::NewTask(_))),
             "a step makes one task in its slot"
         );
+
         let service = self.service_view.service;
-        self.guard_open();
+        self.guard_unfinished_job_tasks();
         self.step.actions.push(Action::NewTask(NewTask {
             id: TaskId::random(self.entropy),
             service: service.id,
@@ -157,7 +163,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         }));
     }
 
-    fn desire(&mut self, task: &Task, state: TaskState) {
+    fn set_desired_state(&mut self, task: &Task, state: TaskState) {
         debug_assert!(state > task.desired_state, "desired states only increase");
         debug_assert!(
             self.step.guards.contains(&Guard::task(task)),
@@ -171,10 +177,11 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     /// Guards a job's unfinished tasks, because an abandoned one may still complete the slot.
-    fn guard_open(&mut self) {
+    fn guard_unfinished_job_tasks(&mut self) {
         if self.service_view.service.spec.mode.is_job() {
-            let open = self.slot.tasks().filter(|t| !t.status.state.is_terminal());
-            open.for_each(|t| self.guard(t));
+            for task in self.slot.tasks().filter(|task| !task.status.state.is_terminal()) {
+                self.guard_task(task);
+            }
         }
     }
 
@@ -182,17 +189,21 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     /// returns. For a global service, also guards the slot's own node.
     fn guard_nodes(&mut self) {
         let service_view = self.service_view;
-        let active = self.slot.records.iter().filter(|t| t.is_active());
-        let left = active.filter(|t| service_view.is_lost(t) || service_view.is_leaving(t));
-        let left = left.filter_map(|t| service_view.node_of(t));
-        let own = self.slot.key.node();
-        let own = own.and_then(|id| service_view.view.nodes().get(id));
-        for node in left.chain(own.map(AsRef::as_ref)) {
+        let unavailable_nodes = self
+            .slot
+            .records
+            .iter()
+            .filter(|task| task.is_active())
+            .filter(|task| service_view.is_lost(task) || service_view.is_leaving(task))
+            .filter_map(|task| service_view.node_of(task));
+        let slot_node = self.slot.key.node().and_then(|id| service_view.view.nodes().get(id));
+
+        for node in unavailable_nodes.chain(slot_node.map(AsRef::as_ref)) {
             self.push_guard(Guard::node(node));
         }
     }
 
-    fn guard(&mut self, task: &Task) {
+    fn guard_task(&mut self, task: &Task) {
         self.push_guard(Guard::task(task));
     }
 

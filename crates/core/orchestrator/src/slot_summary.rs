@@ -1,4 +1,9 @@
 //! Computes the summary of a slot for the [index](crate::slot_index).
+//!
+//! A summary answers three questions: whether the slot counts as a replica, whether it waits for an
+//! update, and how the update's new task is doing. For the last one, the slot's records are split
+//! after the newest outdated task, into the `old` tasks and those that the update `created`. See
+//! "Updates" in `design/orchestration.md`.
 
 use std::sync::Arc;
 
@@ -23,74 +28,107 @@ impl SlotSummary {
         let [task] = slot.records[..] else {
             return None;
         };
-        let quiet = task.desired_state == service_view.goal()
+        let is_steady = task.desired_state == service_view.goal()
             && !slot.is_past(task)
             && service_view.condition(task) == TaskCondition::Current;
-        quiet.then(|| Self { held: true, busy: true, ..Self::default() })
+        is_steady.then(|| Self { held: true, busy: true, ..Self::default() })
     }
 
-    /// Summarizes a slot. `before` is its previous summary.
+    /// Summarizes a slot. `previous` is its previous summary.
     pub(crate) fn of(
         service_view: &ServiceView<'_>,
         slot: &Slot<'_>,
         intent: SlotIntent,
-        before: Option<&Self>,
+        previous: Option<&Self>,
     ) -> Self {
-        let previous_update = before.and_then(|f| f.slot_update);
-        let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
-        // An unwanted or completed slot stays busy until its tasks are asked to stop. That step may
-        // be dropped while a step that fills another slot succeeds.
-        let stops = || slot.tasks().any(|t| t.is_runnable());
-        let Some(newest) = slot.newest().filter(|_| intent == SlotIntent::Keep) else {
-            return Self {
-                busy: stops(),
+        let previous_update = previous.and_then(|summary| summary.slot_update);
+        match slot.newest() {
+            Some(newest) if intent == SlotIntent::Keep => {
+                Self::of_kept(service_view, slot, newest, previous_update)
+            }
+            _ => Self {
+                busy: has_runnable_task(slot),
                 slot_update: SlotUpdate::of_unwanted(service_view, slot, previous_update),
                 ..Self::default()
-            };
-        };
-        let live = wanted().next().is_some();
-        let completed = is_completed(service_view, slot);
-        let over = || !may_restart(slot.displaced(service_view).unwrap_or(newest), slot);
-        let held = live || completed || (over() && !newest.status.is_stopped_with_service());
-        let current = wanted().any(|t| service_view.condition(t) == TaskCondition::Current);
-        // While an older task keeps running, ignore newer ones that were stopped or that belong to
-        // an earlier update.
-        let undone = |t: &Arc<Task>| {
-            live && !service_view.is_wanted(t)
-                && (service_view.predates_update(t) || was_stopped(t))
-        };
-        let latest = slot.tasks().rfind(|t| !undone(t)).unwrap_or(newest);
-        let old = !current && service_view.is_due(latest, held && !live);
-        let waits = held && old;
-        let takes_part = old && takes_updates(service_view, slot.key);
-        // The restart policy or a paused node may forbid another task.
-        let is_over = !live && (held || !takes_updates(service_view, slot.key));
-        let is_updatable = held && !(takes_part && is_moving(service_view, slot));
-        Self {
-            held,
-            busy: live && (!completed || stops()),
-            failing: live && !completed && keeps_failing(service_view, slot),
-            outdated: (takes_part && is_updatable)
-                .then(|| Outdated::of(service_view, slot, newest)),
-            deferred: takes_part && !is_updatable,
-            slot_update: (!waits)
-                .then(|| SlotUpdate::of(service_view, slot, previous_update))
-                .flatten()
-                .map(|slot_update| if is_over { slot_update.over(newest) } else { slot_update }),
+            },
         }
     }
+
+    /// Summarizes a slot that has records and is meant to have a task.
+    fn of_kept(
+        service_view: &ServiceView<'_>,
+        slot: &Slot<'_>,
+        newest: &Arc<Task>,
+        previous_update: Option<SlotUpdate>,
+    ) -> Self {
+        let wanted = || slot.tasks().filter(|task| service_view.is_wanted(task));
+        let has_wanted = wanted().next().is_some();
+        let completed = is_completed(service_view, slot);
+        let held = has_wanted || completed || has_ended_for_good(service_view, slot, newest);
+
+        // While an older task keeps running, ignore newer ones that were stopped or that belong to
+        // an earlier update.
+        let is_abandoned = |task: &Task| {
+            has_wanted
+                && !service_view.is_wanted(task)
+                && (service_view.predates_update(task) || was_stopped(task))
+        };
+        let latest = slot.tasks().rfind(|task| !is_abandoned(task)).unwrap_or(newest);
+        let has_current =
+            wanted().any(|task| service_view.condition(task) == TaskCondition::Current);
+        let needs_update = !has_current && service_view.needs_update(latest, held && !has_wanted);
+
+        let mut summary = Self {
+            held,
+            busy: has_wanted && (!completed || has_runnable_task(slot)),
+            failing: has_wanted && !completed && keeps_failing(service_view, slot),
+            ..Self::default()
+        };
+
+        // The update waits until an empty slot is refilled, or a move has finished.
+        if needs_update && takes_updates(service_view, slot.key) {
+            if held && !is_moving(service_view, slot) {
+                summary.outdated = Some(Outdated::of(service_view, slot, newest));
+            } else {
+                summary.deferred = true;
+            }
+        }
+
+        let awaits_update = held && needs_update;
+        if !awaits_update && let Some(update) = SlotUpdate::of(service_view, slot, previous_update)
+        {
+            // The restart policy or a paused node may forbid another task.
+            let gets_no_task = !has_wanted && (held || !takes_updates(service_view, slot.key));
+            summary.slot_update =
+                Some(if gets_no_task { update.into_done(newest) } else { update });
+        }
+
+        summary
+    }
+}
+
+/// Whether an unwanted or completed slot is still busy. It is until its tasks are asked to stop,
+/// because that step may be dropped while a step that fills another slot succeeds.
+fn has_runnable_task(slot: &Slot<'_>) -> bool {
+    slot.tasks().any(|task| task.is_runnable())
+}
+
+/// Whether a slot without a wanted task stays empty because of its restart policy.
+fn has_ended_for_good(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Arc<Task>) -> bool {
+    let last = slot.displaced(service_view).unwrap_or(newest);
+    !may_restart(last, slot) && !newest.status.is_stopped_with_service()
 }
 
 impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
-        let wanted: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
+        let wanted: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
         // An update empties and refills an `Unplaced` slot, so the restart policy must allow that.
         if !wanted.is_empty()
-            && wanted.iter().all(|t| is_unschedulable(t))
+            && wanted.iter().all(|task| is_unschedulable(task))
             && may_restart(newest, slot)
         {
             Self::Unplaced
-        } else if wanted.iter().any(|t| t.status.state == TaskState::Running) {
+        } else if wanted.iter().any(|task| task.status.state == TaskState::Running) {
             Self::Running
         } else {
             Self::Idle
@@ -102,54 +140,63 @@ impl Outdated {
 /// in earlier transactions. Transaction times are unique, so comparing them is exact.
 fn fills_a_gap(old: &[&Arc<Task>], created: &[&Arc<Task>]) -> bool {
     let [new] = created else { return false };
-    let gone = |t: &&Arc<Task>| {
-        t.desired_state >= TaskState::Shutdown && t.meta.updated_at < new.meta.created_at
+    let was_stopped_earlier = |task: &&Arc<Task>| {
+        task.desired_state >= TaskState::Shutdown && task.meta.updated_at < new.meta.created_at
     };
-    new.status.state < TaskState::Assigned && old.iter().all(gone)
+    new.status.state < TaskState::Assigned && old.iter().all(was_stopped_earlier)
 }
 
 impl SlotUpdate {
-    fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, before: Option<Self>) -> Option<Self> {
+    /// Returns what the latest update did to a slot, or `None` if it replaced nothing there.
+    fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, previous: Option<Self>) -> Option<Self> {
         if service_view.service.spec.mode.is_job() {
             return None;
         }
+
         let tasks: Vec<_> = slot.tasks().collect();
-        let old = tasks.iter().rposition(|t| service_view.is_outdated(t))?;
-        let (old, new) = tasks.split_at(old + 1);
-        let created = new.iter().copied().filter(|t| !service_view.stopped_before_update(t));
-        let created: Vec<_> = created.collect();
+        let last_outdated = tasks.iter().rposition(|task| service_view.is_outdated(task))?;
+        let (old, newer) = tasks.split_at(last_outdated + 1);
+        let created: Vec<_> = newer
+            .iter()
+            .copied()
+            .filter(|task| !service_view.stopped_before_update(task))
+            .collect();
         if fills_a_gap(old, &created) {
             return None;
         }
-        let seen = |t: &Task| before.filter(|b| b.task == t.id);
+
+        // The first task that got to run decides whether the update fails. The record of a stopped
+        // task does not show that it ran, but the previous summary does.
+        let previous_of = |task: &Task| previous.filter(|update| update.task == task.id);
+        let known_start = |task: &Task| previous_of(task)?.ran_at;
         let first = created
             .iter()
-            .find(|t| !was_stopped(t) || seen(t).is_some_and(|b| b.ran_at.is_some()))
+            .find(|task| !was_stopped(task) || known_start(task).is_some())
             .or(created.last())?;
-        let before = seen(first);
-        let runs = first.status.state == TaskState::Running;
-        let ran_at = before.and_then(|b| b.ran_at).or_else(|| runs.then(|| reached_at(first)));
+        let is_running = first.status.state == TaskState::Running;
+        let ran_at = known_start(first).or_else(|| is_running.then(|| reached_at(first)));
+
         // A resumed update also counts its earlier tasks, if they exit after it resumed.
-        let present = !service_view.predates_update(first) || is_resumed(service_view.service);
-        let ended = ended_by_itself(first) && reached_at(first) >= service_view.update().0;
+        let is_current = !service_view.predates_update(first) || is_resumed(service_view.service);
+        let has_exited = ended_by_itself(first)
+            && reached_at(first) >= service_view.latest_update().started_at();
         let monitor = service_view.update_config().monitor.unwrap_or(UPDATE_MONITOR);
-        let early = ran_at.is_none_or(|at| reached_at(first).since(at) <= monitor);
-        let mut progress =
-            Progress::of(service_view, old, &created, before.map(|b| b.progress), ran_at);
-        if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
+        let is_early = ran_at.is_none_or(|start| reached_at(first).since(start) <= monitor);
+        let failed = is_current && is_early && has_exited && !is_done(first);
+
+        let previous_progress = previous_of(first).map(|update| update.progress);
+        let mut progress = Progress::of(service_view, old, &created, previous_progress, ran_at);
+        if let Progress::Done { at } = &mut progress
+            && is_done(first)
+        {
             // The task completed, so there is nothing left to monitor. Move the time back so that
             // the next slot waits only for the update delay.
             let config = service_view.update_config();
-            let spared = monitored(&config).saturating_sub(config.delay);
-            *at = reached_at(first).minus(spared).min(*at);
+            let skipped_wait = monitored(&config).saturating_sub(config.delay);
+            *at = reached_at(first).minus(skipped_wait).min(*at);
         }
-        Some(Self {
-            task: first.id,
-            present,
-            ran_at,
-            progress,
-            failed: present && early && ended && !is_done(first),
-        })
+
+        Some(Self { task: first.id, is_current, ran_at, progress, failed })
     }
 
     /// Returns the update state of an unwanted slot. It stays in flight until its new task is asked
@@ -157,21 +204,22 @@ impl SlotUpdate {
     fn of_unwanted(
         service_view: &ServiceView<'_>,
         slot: &Slot<'_>,
-        before: Option<Self>,
+        previous: Option<Self>,
     ) -> Option<Self> {
-        let live = slot.tasks().any(|t| service_view.is_wanted(t));
-        let slot_update = live.then(|| Self::of(service_view, slot, before)).flatten();
-        slot_update.filter(|t| matches!(t.progress, Progress::Waiting { .. }))
+        if !slot.tasks().any(|task| service_view.is_wanted(task)) {
+            return None;
+        }
+        Self::of(service_view, slot, previous)
+            .filter(|update| matches!(update.progress, Progress::Waiting { .. }))
     }
 
     /// Marks a slot as done because it will run no further task, however its last one ended.
-    fn over(self, last: &Task) -> Self {
+    fn into_done(self, last: &Task) -> Self {
         let at = match self.progress {
             Progress::Waiting { .. } => reached_at(last),
             Progress::Done { at } => at,
         };
-        let progress = Progress::Done { at };
-        Self { progress, ..self }
+        Self { progress: Progress::Done { at }, ..self }
     }
 }
 
@@ -182,27 +230,35 @@ impl Progress {
         service_view: &ServiceView<'_>,
         old: &[&Arc<Task>],
         created: &[&Arc<Task>],
-        before: Option<Self>,
+        previous: Option<Self>,
         ran_at: Option<Timestamp>,
     ) -> Self {
-        let known = match before {
+        let previously_done_at = match previous {
             Some(Self::Done { at }) => Some(at),
             _ => None,
         };
-        let arrived = |t: &&&Arc<Task>| t.status.state == TaskState::Running || ended_by_itself(t);
-        let seen = created.iter().filter(arrived).map(|t| reached_at(t));
-        if let Some(at) = seen.chain(ran_at).chain(known).min() {
+        let ran_or_ended_at = created
+            .iter()
+            .filter(|task| task.status.state == TaskState::Running || ended_by_itself(task))
+            .map(|task| reached_at(task));
+        if let Some(at) = ran_or_ended_at.chain(ran_at).chain(previously_done_at).min() {
             return Self::Done { at };
         }
-        let mut trial = created.iter().rev().take_while(|t| !was_stopped(t)).peekable();
-        let placed = |t: &&&Arc<Task>| t.status.state >= TaskState::Assigned;
-        let newest = trial.peek().or(created.last().as_ref()).map(|t| t.meta.created_at);
-        let trial: Vec<_> = trial.collect();
-        let timeout = update::progress_timeout(service_view, trial.iter().any(placed), old);
-        let since = trial.last().map(|t| t.meta.created_at).or(newest);
+
+        // The current attempt consists of the tasks after the last one that was stopped.
+        let attempt = match created.iter().rposition(|task| was_stopped(task)) {
+            Some(last_stopped) => &created[last_stopped + 1..],
+            None => created,
+        };
+        let Some(first) = attempt.first().or(created.last()) else {
+            return Self::Waiting { deadline: Timestamp::MAX };
+        };
+        let is_placed = attempt.iter().any(|task| task.status.state >= TaskState::Assigned);
+        let timeout = update::progress_timeout(service_view, is_placed, old);
+
         // A repeated or resumed update gets the full timeout again.
-        let began = service_view.update().0;
-        let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(timeout));
+        let update_start = service_view.latest_update().started_at();
+        let deadline = first.meta.created_at.max(update_start).plus(timeout);
         Self::Waiting { deadline }
     }
 }

@@ -1,5 +1,5 @@
 //! How a new spec affects an unfinished update or rollback. This module changes only the service;
-//! the stages handle its tasks.
+//! the stages handle its tasks. See "Spec changes" in `design/orchestration.md`.
 
 use std::sync::Arc;
 
@@ -29,49 +29,54 @@ enum UpdateEffect {
 impl UpdateEffect {
     fn of(service: &Service, spec: &ServiceSpec) -> Self {
         let old = &service.spec;
-        let state = service.update_status.as_ref().map(|u| u.state);
+        let state = service.update_status.as_ref().map(|status| status.state);
         if only_stops_or_starts(old, spec) {
             return if state.is_none_or(UpdateState::is_over) { Self::Scaled } else { Self::Kept };
         }
-        // A deploy that scales may also change a label of the service.
-        let is_scaled = || {
-            let scaled = ServiceSpec {
-                mode: spec.mode,
-                annotations: spec.annotations.clone(),
-                ..ServiceSpec::clone(old)
-            };
-            old.mode != spec.mode
-                && scaled == *spec
-                && Difference::between(old, spec) == Difference::NONE
-        };
-        let was_updated = || {
-            let previous = service.previous_spec.as_ref();
-            previous.is_some_and(|previous| Difference::between(previous, old) != Difference::NONE)
-        };
+
         let is_paused = match state {
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => false,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => true,
             None | Some(UpdateState::Completed)
-                if !spec.mode.is_job() && is_scaled() && was_updated() =>
+                if !spec.mode.is_job() && only_scales(old, spec) && was_updated(service) =>
             {
                 return Self::Scaled;
             }
             _ => return Self::New,
         };
+
+        // An update or rollback is unfinished.
         if spec.mode.is_job() || Difference::between(old, spec) != Difference::NONE {
-            canary_limit(service).map_or(Self::New, |_| Self::Superseded)
-        } else if is_paused && !(is_scaled() && old.annotations == spec.annotations) {
-            Self::Resumed
-        } else {
-            Self::Kept
+            return if canary_limit(service).is_some() { Self::Superseded } else { Self::New };
         }
+        if !is_paused {
+            return Self::Kept;
+        }
+
+        let changes_only_replicas = only_scales(old, spec) && old.annotations == spec.annotations;
+        if changes_only_replicas { Self::Kept } else { Self::Resumed }
     }
+}
+
+/// Whether a new spec only scales the service. A deploy that scales may also change its labels.
+fn only_scales(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let scaled =
+        ServiceSpec { mode: new.mode, annotations: new.annotations.clone(), ..old.clone() };
+    old.mode != new.mode && scaled == *new && Difference::between(old, new) == Difference::NONE
+}
+
+/// Whether the service has a rollback target whose tasks differ from the current ones.
+fn was_updated(service: &Service) -> bool {
+    let previous = service.previous_spec.as_ref();
+    previous
+        .is_some_and(|previous| Difference::between(previous, &service.spec) != Difference::NONE)
 }
 
 /// Sets a new spec and adjusts the service's update status and rollback target. `now` is the
 /// transaction's time, which identifies a resumed update.
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let effect = UpdateEffect::of(service, &spec);
+
     if let UpdateEffect::New = effect {
         let mut previous = service.spec.clone();
         // Rolling back a deploy that started the service must not stop it again.
@@ -83,19 +88,27 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     } else if let Some(previous) = &mut service.previous_spec {
         carry_over_settings(Arc::make_mut(previous), &service.spec, &spec);
     }
+
     if let UpdateEffect::New | UpdateEffect::Scaled | UpdateEffect::Superseded = effect {
         service.update_status = None;
     }
+
+    // A different number of canaries ends the hold.
     if let Some(status) = &mut service.update_status
-        && (status.state, status.canary) == (UpdateState::Updating, CanaryPhase::Held)
+        && status.state == UpdateState::Updating
+        && status.canary == CanaryPhase::Held
         && spec.options.canary != service.spec.options.canary
     {
         status.canary = CanaryPhase::Starting;
         "update in progress".clone_into(&mut status.message);
     }
-    if let UpdateEffect::Resumed = effect {
-        service.update_status.iter_mut().for_each(|s| resume(s, now));
+
+    if let UpdateEffect::Resumed = effect
+        && let Some(status) = &mut service.update_status
+    {
+        resume(status, now);
     }
+
     service.spec = Arc::new(spec);
     service.spec_version = service.meta.version;
 }
@@ -104,6 +117,7 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
 pub fn rescale(service: &mut Service, replicas: u64) {
     Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
     service.spec_version = service.meta.version;
+
     // Give the rollback target the new count only if it is autoscaled too. Otherwise a rollback
     // could leave the service at zero replicas, with no autoscaler to scale it up.
     if let Some(previous) = &mut service.previous_spec
@@ -120,18 +134,23 @@ pub fn rescale(service: &mut Service, replicas: u64) {
 /// Tasks are created from the revision that a spec version names, so a changed spec gets a version
 /// that has no revision yet. Later updates use versions above that of the service.
 pub fn amend(view: &State, service: &mut Service, edit: impl Fn(&mut ServiceSpec)) -> bool {
-    let (id, current) = (service.id, service.spec_version);
-    let versions = (1..=service.meta.version).rev();
-    let mut unused = versions.filter(|v| *v != current && view.revision(id, *v).is_none());
+    let id = service.id;
+    let current = service.spec_version;
+    let mut unused_versions = (1..=service.meta.version)
+        .rev()
+        .filter(|version| *version != current && view.revision(id, *version).is_none());
+
     let previous = (service.previous_spec.as_mut()).zip(service.previous_spec_version.as_mut());
     let specs = std::iter::once((&mut service.spec, &mut service.spec_version)).chain(previous);
+
     let mut has_changed = false;
     for (spec, version) in specs {
         let mut edited = ServiceSpec::clone(spec);
         edit(&mut edited);
         if edited != **spec {
-            *version = unused.next().unwrap_or(*version);
-            (*spec, has_changed) = (Arc::new(edited), true);
+            *version = unused_versions.next().unwrap_or(*version);
+            *spec = Arc::new(edited);
+            has_changed = true;
         }
     }
     has_changed
@@ -140,22 +159,23 @@ pub fn amend(view: &State, service: &mut Service, edit: impl Fn(&mut ServiceSpec
 /// Copies changed settings that do not affect tasks to the previous spec, so they survive a
 /// rollback.
 fn carry_over_settings(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec) {
-    fn keep<T: Clone + PartialEq>(previous: &mut T, old: &T, new: &T) {
+    fn copy_if_changed<T: Clone + PartialEq>(previous: &mut T, old: &T, new: &T) {
         if old != new {
             previous.clone_from(new);
         }
     }
-    keep(&mut previous.annotations, &old.annotations, &new.annotations);
-    keep(&mut previous.mode, &old.mode, &new.mode);
+
+    copy_if_changed(&mut previous.annotations, &old.annotations, &new.annotations);
+    copy_if_changed(&mut previous.mode, &old.mode, &new.mode);
     // Clamp the count to the previous spec's own autoscaling bounds. The new bounds were validated
     // only against the volumes and routes of the new spec.
-    if let (Some(policy), ServiceMode::Replicated { replicas }) =
-        (previous.options.autoscale, &mut previous.mode)
+    if let Some(policy) = previous.options.autoscale
+        && let ServiceMode::Replicated { replicas } = &mut previous.mode
     {
         *replicas = policy.bound(*replicas);
     }
-    keep(&mut previous.update, &old.update, &new.update);
-    keep(&mut previous.rollback, &old.rollback, &new.rollback);
+    copy_if_changed(&mut previous.update, &old.update, &new.update);
+    copy_if_changed(&mut previous.rollback, &old.rollback, &new.rollback);
 }
 
 fn resume(status: &mut UpdateStatus, now: Timestamp) {
@@ -164,6 +184,7 @@ fn resume(status: &mut UpdateStatus, now: Timestamp) {
         UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback resumed"),
         _ => (UpdateState::Updating, "update resumed"),
     };
+
     *status = UpdateStatus {
         state,
         started_at: now,

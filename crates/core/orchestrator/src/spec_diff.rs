@@ -30,14 +30,16 @@ impl Difference {
 
     /// Compares two specs of a service.
     pub(crate) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
-        let endpoint = |s: &ServiceSpec| s.endpoint.clone().unwrap_or_default();
+        let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
         if endpoint(old) != endpoint(new) || old.networks != new.networks {
             return Self::Hard;
         }
-        let (had, has) = (&old.options, &new.options);
-        let preferences = had.affinities != has.affinities
-            || had.strategy != has.strategy
-            || had.priority != has.priority;
+
+        let preferences = old.options.affinities != new.options.affinities
+            || old.options.strategy != new.options.strategy
+            || old.options.priority != new.options.priority;
+
+        // The pattern names every field, so that a new one cannot be overlooked.
         let TaskSpec {
             runtime,
             resources,
@@ -49,19 +51,27 @@ impl Difference {
             resource_references,
         } = &old.task;
         let new = &new.task;
-        let same = *resources == new.resources
+        let has_same_settings = *resources == new.resources
             && *restart == new.restart
             && *log_driver == new.log_driver
             && *networks == new.networks
             && *force_update == new.force_update
             && *resource_references == new.resource_references;
-        let credentials = !runs_the_same(runtime, &new.runtime);
-        if !same
-            || (credentials && without_credentials(runtime) != without_credentials(&new.runtime))
-        {
+        if !has_same_settings {
             return Self::Hard;
         }
-        Self::Soft { placement: *placement != new.placement, credentials, preferences }
+
+        let runtime_differs = !runs_the_same(runtime, &new.runtime);
+        if runtime_differs && without_credentials(runtime) != without_credentials(&new.runtime) {
+            return Self::Hard;
+        }
+
+        // Only the credentials can explain a remaining difference between the runtimes.
+        Self::Soft {
+            placement: *placement != new.placement,
+            credentials: runtime_differs,
+            preferences,
+        }
     }
 
     /// Whether a task with this difference must be replaced.
@@ -70,8 +80,8 @@ impl Difference {
             return true;
         };
         let has_image = (TaskState::Ready..=TaskState::Complete).contains(&task.status.state);
-        let waits = task.status.state < TaskState::Assigned;
-        misplaced || (credentials && !has_image) || ((placement || preferences) && waits)
+        let is_unassigned = task.status.state < TaskState::Assigned;
+        misplaced || (credentials && !has_image) || ((placement || preferences) && is_unassigned)
     }
 
     /// Whether this difference justifies recreating a task that would not restart: the new task
@@ -85,7 +95,7 @@ impl Difference {
 
     /// Whether only the placement requires a replacement, because it no longer allows the node.
     pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
-        let fits = || node.is_some_and(|n| node_fit::constraints_hold(n, &new.task));
+        let fits = || node.is_some_and(|node| node_fit::constraints_hold(node, &new.task));
         matches!(self, Self::Soft { placement: true, .. }) && !fits()
     }
 }
@@ -97,24 +107,25 @@ pub fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// Whether two specs of a service differ, and only in the backup settings of their volumes.
 pub(crate) fn changes_only_backups(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let with_new_runtime = || {
-        let mut spec = old.clone();
-        spec.task.runtime = new.task.runtime.clone();
-        spec
-    };
-    old.task.runtime != new.task.runtime
-        && runs_the_same(&old.task.runtime, &new.task.runtime)
-        && with_new_runtime() == *new
+    if old.task.runtime == new.task.runtime || !runs_the_same(&old.task.runtime, &new.task.runtime)
+    {
+        return false;
+    }
+
+    let mut with_new_runtime = old.clone();
+    with_new_runtime.task.runtime = new.task.runtime.clone();
+    with_new_runtime == *new
 }
 
 /// Whether two specs of a service differ, and only in whether the service is stopped.
 pub(crate) fn only_stops_or_starts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let toggled = || {
-        let mut spec = old.clone();
-        spec.options.stopped = new.options.stopped;
-        spec
-    };
-    old.options.stopped != new.options.stopped && toggled() == *new
+    if old.options.stopped == new.options.stopped {
+        return false;
+    }
+
+    let mut toggled = old.clone();
+    toggled.options.stopped = new.options.stopped;
+    toggled == *new
 }
 
 fn runs_the_same(old: &Runtime, new: &Runtime) -> bool {

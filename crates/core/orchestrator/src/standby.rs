@@ -3,9 +3,7 @@
 
 use scheduler::in_place;
 use types::service::PublishMode;
-use types::{
-    Availability, Node, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState,
-};
+use types::{Availability, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState};
 
 use crate::node_fit;
 use crate::service_view::ServiceView;
@@ -26,39 +24,44 @@ pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
 /// Returns the node for a standby. It is normally the node of `old`, because the scheduler would
 /// count both tasks and spread them. Returns `None`, which lets the scheduler choose, if the update
 /// is meant to move the task or its volumes decide.
-pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
-    let (had, has) = (&old.service_spec, &service_view.service.spec);
-    let takes_it = |node: &&Node| {
-        node.spec.availability == Availability::Active
-            && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
-            && node_fit::constraints_hold(node, &has.task)
-    };
-    let node = service_view.node_of(old).filter(takes_it)?;
-    in_place::keeps_node(had, has).then_some(node.id)
+pub(crate) fn choose_node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
+    let spec = &service_view.service.spec;
+    let node = service_view.node_of(old)?;
+
+    let is_eligible = node.spec.availability == Availability::Active
+        && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+        && node_fit::constraints_hold(node, &spec.task);
+    (is_eligible && in_place::keeps_node(&old.service_spec, spec)).then_some(node.id)
 }
 
 /// Whether the old task must keep running while it waits for `standby`. The wait ends when the
 /// standby is prepared. It also ends if the standby cannot be placed and may need the old task's
 /// resources, unless a task with the standby's spec was already rejected in this slot.
 pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
-    let was_rejected = || {
-        let mut alike = slot.tasks().filter(|t| t.spec() == standby.spec());
-        alike.any(|t| t.status.state == TaskState::Rejected)
-    };
-    let holds_devices = || slot.tasks().any(|t| !t.assigned_generic_resources.is_empty());
+    if standby.status.state >= TaskState::Ready {
+        return false;
+    }
+
+    let holds_devices = || slot.tasks().any(|task| !task.assigned_generic_resources.is_empty());
     let needs_capacity =
-        is_unplaceable(standby) && (competes(&standby.service_spec) || holds_devices());
-    standby.status.state < TaskState::Ready && (!needs_capacity || was_rejected())
+        is_unplaceable(standby) && (competes_for_node(&standby.service_spec) || holds_devices());
+    if !needs_capacity {
+        return true;
+    }
+
+    slot.tasks()
+        .any(|task| task.spec() == standby.spec() && task.status.state == TaskState::Rejected)
 }
 
 /// Whether other tasks on a node can prevent a task of this spec from being placed there.
-fn competes(spec: &ServiceSpec) -> bool {
+fn competes_for_node(spec: &ServiceSpec) -> bool {
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let placement = spec.task.placement.as_ref();
     let options = run_options::RunOptions::of(&spec.task).ok().flatten();
-    spec.task.reservations().is_some_and(|r| *r != Resources::default())
+
+    spec.task.reservations().is_some_and(|reserved| *reserved != Resources::default())
         || options.is_some_and(|options| options.gpus.is_some())
-        || placement.is_some_and(|p| p.max_replicas > 0)
+        || placement.is_some_and(|placement| placement.max_replicas > 0)
         || !spec.options.affinities.is_empty()
         || ports.any(|port| port.publish_mode == PublishMode::Host)
 }

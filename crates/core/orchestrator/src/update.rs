@@ -3,6 +3,16 @@
 //! An update's progress is derived from the tasks' spec versions and times, and from the service's
 //! update status, so a new leader resumes exactly where the old one stopped. A slot is outdated, in
 //! flight or done. It is in flight until its new task has run for the monitor period and the delay.
+//!
+//! ```text
+//! (no status) ─> Updating ─┬─> Completed
+//!                          ├─> Paused
+//!                          └─> RollbackStarted ─┬─> RollbackCompleted
+//!                                               └─> RollbackPaused
+//! ```
+//!
+//! The orchestrator calls [`plan`] after it has reconciled the service's slots. Only a new spec
+//! ends a pause; see `spec_change`, and "Updates" in `design/orchestration.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +21,7 @@ use cluster_state::{State, Step};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
+use crate::budget::ACTIONS_PER_PLAN_MAX;
 use crate::canary;
 use crate::dependencies;
 use crate::job_schedule::{self, RunState};
@@ -32,13 +43,14 @@ const CONVERSION_DEADLINE: Duration = Duration::from_secs(24 * 3600);
 
 /// Whether the last change of a service replicates a volume, or ends that.
 fn converts_volume(service: &types::Service) -> bool {
-    fn replicated(spec: &types::ServiceSpec) -> std::collections::BTreeSet<&str> {
-        let mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
-        let mounts = mounts.filter(|mount| mount.is_replicated());
-        mounts.map(|mount| mount.source.as_str()).collect()
+    fn replicated_volumes(spec: &types::ServiceSpec) -> std::collections::BTreeSet<&str> {
+        let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter(|mount| mount.is_replicated()).map(|mount| mount.source.as_str()).collect()
     }
+
     let previous = service.previous_spec.as_ref();
-    previous.is_some_and(|previous| replicated(previous) != replicated(&service.spec))
+    previous
+        .is_some_and(|previous| replicated_volumes(previous) != replicated_volumes(&service.spec))
 }
 
 /// Returns how long an update's new task may take to start. The service's progress deadline
@@ -48,27 +60,29 @@ fn converts_volume(service: &types::Service) -> bool {
 /// last one, so the default is extended to leave at least half of it after the wait for that task.
 pub(crate) fn progress_timeout(
     service_view: &ServiceView<'_>,
-    placed: bool,
+    is_placed: bool,
     old: &[&Arc<Task>],
 ) -> Duration {
     let default = if converts_volume(service_view.service) {
         CONVERSION_DEADLINE
-    } else if placed {
+    } else if is_placed {
         PLACED_DEADLINE
     } else {
         UNPLACED_DEADLINE
     };
-    let stops = |t: &&&Arc<Task>| t.desired_state >= TaskState::Shutdown;
-    let stopped_after = old.last().filter(stops).map(|t| wait_max(t, service_view.service));
-    let after_stop = stopped_after.map_or(default, |stop| stop.saturating_add(default / 2));
+
+    let stopping = old.last().filter(|task| task.desired_state >= TaskState::Shutdown);
+    let after_stop = stopping
+        .map_or(default, |task| wait_max(task, service_view.service).saturating_add(default / 2));
+
     match service_view.service.spec.options.progress_deadline {
         Some(Duration::ZERO) => Duration::MAX,
-        asked => asked.unwrap_or(default.max(after_stop)),
+        configured => configured.unwrap_or(default.max(after_stop)),
     }
 }
 
 /// Plans the next changes of a service's update.
-pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
+pub(crate) fn plan(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => advance(service_view, slot_index),
         UpdateState::Completed | UpdateState::RollbackCompleted => {
@@ -83,12 +97,12 @@ pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Up
     }
 }
 
-/// Like [`next`], for a job, whose update is only a new run. The update must still be marked as
+/// Like [`plan`], for a job, whose update is only a new run. The update must still be marked as
 /// complete, or clients that watch a rollback would wait forever.
-pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
+pub(crate) fn plan_for_job(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     match service_view.update_state() {
-        UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
-        _ => job_schedule::next(service_view, run),
+        UpdateState::Updating | UpdateState::RollbackStarted => complete(service_view),
+        _ => job_schedule::plan_due_run(service_view, run),
     }
 }
 
@@ -96,7 +110,7 @@ fn start_update(service_view: &ServiceView<'_>, state: UpdateState, message: &st
     let mut service = Service::clone(service_view.service);
     service.update_status = Some(UpdateStatus {
         state,
-        started_at: service_view.next_update().0,
+        started_at: service_view.next_update().started_at(),
         completed_at: Timestamp::ZERO,
         message: message.to_owned(),
         stated_origin: Some(UpdateOrigin::Asked),
@@ -106,33 +120,39 @@ fn start_update(service_view: &ServiceView<'_>, state: UpdateState, message: &st
 }
 
 fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
-    let status = service_view.service.update_status.as_ref();
-    if let Some(status) = status.filter(|s| !s.started_at.is_set()) {
+    if let Some(status) = &service_view.service.update_status
+        && !status.started_at.is_set()
+    {
         // A requested rollback has no start time yet, which is needed to identify its tasks.
         return start_update(service_view, status.state, &status.message);
     }
+
     let config = service_view.update_config();
-    if let Some(reason) = failure(service_view, slot_index, &config) {
-        return fail(service_view, config.failure_action, &reason);
+    if let Some(reason) = failure_reason(service_view, slot_index, &config) {
+        return apply_failure_action(service_view, config.failure_action, &reason);
     }
     let limit = canary_limit(service_view.service);
-    if limit.is_none() && !slot_index.is_outdated() && !slot_index.has_deferred() {
-        return finish(service_view, slot_index, &config);
+    if limit.is_none() && !slot_index.has_outdated() && !slot_index.has_deferred() {
+        return complete_after_monitoring(service_view, slot_index, &config);
     }
+
+    // A slot is cooling while its new task is monitored, or the delay after it has not passed.
     let pause = config.delay.max(monitored(&config));
     let cooling_since = service_view.now.minus(pause);
-    let cooling: Vec<Timestamp> = slot_index.done().take_while(|at| *at > cooling_since).collect();
+    let cooling: Vec<Timestamp> =
+        slot_index.done_times().take_while(|at| *at > cooling_since).collect();
     let next_delay_over = cooling.last().map(|at| at.plus(pause));
-    let deadline = slot_index.waiting().map(|(deadline, _)| deadline);
+    let deadline = slot_index.first_waiting().map(|(deadline, _)| deadline);
     let wakes = [next_delay_over, deadline].into_iter().flatten();
     let update_plan = UpdatePlan {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
         ..select_slots(slot_index, &config, slot_index.waiting_count(), cooling.len())
     };
+
     let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
     match limit {
         Some(limit) => {
-            canary::limit_to_canaries(service_view, slot_index, (limit, is_settled), update_plan)
+            canary::limit_to_canaries(service_view, slot_index, limit, is_settled, update_plan)
         }
         None => update_plan,
     }
@@ -141,13 +161,14 @@ fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan
 /// Updates the slots that the last update skipped, such as that of a paused node. This is not a new
 /// update: it has no status, monitoring or rollback, and failures follow the restart policy.
 fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
-    if !slot_index.is_outdated() {
+    if !slot_index.has_outdated() {
         return UpdatePlan::default();
     }
+
     // Nothing fails or pauses for a stuck task here, so it must not count towards the parallelism.
     let may_run = |(deadline, key): &(Timestamp, SlotKey)| {
         let slot = Slot::read(service_view, *key);
-        *deadline > service_view.now && !slot.newest().is_some_and(|t| is_unschedulable(t))
+        *deadline > service_view.now && !slot.newest().is_some_and(|task| is_unschedulable(task))
     };
     let waiting: Vec<_> = slot_index.all_waiting().filter(may_run).collect();
     UpdatePlan {
@@ -166,24 +187,24 @@ fn select_slots(
 ) -> UpdatePlan {
     let parallelism = match config.parallelism {
         0 => usize::MAX,
-        n => usize::try_from(n).unwrap_or(usize::MAX),
+        limit => usize::try_from(limit).unwrap_or(usize::MAX),
     };
-    let unplaced = slot_index.unplaced().take(crate::budget::ACTIONS_PER_PLAN_MAX);
+    let free = parallelism.saturating_sub(waiting + cooling).min(ACTIONS_PER_PLAN_MAX);
+    let slots = slot_index.in_update_order().take(free).collect();
+
     // Update unschedulable slots last, or they would compete for capacity with the slots in flight.
-    let is_last = slot_index.in_update_order().next().is_none() && waiting == 0;
-    UpdatePlan {
-        unplaced: unplaced.filter(|_| is_last).collect(),
-        slots: slot_index
-            .in_update_order()
-            .take(parallelism.saturating_sub(waiting + cooling))
-            .take(crate::budget::ACTIONS_PER_PLAN_MAX)
-            .collect(),
-        ..UpdatePlan::default()
-    }
+    let others_are_done = slot_index.in_update_order().next().is_none() && waiting == 0;
+    let unplaced = if others_are_done {
+        slot_index.unplaced().take(ACTIONS_PER_PLAN_MAX).collect()
+    } else {
+        Vec::new()
+    };
+
+    UpdatePlan { slots, unplaced, ..UpdatePlan::default() }
 }
 
 /// Returns the reason if the update has failed.
-fn failure(
+fn failure_reason(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
     config: &UpdateConfig,
@@ -197,25 +218,29 @@ fn failure(
     if config.failure_action == FailureAction::Continue {
         return None;
     }
+
     let failed = slot_index.failed();
     if let Some((key, task)) = failed.last_key_value() {
         let ratio = failed.len() as f32 / slot_index.update_total().max(1) as f32;
         if ratio > config.max_failure_ratio {
             let ended = service_view.view.tasks().get(*task);
-            let how = ended.map_or_else(String::new, |t| format!(": {}", describe_status(t)));
+            let status =
+                ended.map_or_else(String::new, |task| format!(": {}", describe_status(task)));
             let name = task_name(service_view, *key, *task);
-            return Some(format!("due to failure or early termination of task {name}{how}"));
+            return Some(format!("due to failure or early termination of task {name}{status}"));
         }
     }
-    let (deadline, key) = slot_index.waiting()?;
+
+    let (deadline, key) = slot_index.first_waiting()?;
     if deadline > service_view.now {
         return None;
     }
     let slot = Slot::read(service_view, key);
     let task = slot.newest()?;
     let waited = format_duration(service_view.now.since(task.meta.created_at));
-    let (name, how) = (task_name(service_view, key, task.id), describe_status(task));
-    Some(format!("because task {name} did not run within {waited}, {how}"))
+    let name = task_name(service_view, key, task.id);
+    let status = describe_status(task);
+    Some(format!("because task {name} did not run within {waited}, {status}"))
 }
 
 /// Formats a task's ID and slot name.
@@ -224,8 +249,9 @@ fn task_name(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> Stri
 }
 
 fn describe_status(task: &Task) -> String {
-    let (state, why) = (task.status.state, &task.status.err);
-    if why.is_empty() { format!("it is {state}") } else { format!("it is {state}: {why}") }
+    let state = task.status.state;
+    let error = &task.status.err;
+    if error.is_empty() { format!("it is {state}") } else { format!("it is {state}: {error}") }
 }
 
 /// Formats a duration in seconds up to two minutes, and in minutes above that.
@@ -240,74 +266,84 @@ fn format_duration(time: Duration) -> String {
 /// `reason` completes the message "update rolled back".
 pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str) -> Option<Step> {
     let service_view = ServiceView::new(view, service, now);
-    let is_under_way = service_view.update_state() == UpdateState::Updating;
-    is_under_way.then(|| fail(&service_view, FailureAction::Rollback, reason).status)?
+    if service_view.update_state() != UpdateState::Updating {
+        return None;
+    }
+    apply_failure_action(&service_view, FailureAction::Rollback, reason).status
 }
 
 /// Carries out the failure action.
-fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> UpdatePlan {
-    let mut service = Service::clone(service_view.service);
-    let back = service_view.update_state() == UpdateState::RollbackStarted;
-    let previous = service.previous_spec.clone();
-    let spec = previous.as_ref();
-    let removed = spec.and_then(|spec| dependencies::removed(service_view.view, spec));
-    let mut status = service.update_status.clone().unwrap_or_default();
-    match (back, action, previous, removed) {
-        (false, FailureAction::Rollback, Some(_), Some(why)) => {
-            status.state = UpdateState::Paused;
-            status.message = format!("update paused {reason}; it cannot be rolled back: {why}");
-        }
-        (false, FailureAction::Rollback, Some(spec), None) => {
-            service.spec = spec;
-            service.spec_version = service.previous_spec_version.unwrap_or_default();
-            service.previous_spec = None;
-            service.previous_spec_version = None;
-            status.state = UpdateState::RollbackStarted;
-            status.started_at = service_view.next_update().0;
-            status.stated_origin = Some(UpdateOrigin::Failure);
-            // At feature level 1, only this message records the origin.
-            status.message = format!("update rolled back {reason}");
-        }
-        (false, FailureAction::Rollback, None, _) => {
-            status.state = UpdateState::Paused;
-            status.message = format!("update paused {reason}; there is no previous spec to go to");
-        }
-        (false, ..) => {
-            status.state = UpdateState::Paused;
-            status.message = format!("update paused {reason}");
-        }
-        (true, ..) => {
-            status.state = UpdateState::RollbackPaused;
-            status.message = format!("rollback paused {reason}");
-        }
+fn apply_failure_action(
+    service_view: &ServiceView<'_>,
+    action: FailureAction,
+    reason: &str,
+) -> UpdatePlan {
+    let pause = |state, message| {
+        let mut service = Service::clone(service_view.service);
+        let status = service.update_status.get_or_insert_default();
+        status.state = state;
+        status.message = message;
+        UpdatePlan::status(service)
+    };
+
+    if service_view.update_state() == UpdateState::RollbackStarted {
+        return pause(UpdateState::RollbackPaused, format!("rollback paused {reason}"));
     }
-    service.update_status = Some(status);
+    if action != FailureAction::Rollback {
+        return pause(UpdateState::Paused, format!("update paused {reason}"));
+    }
+    let Some(previous_spec) = &service_view.service.previous_spec else {
+        let message = format!("update paused {reason}; there is no previous spec to go to");
+        return pause(UpdateState::Paused, message);
+    };
+    if let Some(why) = dependencies::removed(service_view.view, previous_spec) {
+        let message = format!("update paused {reason}; it cannot be rolled back: {why}");
+        return pause(UpdateState::Paused, message);
+    }
+
+    let mut service = Service::clone(service_view.service);
+    service.spec = previous_spec.clone();
+    service.spec_version = service.previous_spec_version.take().unwrap_or_default();
+    service.previous_spec = None;
+
+    let status = service.update_status.get_or_insert_default();
+    status.state = UpdateState::RollbackStarted;
+    status.started_at = service_view.next_update().started_at();
+    status.stated_origin = Some(UpdateOrigin::Failure);
+    // At feature level 1, only this message records the origin.
+    status.message = format!("update rolled back {reason}");
     UpdatePlan::status(service)
 }
 
 /// Completes the update once the last new task has passed its monitor period.
-fn finish(
+fn complete_after_monitoring(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
     config: &UpdateConfig,
 ) -> UpdatePlan {
     debug_assert!(
-        !slot_index.is_outdated() && !slot_index.has_deferred(),
+        !slot_index.has_outdated() && !slot_index.has_deferred(),
         "an update ends when no slot is left to it"
     );
-    if let Some((deadline, _)) = slot_index.waiting() {
-        return UpdatePlan::wait(Some(deadline).filter(|d| *d > service_view.now));
+
+    if let Some((deadline, _)) = slot_index.first_waiting() {
+        return UpdatePlan::wait(Some(deadline).filter(|deadline| *deadline > service_view.now));
     }
-    let until = slot_index.done().next().map(|at| at.plus(monitored(config)));
-    if let Some(until) = until.filter(|at| *at > service_view.now) {
+
+    let monitored_until =
+        slot_index.done_times().next().map(|latest| latest.plus(monitored(config)));
+    if let Some(until) = monitored_until
+        && until > service_view.now
+    {
         return UpdatePlan::wait(Some(until));
     }
-    end(service_view)
+    complete(service_view)
 }
 
-fn end(service_view: &ServiceView<'_>) -> UpdatePlan {
+fn complete(service_view: &ServiceView<'_>) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     debug_assert!(!service_view.update_state().is_over(), "an update ends once");
+
     let status = service.update_status.get_or_insert_default();
     (status.state, status.message) = match service_view.update_state() {
         // Keep the reason for the rollback in the final message.
@@ -325,35 +361,44 @@ fn end(service_view: &ServiceView<'_>) -> UpdatePlan {
 
 /// Returns the step that empties a slot whose task is unschedulable. The slot is then filled from
 /// the current spec, and counts as in flight only once the new task has a node.
-pub(crate) fn empty<'a>(
+pub(crate) fn empty_slot<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = SlotStep::new(service_view, slot, entropy);
-    let waiting = slot.tasks().filter(|t| service_view.is_wanted(t));
-    waiting.for_each(|t| step.stop(t));
+    for task in slot.tasks().filter(|task| service_view.is_wanted(task)) {
+        step.stop(task);
+    }
     step.finish()
 }
 
 /// Returns the step that replaces a slot's task with one from the current spec.
-pub(crate) fn replace<'a>(
+pub(crate) fn replace_task<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = SlotStep::new(service_view, slot, entropy);
-    let old: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
-    let running = old.iter().find(|t| t.status.state == TaskState::Running);
+    let old: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
+
+    // A running task continues beside a replacement that starts first, or beside a standby.
+    let running = old.iter().find(|task| task.status.state == TaskState::Running);
     let starts_first = service_view.starts_first();
-    let kept = running.filter(|t| {
-        if starts_first { !service_view.is_lost(t) } else { standby::is_needed(service_view, t) }
+    let kept = running.filter(|task| {
+        if starts_first {
+            !service_view.is_lost(task)
+        } else {
+            standby::is_needed(service_view, task)
+        }
     });
+
     for task in &old {
-        if kept.is_none_or(|k| k.id != task.id) {
+        if kept.is_none_or(|kept| kept.id != task.id) {
             step.stop(task);
         }
     }
+
     let version = service_view.service.spec_version;
     match kept {
         Some(old) if starts_first => step.create_beside(old, version),

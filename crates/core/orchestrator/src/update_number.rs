@@ -19,7 +19,11 @@ impl UpdateNumber {
     /// Returns the number of the latest update. If that has not started, it is above every task.
     pub(crate) fn of(service: &Service) -> Self {
         let status = service.update_status.as_ref();
-        Self(status.map_or(Timestamp::MAX, |s| s.started_at))
+        Self(status.map_or(Timestamp::MAX, |status| status.started_at))
+    }
+
+    pub(crate) fn started_at(self) -> Timestamp {
+        self.0
     }
 
     /// Whether a task was created in this update or later.
