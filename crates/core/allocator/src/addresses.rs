@@ -8,6 +8,9 @@
 //!
 //! An address is released when every task that lists it is deleted, or has ended and is marked for
 //! removal. A service keeps its virtual IP for as long as it is on the network.
+//!
+//! The pool calculates with addresses as integers, which it calls *numbers*. See
+//! `design/networks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,7 +25,7 @@ use types::{
     Network, NetworkId, NodeId, NodeState, ServiceId, SlotKey, Subnet, Task, TaskId, TaskState,
 };
 
-use crate::claims::{Claim, Claims, parse};
+use crate::claims::{Claim, Claims, parse_address};
 
 /// The reason why an address cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -133,8 +136,10 @@ impl User {
 }
 
 fn is_node_lost(view: &State, task: &Task) -> bool {
-    let node = task.node_id.map(|id| view.nodes().get(id));
-    node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
+    let Some(id) = task.node_id else {
+        return false;
+    };
+    view.nodes().get(id).is_none_or(|node| node.status.state == NodeState::Down)
 }
 
 /// The addresses of one network during one plan: the stored claims and the plan's allocations.
@@ -156,7 +161,7 @@ pub(crate) struct AddressPool {
     /// The tasks that were given an address.
     users: BTreeMap<u128, Vec<User>>,
     /// Where the search for a free address resumes. All lower addresses are taken.
-    searched: u128,
+    search_start: u128,
     /// Whether a search found the pool exhausted, so that later ones can be skipped.
     is_full: bool,
 }
@@ -172,12 +177,13 @@ impl AddressPool {
         network: &Network,
     ) -> Result<Self, AddressError> {
         let ipam = network.ipam.as_ref().or(network.spec.ipam.as_ref());
-        let config = ipam.and_then(|i| i.configs.first()).cloned().unwrap_or_default();
+        let config = ipam.and_then(|ipam| ipam.configs.first()).cloned().unwrap_or_default();
         let name = network.spec.annotations.name.clone();
         let subnet = config.subnet.parse::<Subnet>();
-        let (Ok(subnet), Some(hosts)) = (subnet, hosts(&config)) else {
+        let (Ok(subnet), Some(hosts)) = (subnet, allocation_range(&config)) else {
             return Err(AddressError::NoSubnet { network: name, subnet: config.subnet });
         };
+
         let reserved = config.reserved.values().chain([&config.gateway]);
         let mut pool = Self {
             view: view.clone(),
@@ -185,27 +191,27 @@ impl AddressPool {
             id: network.id,
             network: name,
             subnet,
-            searched: *hosts.start(),
+            search_start: *hosts.start(),
             hosts,
             reserved_numbers: BTreeSet::new(),
-            reserved: reserved.filter_map(|address| parse(address)).collect(),
+            reserved: reserved.filter_map(|address| parse_address(address)).collect(),
             allocated: BTreeMap::new(),
             allocated_to: BTreeMap::new(),
             users: BTreeMap::new(),
             is_full: false,
         };
-        let reserved = pool.reserved.iter();
-        pool.reserved_numbers = reserved.filter_map(|address| pool.number(*address)).collect();
+        pool.reserved_numbers =
+            pool.reserved.iter().filter_map(|address| pool.number_in_range(*address)).collect();
         Ok(pool)
     }
 
-    fn number(&self, addr: IpAddr) -> Option<u128> {
+    fn number_in_range(&self, addr: IpAddr) -> Option<u128> {
         let number = number(addr);
         (self.subnet.contains(addr) && self.hosts.contains(&number)).then_some(number)
     }
 
     fn claims_to(&self, number: u128) -> impl DoubleEndedIterator<Item = Claim> {
-        self.claims.to(self.id, self.subnet.address(number))
+        self.claims.of_address(self.id, self.subnet.address(number))
     }
 
     /// Returns the claimed addresses, starting at `from`.
@@ -216,19 +222,22 @@ impl AddressPool {
 
     /// Returns the addresses that a holder claims.
     fn claimed_by(&self, holder: Holder) -> impl Iterator<Item = u128> {
-        let had = self.claims.of_holder(self.id, holder);
-        had.filter_map(|address| self.number(address))
+        self.claims.of_holder(self.id, holder).filter_map(|address| self.number_in_range(address))
     }
 
     /// Returns the owner of an address: its current user, or else the first claimant.
     fn holder_of(&self, number: u128) -> Option<Holder> {
-        let last = self.claims_to(number).next_back();
-        let live = last.filter(|claim| matches!(claim, Claim::Live(..)));
-        let allocated = self.allocated.get(&number).copied();
-        allocated
-            .or(live.map(Claim::holder))
-            .or(self.reserved_numbers.contains(&number).then_some(Holder::Network))
-            .or_else(|| self.claims_to(number).next().map(Claim::holder))
+        if let Some(holder) = self.allocated.get(&number) {
+            return Some(*holder);
+        }
+        // The claims of live tasks are sorted last.
+        if let Some(Claim::Live(_, holder)) = self.claims_to(number).next_back() {
+            return Some(holder);
+        }
+        if self.reserved_numbers.contains(&number) {
+            return Some(Holder::Network);
+        }
+        self.claims_to(number).next().map(Claim::holder)
     }
 
     /// The tasks that may still be using an address.
@@ -248,8 +257,8 @@ impl AddressPool {
     /// If every address is held.
     pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
         let holder = Holder::of(task);
-        let kept = self.claimed_by(holder).find(|n| self.is_reusable(task, *n));
-        let number = self.allocate(holder, kept)?;
+        let reused = self.claimed_by(holder).find(|number| self.is_reusable(task, *number));
+        let number = self.allocate(holder, reused)?;
         debug_assert!(self.is_reusable(task, number), "no other task goes on using it");
         self.users.entry(number).or_default().push(User::new(task));
         Ok(self.to_cidr(number))
@@ -261,19 +270,23 @@ impl AddressPool {
     /// # Errors
     /// If it is not in the subnet, or is held.
     pub(crate) fn grant(&mut self, task: &Task, address: IpAddr) -> Result<String, AddressError> {
-        let (network, number) = (self.network.clone(), number(address));
-        let is_host = self.subnet.hosts().is_some_and(|all| all.contains(&number));
+        let network = self.network.clone();
+        let number = number(address);
+        let is_host = self.subnet.hosts().is_some_and(|hosts| hosts.contains(&number));
         if !self.subnet.contains(address) || !is_host {
             let subnet = self.subnet.to_string();
             return Err(AddressError::Outside { address, network, subnet });
         }
-        let is_kept = |holder| !matches!(holder, Holder::Task(_));
+
+        // Only a task without a service gives up its address as soon as it ends.
+        let keeps_address = |holder| !matches!(holder, Holder::Task(_));
         if self.reserved.contains(&address)
-            || self.holder_of(number).is_some_and(is_kept)
+            || self.holder_of(number).is_some_and(keeps_address)
             || self.users_of(number).next().is_some()
         {
             return Err(AddressError::Taken { address, network });
         }
+
         if self.hosts.contains(&number) {
             self.allocated.insert(number, Holder::of(task));
         }
@@ -294,36 +307,42 @@ impl AddressPool {
     /// # Errors
     /// If every address is held.
     pub(crate) fn choose_for(&mut self, holder: Holder) -> Result<String, AddressError> {
-        let had = self.claimed_by(holder).find(|n| self.holder_of(*n) == Some(holder));
-        let number = self.allocate(holder, had.or(self.allocated_to.get(&holder).copied()))?;
+        let stored = self.claimed_by(holder).find(|number| self.holder_of(*number) == Some(holder));
+        let number = self.allocate(holder, stored.or(self.allocated_to.get(&holder).copied()))?;
         self.allocated_to.insert(holder, number);
         Ok(self.to_cidr(number))
     }
 
     /// Reverts an allocation of this plan.
     pub(crate) fn release(&mut self, task: &Task, address: &str) {
-        let Some(number) = parse(address).and_then(|address| self.number(address)) else {
+        let Some(number) = parse_address(address).and_then(|address| self.number_in_range(address))
+        else {
             return;
         };
+
         let users = self.users.entry(number).or_default();
         users.retain(|user| user.task != task.id);
         if users.is_empty() {
             self.allocated.remove(&number);
         }
-        self.searched = self.searched.min(number);
+
+        self.search_start = self.search_start.min(number);
         self.is_full = false;
     }
 
-    fn allocate(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
-        let number = kept.or_else(|| if self.is_full { None } else { self.free() });
-        self.is_full |= number.is_none();
-        let number = number.ok_or_else(|| AddressError::Exhausted {
-            network: self.network.clone(),
-            subnet: self.subnet.to_string(),
-        })?;
+    /// Gives a holder the address that it reuses, or else a free one.
+    fn allocate(&mut self, holder: Holder, reused: Option<u128>) -> Result<u128, AddressError> {
+        let Some(number) = reused.or_else(|| self.find_free()) else {
+            self.is_full = true;
+            return Err(AddressError::Exhausted {
+                network: self.network.clone(),
+                subnet: self.subnet.to_string(),
+            });
+        };
+
         debug_assert!(self.hosts.contains(&number), "addresses come from the range");
         debug_assert!(
-            self.holder_of(number).is_none_or(|by| by == holder || by.is_of_tasks()),
+            self.holder_of(number).is_none_or(|owner| owner == holder || owner.is_of_tasks()),
             "the address of a gateway, node or service goes to nobody else"
         );
         self.allocated.insert(number, holder);
@@ -332,25 +351,32 @@ impl AddressPool {
 
     /// Picks the address after the highest one in use, which delays the reuse of released
     /// addresses. Falls back to the lowest free address, then to that of an idle slot.
-    fn free(&mut self) -> Option<u128> {
-        let (first, last) = (*self.hosts.start(), *self.hosts.end());
-        let highest = self.reserved_numbers.last().max(self.allocated.keys().next_back()).copied();
-        let highest = highest.max(self.claimed(first).next_back());
+    fn find_free(&mut self) -> Option<u128> {
+        if self.is_full {
+            return None;
+        }
+
+        let first = *self.hosts.start();
+        let last = *self.hosts.end();
+        let highest_reserved = self.reserved_numbers.last().copied();
+        let highest_allocated = self.allocated.keys().next_back().copied();
+        let highest = highest_reserved.max(highest_allocated).max(self.claimed(first).next_back());
+
         match highest {
             None => Some(first),
             Some(highest) if highest < last => Some(highest + 1),
             Some(_) => {
-                let gap = self.gap();
-                self.searched = gap.unwrap_or(last);
-                gap.or_else(|| self.idle())
+                let gap = self.lowest_free();
+                self.search_start = gap.unwrap_or(last);
+                gap.or_else(|| self.lowest_idle())
             }
         }
     }
 
     /// Returns the lowest free address.
-    fn gap(&self) -> Option<u128> {
-        let mut claimed = self.claimed(self.searched).peekable();
-        (self.searched..=*self.hosts.end()).find(|number| {
+    fn lowest_free(&self) -> Option<u128> {
+        let mut claimed = self.claimed(self.search_start).peekable();
+        (self.search_start..=*self.hosts.end()).find(|number| {
             claimed.next_if_eq(number).is_none()
                 && !self.reserved_numbers.contains(number)
                 && !self.allocated.contains_key(number)
@@ -358,7 +384,7 @@ impl AddressPool {
     }
 
     /// Returns the address of a slot whose tasks have all ended.
-    fn idle(&self) -> Option<u128> {
+    fn lowest_idle(&self) -> Option<u128> {
         self.claimed(*self.hosts.start()).find(|number| {
             self.holder_of(*number).is_some_and(Holder::is_of_tasks)
                 && self.users_of(*number).next().is_none()
@@ -372,15 +398,16 @@ impl AddressPool {
 }
 
 /// Returns the allocation range as numbers: the configured IP range, or all host addresses.
-fn hosts(config: &IpamConfig) -> Option<RangeInclusive<u128>> {
-    let all = config.subnet.parse::<Subnet>().ok()?.hosts()?;
+fn allocation_range(config: &IpamConfig) -> Option<RangeInclusive<u128>> {
+    let all_hosts = config.subnet.parse::<Subnet>().ok()?.hosts()?;
     let Ok(range) = config.range.parse::<Subnet>() else {
-        return Some(all);
+        return Some(all_hosts);
     };
+
     let first = number(range.base());
     let last = range.last();
-    let part = first.max(*all.start())..=last.min(*all.end());
-    (!part.is_empty()).then_some(part)
+    let overlap = first.max(*all_hosts.start())..=last.min(*all_hosts.end());
+    (!overlap.is_empty()).then_some(overlap)
 }
 
 #[cfg(test)]

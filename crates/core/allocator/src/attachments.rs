@@ -41,27 +41,39 @@ impl AddressPools {
         view: &State,
         task: &Task,
     ) -> Result<Vec<(NetworkId, String)>, AddressError> {
-        let mut given: Vec<(&Arc<Network>, String)> = Vec::new();
+        let mut allocated: Vec<(&Arc<Network>, String)> = Vec::new();
         for wanted in task.service_spec.attachments() {
             if NODE_NETWORKS.contains(&wanted.target.as_str()) {
                 continue;
             }
-            let removed = || AddressError::Removed { network: wanted.target.clone() };
-            let network = view.attached_network(&wanted.target).ok_or_else(removed);
-            let address = network.and_then(|n| Ok((n, self.pool(view, n)?.choose(task)?)));
-            match address {
-                Ok(address) => given.push(address),
+
+            match self.attach_to(view, task, &wanted.target) {
+                Ok(address) => allocated.push(address),
                 Err(error) => {
                     // Release the partial allocation, so that other tasks can use it.
-                    for (network, address) in given {
+                    for (network, address) in allocated {
                         self.pool(view, network)?.release(task, &address);
                     }
                     return Err(error);
                 }
             }
         }
-        let given = given.into_iter();
-        Ok(given.map(|(network, address)| (network.id, address)).collect())
+
+        Ok(allocated.into_iter().map(|(network, address)| (network.id, address)).collect())
+    }
+
+    /// Allocates a task's address on the network with this name or ID.
+    fn attach_to<'a>(
+        &mut self,
+        view: &'a State,
+        task: &Task,
+        target: &str,
+    ) -> Result<(&'a Arc<Network>, String), AddressError> {
+        let network = view
+            .attached_network(target)
+            .ok_or_else(|| AddressError::Removed { network: target.to_owned() })?;
+        let address = self.pool(view, network)?.choose(task)?;
+        Ok((network, address))
     }
 
     /// Allocates the address of a standalone container.
@@ -92,15 +104,12 @@ impl AddressPools {
         view: &State,
         service: &Service,
     ) -> Result<Vec<VirtualIp>, AddressError> {
-        let networks = virtual_networks(view, &service.spec);
-        let choose = |network: &Arc<Network>| {
-            let holder = Holder::Service(service.id);
-            Ok(VirtualIp {
-                network_id: network.id,
-                addr: self.pool(view, network)?.choose_for(holder)?,
-            })
-        };
-        networks.map(choose).collect()
+        let mut virtual_ips = Vec::new();
+        for network in networks_with_virtual_ip(view, &service.spec) {
+            let addr = self.pool(view, network)?.choose_for(Holder::Service(service.id))?;
+            virtual_ips.push(VirtualIp { network_id: network.id, addr });
+        }
+        Ok(virtual_ips)
     }
 
     /// Returns the node with an address on the ingress network.
@@ -125,18 +134,18 @@ impl AddressPools {
 }
 
 /// Returns the networks on which a service needs a virtual IP.
-fn virtual_networks<'a>(
+fn networks_with_virtual_ip<'a>(
     view: &'a State,
     spec: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a Arc<Network>> {
-    let wanted = spec.attachments().iter();
-    let wanted = wanted.filter(|_| spec.resolution() == ResolutionMode::Vip);
-    wanted.filter_map(|wanted| view.attached_network(&wanted.target))
+    let attachments =
+        if spec.resolution() == ResolutionMode::Vip { spec.attachments() } else { &[] };
+    attachments.iter().filter_map(|attachment| view.attached_network(&attachment.target))
 }
 
 /// Whether a service has exactly the virtual IPs that it needs.
 pub(crate) fn has_virtual_ips(view: &State, service: &Service) -> bool {
-    let has = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
-    let has = has.map(|ip| ip.network_id);
-    has.eq(virtual_networks(view, &service.spec).map(|network| network.id))
+    let virtual_ips = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
+    let needed = networks_with_virtual_ip(view, &service.spec).map(|network| network.id);
+    virtual_ips.map(|ip| ip.network_id).eq(needed)
 }

@@ -42,25 +42,39 @@ impl Claim {
     }
 }
 
-/// The claims of one object, each with its network and unparsed address.
-type ObjectClaims<'a> = Vec<(NetworkId, &'a str, Claim)>;
+/// An address as an object lists it.
+#[derive(Clone, Copy, PartialEq)]
+struct ListedAddress<'a> {
+    network: NetworkId,
+    /// The address, which is parsed only if the object's list has changed.
+    text: &'a str,
+    claim: Claim,
+}
+
+/// A claim, and how often it is listed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct CountedClaim {
+    claim: Claim,
+    count: usize,
+}
 
 /// All claims, with reference counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claims {
-    by_address: BTreeMap<(NetworkId, IpAddr), Vec<(Claim, usize)>>,
+    by_address: BTreeMap<(NetworkId, IpAddr), Vec<CountedClaim>>,
     by_holder: BTreeMap<(NetworkId, Holder, IpAddr), usize>,
 }
 
 impl Claims {
     /// Builds the index from the cluster state.
     pub(crate) fn of(view: &State) -> Self {
-        let services = view.services().iter().flat_map(|s| of_service(s));
-        let nodes = view.nodes().iter().flat_map(|n| of_node(n));
-        let tasks = view.tasks().iter().flat_map(|t| of_task(t));
+        let services = view.services().iter().flat_map(|service| service_addresses(service));
+        let nodes = view.nodes().iter().flat_map(|node| node_addresses(node));
+        let tasks = view.tasks().iter().flat_map(|task| task_addresses(task));
+
         let mut claims = Self::default();
-        for named in services.chain(nodes).chain(tasks) {
-            claims.add(named);
+        for listed in services.chain(nodes).chain(tasks) {
+            claims.add(listed);
         }
         claims
     }
@@ -68,21 +82,21 @@ impl Claims {
     /// Applies a change. The caller must pass all changes, in order.
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
-            Change::Service(diff) => self.follow(diff, of_service),
-            Change::Node(diff) => self.follow(diff, of_node),
-            Change::Task(diff) => self.follow(diff, of_task),
+            Change::Service(diff) => self.apply_diff(diff, service_addresses),
+            Change::Node(diff) => self.apply_diff(diff, node_addresses),
+            Change::Task(diff) => self.apply_diff(diff, task_addresses),
             _ => {}
         }
     }
 
     /// The claims to an address, in their order.
-    pub(crate) fn to(
+    pub(crate) fn of_address(
         &self,
         network: NetworkId,
         address: IpAddr,
     ) -> impl DoubleEndedIterator<Item = Claim> {
         let claims = self.by_address.get(&(network, address)).into_iter();
-        claims.flatten().map(|(claim, _)| *claim)
+        claims.flatten().map(|counted| counted.claim)
     }
 
     /// Returns the claimed addresses in a range, in ascending order.
@@ -92,7 +106,7 @@ impl Claims {
         addresses: RangeInclusive<IpAddr>,
     ) -> impl DoubleEndedIterator<Item = IpAddr> {
         let range = (network, *addresses.start())..=(network, *addresses.end());
-        self.by_address.range(range).map(|(key, _)| key.1)
+        self.by_address.range(range).map(|((_, address), _)| *address)
     }
 
     /// The addresses that are claimed for a holder, lowest first.
@@ -102,43 +116,60 @@ impl Claims {
         holder: Holder,
     ) -> impl Iterator<Item = IpAddr> {
         let lowest = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let from = self.by_holder.range((network, holder, lowest)..);
-        from.map_while(move |(key, _)| ((key.0, key.1) == (network, holder)).then_some(key.2))
+        self.by_holder.range((network, holder, lowest)..).map_while(move |(key, _)| {
+            let &(key_network, key_holder, address) = key;
+            (key_network == network && key_holder == holder).then_some(address)
+        })
     }
 
-    fn follow<T>(&mut self, diff: &Diff<T>, named: fn(&T) -> ObjectClaims<'_>) {
-        let [old, new] = [&diff.old, &diff.new].map(|row| row.as_deref().map(named));
-        if old != new {
-            old.into_iter().flatten().for_each(|old| self.remove(old));
-            new.into_iter().flatten().for_each(|new| self.add(new));
+    fn apply_diff<T>(&mut self, diff: &Diff<T>, addresses_of: fn(&T) -> Vec<ListedAddress<'_>>) {
+        let old = diff.old.as_deref().map(addresses_of);
+        let new = diff.new.as_deref().map(addresses_of);
+        if old == new {
+            return;
+        }
+
+        for listed in old.into_iter().flatten() {
+            self.remove(listed);
+        }
+        for listed in new.into_iter().flatten() {
+            self.add(listed);
         }
     }
 
-    fn add(&mut self, (network, text, claim): (NetworkId, &str, Claim)) {
-        let Some(address) = parse(text) else { return };
-        let claims = self.by_address.entry((network, address));
+    fn add(&mut self, listed: ListedAddress<'_>) {
+        let ListedAddress { network, text, claim } = listed;
+        let Some(address) = parse_address(text) else { return };
+
         // Most addresses have exactly one claim.
-        let claims = claims.or_insert_with(|| Vec::with_capacity(1));
-        match claims.binary_search_by_key(&claim, |(claim, _)| *claim) {
-            Ok(at) => claims[at].1 += 1,
-            Err(at) => claims.insert(at, (claim, 1)),
+        let claims =
+            self.by_address.entry((network, address)).or_insert_with(|| Vec::with_capacity(1));
+        match claims.binary_search_by_key(&claim, |counted| counted.claim) {
+            Ok(index) => claims[index].count += 1,
+            Err(index) => claims.insert(index, CountedClaim { claim, count: 1 }),
         }
+
         let key = (network, claim.holder(), address);
         *self.by_holder.entry(key).or_default() += 1;
     }
 
-    fn remove(&mut self, (network, text, claim): (NetworkId, &str, Claim)) {
-        let Some(address) = parse(text) else { return };
-        debug_assert!(self.to(network, address).any(|known| known == claim));
+    fn remove(&mut self, listed: ListedAddress<'_>) {
+        let ListedAddress { network, text, claim } = listed;
+        let Some(address) = parse_address(text) else { return };
+        debug_assert!(self.of_address(network, address).any(|known| known == claim));
+
         if let Entry::Occupied(mut claims) = self.by_address.entry((network, address)) {
-            claims.get_mut().retain_mut(|(known, count)| {
-                *count -= usize::from(*known == claim);
-                *count > 0
+            claims.get_mut().retain_mut(|counted| {
+                if counted.claim == claim {
+                    counted.count -= 1;
+                }
+                counted.count > 0
             });
             if claims.get().is_empty() {
                 claims.remove();
             }
         }
+
         let key = (network, claim.holder(), address);
         if let Entry::Occupied(mut count) = self.by_holder.entry(key) {
             *count.get_mut() -= 1;
@@ -150,47 +181,50 @@ impl Claims {
 }
 
 /// Parses an address, with or without a prefix length.
-pub(crate) fn parse(text: &str) -> Option<IpAddr> {
+pub(crate) fn parse_address(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }
 
-fn of_service(service: &Service) -> ObjectClaims<'_> {
+fn service_addresses(service: &Service) -> Vec<ListedAddress<'_>> {
     virtual_ips(service.endpoint.as_ref(), Claim::Service(service.id)).collect()
 }
 
-fn of_node(node: &Node) -> ObjectClaims<'_> {
-    attached(&node.attachments, Claim::Node(node.id)).collect()
+fn node_addresses(node: &Node) -> Vec<ListedAddress<'_>> {
+    attachment_addresses(&node.attachments, Claim::Node(node.id)).collect()
 }
 
-fn of_task(task: &Task) -> ObjectClaims<'_> {
+fn task_addresses(task: &Task) -> Vec<ListedAddress<'_>> {
     let has_ended = task.status.state.is_terminal();
     if task.networks.is_empty() || (has_ended && task.desired_state == TaskState::Remove) {
-        return ObjectClaims::new();
+        return Vec::new();
     }
     if has_ended {
-        return attached(&task.networks, Claim::Ended(task.id, Holder::of(task))).collect();
+        return attachment_addresses(&task.networks, Claim::Ended(task.id, Holder::of(task)))
+            .collect();
     }
-    let service = task.service_id.into_iter();
-    let known_by =
-        service.flat_map(|id| virtual_ips(task.endpoint.as_ref(), Claim::ListedByTask(id)));
-    let own = attached(&task.networks, Claim::Live(task.id, Holder::of(task)));
-    own.chain(known_by).collect()
+
+    let mut addresses: Vec<_> =
+        attachment_addresses(&task.networks, Claim::Live(task.id, Holder::of(task))).collect();
+    if let Some(service) = task.service_id {
+        addresses.extend(virtual_ips(task.endpoint.as_ref(), Claim::ListedByTask(service)));
+    }
+    addresses
 }
 
 fn virtual_ips(
     endpoint: Option<&Arc<Endpoint>>,
     claim: Claim,
-) -> impl Iterator<Item = (NetworkId, &str, Claim)> {
-    let ips = endpoint.into_iter().flat_map(|e| &e.virtual_ips);
-    ips.map(move |ip| (ip.network_id, ip.addr.as_str(), claim))
+) -> impl Iterator<Item = ListedAddress<'_>> {
+    let ips = endpoint.into_iter().flat_map(|endpoint| &endpoint.virtual_ips);
+    ips.map(move |ip| ListedAddress { network: ip.network_id, text: &ip.addr, claim })
 }
 
-fn attached(
+fn attachment_addresses(
     attachments: &[NetworkAttachment],
     claim: Claim,
-) -> impl Iterator<Item = (NetworkId, &str, Claim)> {
-    attachments.iter().flat_map(move |attached| {
-        let addresses = attached.addresses.iter();
-        addresses.map(move |address| (attached.network.id, address.as_str(), claim))
+) -> impl Iterator<Item = ListedAddress<'_>> {
+    attachments.iter().flat_map(move |attachment| {
+        let network = attachment.network.id;
+        attachment.addresses.iter().map(move |text| ListedAddress { network, text, claim })
     })
 }

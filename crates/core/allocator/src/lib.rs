@@ -3,7 +3,7 @@
 //! [`Allocator`] moves a task from NEW to PENDING once its service is allocated and its
 //! dependencies are met. Until then, the task's status gives the reason. All allocations are
 //! derived from the cluster state, so a new leader needs no other record. Host-mode ports belong to
-//! the scheduler.
+//! the scheduler. See `design/networks.md`.
 
 mod addresses;
 mod attachments;

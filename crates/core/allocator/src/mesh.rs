@@ -15,8 +15,8 @@ const TUNNELS: &str = "169.254.64.0/18";
 
 /// Whether a service publishes a port in the routing mesh.
 pub(crate) fn has_ingress_ports(service: &Service) -> bool {
-    let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
-    ports.into_iter().any(|p| p.publish_mode == PublishMode::Ingress)
+    let mut ports = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    ports.any(|port| port.publish_mode == PublishMode::Ingress)
 }
 
 /// Creates the ingress network, unless it exists.
@@ -24,6 +24,7 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
     if view.networks().iter().any(|network| network.spec.ingress) {
         return None;
     }
+
     let spec = NetworkSpec {
         annotations: Annotations::named(INGRESS),
         ingress: true,
@@ -33,6 +34,7 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
         }),
         ..NetworkSpec::default()
     };
+
     // This fails only if a user has explicitly requested an overlapping subnet.
     let network = allocate_network(view, spec, entropy).ok()?;
     Some(Action::Create(Object::from(network)))
@@ -40,7 +42,7 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
 
 /// Whether a node supports the routing mesh and has no address in it yet.
 pub(crate) fn needs_address(node: &Node, mesh: NetworkId) -> bool {
-    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
+    let mut plugins = node.description.iter().flat_map(|description| &description.engine.plugins);
     plugins.any(|plugin| *plugin == PluginDescription::overlay_networks())
-        && node.attachments.iter().all(|a| a.network.id != mesh)
+        && node.attachments.iter().all(|attachment| attachment.network.id != mesh)
 }

@@ -25,9 +25,13 @@ pub(crate) fn reduced(view: &State, spec: &NetworkSpec) -> Option<u16> {
     if spec.ingress {
         return None;
     }
-    let nodes = view.nodes().iter();
-    let links = nodes.filter_map(|node| network_status::link_mtu(node));
-    let fitting = encapsulation(view, spec).path_mtu(links.fold(mtu::ETHERNET, u16::min));
+
+    let smallest_link = view
+        .nodes()
+        .iter()
+        .filter_map(|node| network_status::link_mtu(node))
+        .fold(mtu::ETHERNET, u16::min);
+    let fitting = encapsulation(view, spec).path_mtu(smallest_link);
     let usable = if spec.ipv6_enabled { fitting.max(dual_stack::MTU_MIN) } else { fitting };
     (usable < MTU_DEFAULT).then_some(usable)
 }

@@ -1,4 +1,6 @@
 //! Allocates the explicit and dynamic published ports of the routing mesh.
+//!
+//! A spec that leaves the published port at zero gets a *dynamic* one from [`DYNAMIC_PORTS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -36,10 +38,23 @@ pub enum PortError {
     },
 }
 
+/// A port of the routing mesh, which at most one service can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MeshPort {
+    protocol: Protocol,
+    number: u32,
+}
+
+impl MeshPort {
+    fn of(config: &PortConfig) -> Self {
+        Self { protocol: config.protocol, number: config.published_port }
+    }
+}
+
 /// Ports in use that the cluster state's index of services does not list.
 #[derive(Debug, Default)]
 pub(crate) struct PortsInUse {
-    taken: BTreeMap<(Protocol, u32), ServiceId>,
+    taken: BTreeMap<MeshPort, ServiceId>,
 }
 
 impl PortsInUse {
@@ -48,7 +63,7 @@ impl PortsInUse {
     pub(crate) fn of(view: &State, updating: &BTreeSet<ServiceId>) -> Self {
         let mut ports = Self::default();
         for service in updating {
-            let tasks = view.tasks().of_service(*service).filter(|t| t.is_active());
+            let tasks = view.tasks().of_service(*service).filter(|task| task.is_active());
             for endpoint in tasks.filter_map(|task| task.endpoint.as_ref()) {
                 ports.hold(*service, &endpoint.ports);
             }
@@ -57,28 +72,28 @@ impl PortsInUse {
     }
 
     /// The service that a port is allocated to.
-    fn holder(&self, view: &State, (protocol, port): (Protocol, u32)) -> Option<ServiceId> {
-        let mut found = view.services_publishing(protocol, port..=port);
-        let found = found.find(|(_, service)| owns_port(service, (protocol, port)));
-        let found = found.map(|(_, service)| service.id);
-        found.or_else(|| self.taken.get(&(protocol, port)).copied())
+    fn holder(&self, view: &State, port: MeshPort) -> Option<ServiceId> {
+        view.services_publishing(port.protocol, port.number..=port.number)
+            .find(|(_, service)| owns_port(service, port))
+            .map(|(_, service)| service.id)
+            .or_else(|| self.taken.get(&port).copied())
     }
 
     /// Returns the highest allocated port in the dynamic range.
-    fn highest(&self, view: &State, protocol: Protocol) -> Option<(Protocol, u32)> {
-        let found = view.services_publishing(protocol, DYNAMIC_PORTS);
-        let mut found = found.map(|(port, service)| ((protocol, port), service));
-        let found = found.rfind(|(key, service)| owns_port(service, *key));
-        let taken = self.taken.range(dynamic(protocol)).next_back();
-        found.map(|(key, _)| key).max(taken.map(|(key, _)| *key))
+    fn highest_dynamic(&self, view: &State, protocol: Protocol) -> Option<u32> {
+        let stored = view
+            .services_publishing(protocol, DYNAMIC_PORTS)
+            .rfind(|&(number, service)| owns_port(service, MeshPort { protocol, number }))
+            .map(|(number, _)| number);
+        let taken = self.taken.range(dynamic_range(protocol)).next_back();
+        stored.max(taken.map(|(port, _)| port.number))
     }
 
     /// Records ports as allocated to a service. Its previous ports stay reserved until the change
     /// is observed, because its step may be dropped while another service's step is applied.
     pub(crate) fn hold(&mut self, service: ServiceId, ports: &[PortConfig]) {
-        for port in ports.iter().filter(|p| is_ingress(p)) {
-            let key = (port.protocol, port.published_port);
-            self.taken.entry(key).or_insert(service);
+        for port in ports.iter().filter(|port| is_ingress(port)) {
+            self.taken.entry(MeshPort::of(port)).or_insert(service);
         }
     }
 
@@ -89,92 +104,113 @@ impl PortsInUse {
     pub(crate) fn allocate(&self, view: &State, service: &Service) -> Result<Endpoint, PortError> {
         let spec = service.spec.endpoint.clone().unwrap_or_default();
         let mut ports = spec.ports.clone();
-        let mut own = BTreeSet::new();
-        for port in ports.iter().filter(|p| is_ingress(p)) {
+
+        // The explicit ports come first, so that no dynamic port takes one of their numbers.
+        let mut own_ports = BTreeSet::new();
+        for port in ports.iter().filter(|port| is_ingress(port)) {
             if port.published_port != 0 {
-                self.check(view, service.id, port)?;
+                self.check_available(view, service.id, port)?;
             }
-            own.insert((port.protocol, port.published_port));
+            own_ports.insert(MeshPort::of(port));
         }
+
         for port in &mut ports {
             if is_ingress(port) && port.published_port == 0 {
-                port.published_port = self.choose(view, service, port, &own)?;
-                debug_assert!(self.check(view, service.id, port).is_ok(), "a chosen port is free");
-                own.insert((port.protocol, port.published_port));
+                port.published_port = self.choose_dynamic(view, service, port, &own_ports)?;
+                debug_assert!(
+                    self.check_available(view, service.id, port).is_ok(),
+                    "a chosen port is free"
+                );
+                own_ports.insert(MeshPort::of(port));
             }
         }
+
         debug_assert!(
-            ports.iter().all(|p| !is_ingress(p) || p.published_port != 0),
+            ports.iter().all(|port| !is_ingress(port) || port.published_port != 0),
             "every port of the mesh has a number"
         );
         Ok(Endpoint { spec, ports, virtual_ips: Vec::new() })
     }
 
-    fn check(&self, view: &State, id: ServiceId, port: &PortConfig) -> Result<(), PortError> {
-        let key = (port.protocol, port.published_port);
-        match self.holder(view, key).filter(|by| *by != id) {
-            None => Ok(()),
-            Some(by) => Err(PortError::Taken {
-                port: port.published_port,
-                protocol: port.protocol.name(),
-                by: view
-                    .services()
-                    .get(by)
-                    .map_or_else(|| by.to_string(), |s| s.spec.annotations.name.clone()),
-            }),
-        }
+    fn check_available(
+        &self,
+        view: &State,
+        id: ServiceId,
+        port: &PortConfig,
+    ) -> Result<(), PortError> {
+        let Some(holder) = self.holder(view, MeshPort::of(port)).filter(|holder| *holder != id)
+        else {
+            return Ok(());
+        };
+
+        let by = match view.services().get(holder) {
+            Some(service) => service.spec.annotations.name.clone(),
+            None => holder.to_string(),
+        };
+        Err(PortError::Taken { port: port.published_port, protocol: port.protocol.name(), by })
     }
 
     /// Picks a dynamic port. Prefers the service's previous port for the same target, then the port
     /// after the highest in use (which delays reuse), then the lowest free one.
-    fn choose(
+    fn choose_dynamic(
         &self,
         view: &State,
         service: &Service,
         wanted: &PortConfig,
-        own: &BTreeSet<(Protocol, u32)>,
+        own_ports: &BTreeSet<MeshPort>,
     ) -> Result<u32, PortError> {
-        let free = |number: u32| {
-            let key = (wanted.protocol, number);
-            let is_other = |by: Option<ServiceId>| by.is_some_and(|by| by != service.id);
-            !own.contains(&key)
-                && !is_other(self.holder(view, key))
-                && !is_other(requester(view, key))
+        let is_free = |number: u32| {
+            let port = MeshPort { protocol: wanted.protocol, number };
+            !own_ports.contains(&port)
+                && self.holder(view, port).is_none_or(|id| id == service.id)
+                && requester(view, port).is_none_or(|id| id == service.id)
         };
-        let had = service.endpoint.iter().flat_map(|e| &e.ports);
-        let had = had.filter(|p| is_same_target(p, wanted)).map(|p| p.published_port);
-        let had = had.into_iter().find(|number| *number != 0 && free(*number));
-        let own_highest = own.range(dynamic(wanted.protocol)).next_back().copied();
-        let highest = self.highest(view, wanted.protocol).max(own_highest);
-        let after = highest.map_or(*DYNAMIC_PORTS.start(), |(_, number)| number + 1);
-        had.or_else(|| (after..=*DYNAMIC_PORTS.end()).find(|n| free(*n)))
-            .or_else(|| DYNAMIC_PORTS.into_iter().find(|n| free(*n)))
-            .ok_or(PortError::Exhausted {
-                target: wanted.target_port,
-                protocol: wanted.protocol.name(),
-            })
+
+        let previous = service
+            .endpoint
+            .iter()
+            .flat_map(|endpoint| &endpoint.ports)
+            .filter(|port| is_same_target(port, wanted))
+            .map(|port| port.published_port)
+            .find(|number| *number != 0 && is_free(*number));
+        if let Some(number) = previous {
+            return Ok(number);
+        }
+
+        let own_highest =
+            own_ports.range(dynamic_range(wanted.protocol)).next_back().map(|port| port.number);
+        let highest = self.highest_dynamic(view, wanted.protocol).max(own_highest);
+        let start = highest.map_or(*DYNAMIC_PORTS.start(), |number| number + 1);
+        let mut candidates = (start..=*DYNAMIC_PORTS.end()).chain(DYNAMIC_PORTS);
+        candidates.find(|number| is_free(*number)).ok_or(PortError::Exhausted {
+            target: wanted.target_port,
+            protocol: wanted.protocol.name(),
+        })
     }
 }
 
-fn dynamic(protocol: Protocol) -> RangeInclusive<(Protocol, u32)> {
-    (protocol, *DYNAMIC_PORTS.start())..=(protocol, *DYNAMIC_PORTS.end())
+fn dynamic_range(protocol: Protocol) -> RangeInclusive<MeshPort> {
+    let port = |number| MeshPort { protocol, number };
+    port(*DYNAMIC_PORTS.start())..=port(*DYNAMIC_PORTS.end())
 }
 
-fn is_among(ports: &[PortConfig], key: (Protocol, u32)) -> bool {
-    let mut ingress = ports.iter().filter(|port| is_ingress(port));
-    ingress.any(|port| (port.protocol, port.published_port) == key)
+fn is_among(configs: &[PortConfig], port: MeshPort) -> bool {
+    configs.iter().any(|config| is_ingress(config) && MeshPort::of(config) == port)
 }
 
 /// Whether a service was given a port of the mesh.
-fn owns_port(service: &Service, key: (Protocol, u32)) -> bool {
-    service.endpoint.iter().any(|e| is_among(&e.ports, key))
+fn owns_port(service: &Service, port: MeshPort) -> bool {
+    service.endpoint.iter().any(|endpoint| is_among(&endpoint.ports, port))
 }
 
 /// Returns a service whose spec names this port, which dynamic allocation must then avoid.
-fn requester(view: &State, key: (Protocol, u32)) -> Option<ServiceId> {
-    let asks = |s: &Service| s.spec.endpoint.iter().any(|e| is_among(&e.ports, key));
-    let mut found = view.services_publishing(key.0, key.1..=key.1);
-    found.find(|(_, s)| asks(s)).map(|(_, s)| s.id)
+fn requester(view: &State, port: MeshPort) -> Option<ServiceId> {
+    let requests_port = |service: &Service| {
+        service.spec.endpoint.iter().any(|endpoint| is_among(&endpoint.ports, port))
+    };
+    view.services_publishing(port.protocol, port.number..=port.number)
+        .find(|(_, service)| requests_port(service))
+        .map(|(_, service)| service.id)
 }
 
 /// Whether a service's allocated ports match its spec.

@@ -1,4 +1,14 @@
 //! The stage between orchestrator and scheduler.
+//!
+//! Each plan first gives nodes their addresses in the routing mesh, then services their ports and
+//! virtual IPs, and last moves NEW tasks to PENDING. A task that cannot move gets the reason in its
+//! status, and is checked again after the change that it waits for:
+//!
+//! | The task waits for | Its service is listed in | It is checked when |
+//! |---|---|---|
+//! | A port or virtual IP | `failed` | Ports or addresses may have been released. |
+//! | Its own address | `without_address` | Ports or addresses may have been released. |
+//! | Another service | `dependents` | That service or one of its tasks changes. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +18,8 @@ use cluster_state::{Action, Change, Diff, Guard, Object, Plan, State, Step};
 use types::service::Endpoint;
 use types::task::TaskStatus;
 use types::{
-    Attachment, Entropy, NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp,
+    Attachment, Entropy, NetworkId, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId,
+    TaskState, Timestamp,
 };
 
 use crate::addresses::AddressError;
@@ -53,7 +64,7 @@ pub struct Allocator {
     /// Services with tasks for which a network has no address left.
     without_address: BTreeSet<ServiceId>,
     /// Waiting services, by the name of their dependency.
-    awaited: BTreeMap<String, BTreeSet<ServiceId>>,
+    dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// When to update the status of each service's waiting tasks.
     refresh: BTreeMap<ServiceId, Timestamp>,
     /// Services whose update is not over.
@@ -66,14 +77,18 @@ pub struct Allocator {
 impl Allocator {
     /// Creates the stage with all objects marked for reconciliation.
     pub fn new(view: &State, _now: Timestamp) -> Self {
-        let new = |t: &&Arc<Task>| t.status.state == TaskState::New;
-        let updating = view.services().iter().filter(|s| is_updating(s));
+        let updating = view.services().iter().filter(|service| is_updating(service));
         Self {
-            updating: updating.map(|s| s.id).collect(),
+            updating: updating.map(|service| service.id).collect(),
             claims: Arc::new(Claims::of(view)),
-            services: view.services().iter().map(|s| s.id).collect(),
-            tasks: view.tasks().unplaced().filter(new).map(|t| t.id).collect(),
-            nodes: view.nodes().iter().map(|n| n.id).collect(),
+            services: view.services().iter().map(|service| service.id).collect(),
+            tasks: view
+                .tasks()
+                .unplaced()
+                .filter(|task| is_new(task))
+                .map(|task| task.id)
+                .collect(),
+            nodes: view.nodes().iter().map(|node| node.id).collect(),
             ..Self::default()
         }
     }
@@ -82,63 +97,68 @@ impl Allocator {
     pub fn observe(&mut self, change: &Change) {
         Arc::make_mut(&mut self.claims).observe(change);
         match change {
-            Change::Service(diff) => {
-                let id = diff.latest().id;
-                if diff.new.as_deref().is_some_and(is_updating) {
-                    self.updating.insert(id)
-                } else {
-                    self.updating.remove(&id)
-                };
-                self.requeue(id);
-                self.wake_dependents(&diff.latest().spec.annotations.name);
-                // Old tasks keep the ports of a service until its update is over.
-                let ports = |service: &Option<Arc<Service>>| {
-                    let service = service.as_ref()?;
-                    let asked = service.spec.endpoint.clone();
-                    Some((service.endpoint.clone(), asked, is_updating(service)))
-                };
-                if ports(&diff.old) != ports(&diff.new) {
-                    // The service may have released ports, or no longer need planned ones.
-                    self.retry_failed();
-                }
-            }
-            Change::Task(diff) => {
-                if affects_dependents(diff) {
-                    self.wake_dependents(&diff.latest().service_annotations().name);
-                }
-                if may_release(diff) {
-                    self.retry_failed();
-                }
-                let is_new = |t: &Arc<Task>| t.status.state == TaskState::New;
-                if diff.new.as_ref().is_some_and(is_new) {
-                    if diff.old.is_none() {
-                        self.tasks.insert(diff.latest().id);
-                    }
-                } else if diff.old.as_ref().is_some_and(is_new) {
-                    self.stop_waiting(diff.latest());
-                }
-            }
-            Change::Node(diff) => {
-                self.nodes.insert(diff.latest().id);
-                // When a node returns, the tasks that stayed on it can satisfy dependencies again.
-                if diff.old.iter().any(|old| old.status.state == types::NodeState::Down) {
-                    let waiting = std::mem::take(&mut self.awaited).into_values().flatten();
-                    waiting.for_each(|id| self.requeue(id));
-                }
-            }
+            Change::Service(diff) => self.observe_service(diff),
+            Change::Task(diff) => self.observe_task(diff),
+            Change::Node(diff) => self.observe_node(diff),
             Change::Network(_) => self.retry_failed(),
             _ => {}
+        }
+    }
+
+    fn observe_service(&mut self, diff: &Diff<Service>) {
+        let id = diff.latest().id;
+        if diff.new.as_deref().is_some_and(is_updating) {
+            self.updating.insert(id);
+        } else {
+            self.updating.remove(&id);
+        }
+
+        self.requeue(id);
+        self.wake_dependents(&diff.latest().spec.annotations.name);
+        if may_release_ports(diff) {
+            self.retry_failed();
+        }
+    }
+
+    fn observe_task(&mut self, diff: &Diff<Task>) {
+        if affects_dependents(diff) {
+            self.wake_dependents(&diff.latest().service_annotations().name);
+        }
+        if may_release(diff) {
+            self.retry_failed();
+        }
+
+        if diff.new.as_deref().is_some_and(is_new) {
+            if diff.old.is_none() {
+                self.tasks.insert(diff.latest().id);
+            }
+        } else if diff.old.as_deref().is_some_and(is_new) {
+            self.stop_waiting(diff.latest());
+        }
+    }
+
+    fn observe_node(&mut self, diff: &Diff<Node>) {
+        self.nodes.insert(diff.latest().id);
+
+        // When a node returns, the tasks that stayed on it can satisfy dependencies again.
+        if diff.old.as_ref().is_some_and(|old| old.status.state == NodeState::Down) {
+            for id in std::mem::take(&mut self.dependents).into_values().flatten() {
+                self.requeue(id);
+            }
         }
     }
 
     /// Plans the allocations for all marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
-        let mut cache =
-            PlanCache { order: BTreeMap::new(), addresses: AddressPools::new(self.claims.clone()) };
+        let mut cache = PlanCache {
+            unmet_dependencies: BTreeMap::new(),
+            addresses: AddressPools::new(self.claims.clone()),
+        };
         self.plan_mesh(view, &mut cache, entropy, &mut plan);
         self.plan_services(view, &mut cache, &mut plan);
-        self.refresh_due(now);
+
+        self.requeue_due_refreshes(now);
         while plan.steps.len() < ACTIONS_PER_PLAN_MAX
             && let Some(id) = self.tasks.pop_first()
         {
@@ -146,6 +166,7 @@ impl Allocator {
                 plan.steps.extend(self.task_step(view, task, now, &mut cache));
             }
         }
+
         if !self.tasks.is_empty() {
             plan.wake(now);
         }
@@ -169,15 +190,15 @@ impl Allocator {
 
     /// Queues the services that depend on `name`.
     fn wake_dependents(&mut self, name: &str) {
-        if self.awaited.is_empty() {
+        if self.dependents.is_empty() {
             return;
         }
-        for id in self.awaited.remove(&name.to_lowercase()).unwrap_or_default() {
+        for id in self.dependents.remove(&name.to_lowercase()).unwrap_or_default() {
             self.requeue(id);
         }
     }
 
-    fn refresh_due(&mut self, now: Timestamp) {
+    fn requeue_due_refreshes(&mut self, now: Timestamp) {
         let due: Vec<_> =
             self.refresh.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         for id in due {
@@ -195,11 +216,13 @@ impl Allocator {
         }
     }
 
+    /// Marks a service and its waiting tasks for reconciliation.
     fn requeue(&mut self, id: ServiceId) {
         self.services.insert(id);
         self.tasks.extend(self.waiting.remove(&id).unwrap_or_default());
     }
 
+    /// Creates the ingress network once a service needs it, and then attaches the nodes to it.
     fn plan_mesh(
         &mut self,
         view: &State,
@@ -208,17 +231,17 @@ impl Allocator {
         plan: &mut Plan,
     ) {
         let Some(mesh) = view.networks().iter().find(|network| network.spec.ingress) else {
-            let dirty = self.services.iter().filter_map(|id| view.services().get(*id));
-            let mut dirty = dirty.filter(|service| mesh::has_ingress_ports(service));
-            if dirty.next().is_some() {
+            let mut services = self.services.iter().filter_map(|id| view.services().get(*id));
+            if services.any(|service| mesh::has_ingress_ports(service)) {
                 let create = mesh::create_network(view, entropy);
                 plan.steps.extend(create.map(Step::unguarded));
                 self.nodes.extend(view.nodes().iter().map(|node| node.id));
             }
             return;
         };
-        let nodes = std::mem::take(&mut self.nodes).into_iter();
-        let nodes = nodes.filter_map(|id| view.nodes().get(id));
+
+        let nodes =
+            std::mem::take(&mut self.nodes).into_iter().filter_map(|id| view.nodes().get(id));
         for node in nodes.filter(|node| mesh::needs_address(node, mesh.id)) {
             // Allocation fails beyond 16,382 nodes. Such a node stays out of the routing mesh.
             if let Ok(node) = cache.addresses.attach_node(view, mesh, node) {
@@ -228,25 +251,29 @@ impl Allocator {
     }
 
     fn plan_services(&mut self, view: &State, cache: &mut PlanCache, plan: &mut Plan) {
-        let dirty = std::mem::take(&mut self.services).into_iter();
-        let mut dirty: Vec<&Arc<Service>> = dirty
-            .filter_map(|id| {
-                self.failed.remove(&id);
-                view.services().get(id)
-            })
-            .filter(|s| !is_allocated(view, s))
-            .collect();
-        if dirty.is_empty() {
+        let mut unallocated = Vec::new();
+        for id in std::mem::take(&mut self.services) {
+            self.failed.remove(&id);
+            if let Some(service) = view.services().get(id)
+                && !is_allocated(view, service)
+            {
+                unallocated.push(service);
+            }
+        }
+        if unallocated.is_empty() {
             return;
         }
-        dirty.sort_by_key(|s| (s.meta.created_at, s.id));
-        let mut ports = if dirty.iter().any(|s| mesh::has_ingress_ports(s)) {
+
+        // If two services want the same port, the older one gets it.
+        unallocated.sort_by_key(|service| (service.meta.created_at, service.id));
+        let mut ports = if unallocated.iter().any(|service| mesh::has_ingress_ports(service)) {
             PortsInUse::of(view, &self.updating)
         } else {
             PortsInUse::default()
         };
-        for service in dirty {
-            match endpoint(view, service, &ports, &mut cache.addresses) {
+
+        for service in unallocated {
+            match allocate_endpoint(view, service, &ports, &mut cache.addresses) {
                 Ok(endpoint) => {
                     debug_assert_eq!(
                         endpoint.ports.len(),
@@ -254,11 +281,13 @@ impl Allocator {
                         "a service gets all its ports or none"
                     );
                     ports.hold(service.id, &endpoint.ports);
-                    let mut next = Service::clone(service);
-                    next.endpoint = Some(Arc::new(endpoint));
-                    plan.push(Step::unguarded(Action::Update(Object::from(next))));
+                    let mut updated = Service::clone(service);
+                    updated.endpoint = Some(Arc::new(endpoint));
+                    plan.push(Step::unguarded(Action::Update(Object::from(updated))));
                 }
-                Err(error) => _ = self.failed.insert(service.id, error),
+                Err(error) => {
+                    self.failed.insert(service.id, error);
+                }
             }
         }
     }
@@ -274,58 +303,63 @@ impl Allocator {
         if task.status.state != TaskState::New || task.desired_state >= TaskState::Shutdown {
             return None;
         }
+
         if let Some(wanted) = Attachment::of(task) {
-            let given = cache.addresses.attach_container(view, task, &wanted);
-            return Some(attachment_step(task.id, wanted.network, given, now));
+            let address = cache.addresses.attach_container(view, task, &wanted);
+            return Some(attachment_step(task.id, wanted.network, address, now));
         }
-        let allocate = Action::Allocate { task: task.id };
         let Some(id) = task.service_id else {
-            return Some(Step::unguarded(allocate));
+            return Some(Step::unguarded(Action::Allocate { task: task.id }));
         };
         let service = view.services().get(id)?;
         let guard = Guard::service(service);
+
         // Track the task until it is PENDING: a service change may drop this step or unblock it.
         self.waiting.entry(id).or_default().insert(task.id);
-        let why = if is_allocated(view, service) {
-            match cache.unmet_reason(view, service) {
-                Some(why) if !has_started_before(view, task) => {
-                    self.watch_dependencies(service);
-                    why
-                }
-                _ => match cache.addresses.attach(view, task) {
-                    Ok(addresses) => return Some(allocation_step(guard, task.id, addresses)),
-                    Err(error) => {
-                        self.without_address.insert(id);
-                        error.to_string().into()
-                    }
-                },
-            }
-        } else {
+
+        let reason: Arc<str> = if !is_allocated(view, service) {
+            // If the service has not failed, this plan allocates it, and there is nothing to
+            // report.
             self.failed.get(&id)?.to_string().into()
+        } else if let Some(reason) = cache.unmet_reason(view, service)
+            && !has_started_before(view, task)
+        {
+            self.watch_dependencies(service);
+            reason
+        } else {
+            match cache.addresses.attach(view, task) {
+                Ok(addresses) => return Some(allocation_step(guard, task.id, addresses)),
+                Err(error) => {
+                    self.without_address.insert(id);
+                    error.to_string().into()
+                }
+            }
         };
-        if *task.status.err == *why {
+        if *task.status.err == *reason {
             return None;
         }
-        let again = task.status.timestamp.plus(self.refresh_interval(id));
-        if !task.status.err.is_empty() && again > now {
-            let refresh = self.refresh.entry(id).or_insert(again);
-            *refresh = again.min(*refresh);
+
+        // The first reason is written at once, and a changed one after the refresh interval.
+        let refresh_at = task.status.timestamp.plus(self.refresh_interval(id));
+        if !task.status.err.is_empty() && refresh_at > now {
+            let earliest = self.refresh.entry(id).or_insert(refresh_at);
+            *earliest = refresh_at.min(*earliest);
             return None;
         }
-        Some(Step::guarded(guard, report_waiting(task, &why, now)))
+        Some(Step::guarded(guard, report_waiting(task, &reason, now)))
     }
 
     fn watch_dependencies(&mut self, service: &Service) {
         for dependency in &service.spec.options.depends_on {
             let name = dependency.service.to_lowercase();
-            self.awaited.entry(name).or_default().insert(service.id);
+            self.dependents.entry(name).or_default().insert(service.id);
         }
     }
 
     /// Returns the minimum time between status updates of a service's waiting tasks.
     fn refresh_interval(&self, id: ServiceId) -> Duration {
-        let count = self.waiting.get(&id).map_or(0, BTreeSet::len);
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        let waiting = self.waiting.get(&id).map_or(0, BTreeSet::len);
+        let count = u32::try_from(waiting).unwrap_or(u32::MAX);
         REFRESH.saturating_mul(1 + count / REFRESH_TASKS)
     }
 }
@@ -334,14 +368,14 @@ impl Allocator {
 #[derive(Debug)]
 struct PlanCache {
     /// What each service waits for.
-    order: BTreeMap<ServiceId, Option<Arc<str>>>,
+    unmet_dependencies: BTreeMap<ServiceId, Option<Arc<str>>>,
     addresses: AddressPools,
 }
 
 impl PlanCache {
     fn unmet_reason(&mut self, view: &State, service: &Service) -> Option<Arc<str>> {
-        let find = || unmet_dependency(view, &service.spec).map(|u| u.to_string().into());
-        self.order.entry(service.id).or_insert_with(find).clone()
+        let find = || unmet_dependency(view, &service.spec).map(|unmet| unmet.to_string().into());
+        self.unmet_dependencies.entry(service.id).or_insert_with(find).clone()
     }
 }
 
@@ -350,7 +384,7 @@ fn is_allocated(view: &State, service: &Service) -> bool {
     has_ports(service) && has_virtual_ips(view, service)
 }
 
-fn endpoint(
+fn allocate_endpoint(
     view: &State,
     service: &Service,
     ports: &PortsInUse,
@@ -375,7 +409,7 @@ fn allocation_step(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String
 fn attachment_step(
     task: TaskId,
     network: NetworkId,
-    given: Result<String, AddressError>,
+    address: Result<String, AddressError>,
     now: Timestamp,
 ) -> Step {
     let report = |state, message: &'static str, err: String| Action::Report {
@@ -388,28 +422,45 @@ fn attachment_step(
             ..TaskStatus::default()
         }),
     };
-    match given {
+
+    match address {
         Ok(address) => {
             let addresses = vec![(network, address)];
-            let runs = report(TaskState::Running, "attached", String::new());
-            Step::together(vec![Action::Attach { task, addresses }, runs])
+            let running = report(TaskState::Running, "attached", String::new());
+            Step::together(vec![Action::Attach { task, addresses }, running])
         }
-        Err(why) => Step::unguarded(report(TaskState::Rejected, "refused", why.to_string())),
+        Err(reason) => Step::unguarded(report(TaskState::Rejected, "refused", reason.to_string())),
     }
+}
+
+fn is_new(task: &Task) -> bool {
+    task.status.state == TaskState::New
+}
+
+/// Whether a service may have released ports, or no longer needs planned ones. Its old tasks keep
+/// their ports until its update is over.
+fn may_release_ports(diff: &Diff<Service>) -> bool {
+    let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
+        return true;
+    };
+    old.endpoint != new.endpoint
+        || old.spec.endpoint != new.spec.endpoint
+        || is_updating(old) != is_updating(new)
 }
 
 /// Whether a task change may release an address or a port.
 fn may_release(diff: &Diff<Task>) -> bool {
-    let holds = |task: &Arc<Task>| {
-        let ports = task.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
-        let ended = task.status.state.is_terminal();
-        let holds = !task.networks.is_empty() || ports;
-        (holds && !ended, holds && task.desired_state < TaskState::Remove)
+    let has_allocations = |task: &Task| {
+        !task.networks.is_empty() || task.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty())
     };
-    let none = (false, false);
-    let had = diff.old.as_ref().map_or(none, holds);
-    let has = diff.new.as_ref().map_or(none, holds);
-    (had.0 && !has.0) || (had.1 && !has.1)
+    let uses_them = |task: &Task| has_allocations(task) && !task.status.state.is_terminal();
+    let keeps_them_for_slot =
+        |task: &Task| has_allocations(task) && task.desired_state < TaskState::Remove;
+
+    let old = diff.old.as_deref();
+    let new = diff.new.as_deref();
+    (old.is_some_and(uses_them) && !new.is_some_and(uses_them))
+        || (old.is_some_and(keeps_them_for_slot) && !new.is_some_and(keeps_them_for_slot))
 }
 
 /// Whether a task change can affect the services that depend on its service.
@@ -422,11 +473,11 @@ fn affects_dependents(diff: &Diff<Task>) -> bool {
         || old.status.err != new.status.err
 }
 
-fn report_waiting(task: &Task, why: &str, now: Timestamp) -> Action {
-    debug_assert!(!why.is_empty(), "a task that waits says why");
+fn report_waiting(task: &Task, reason: &str, now: Timestamp) -> Action {
+    debug_assert!(!reason.is_empty(), "a task that waits says why");
     let status = TaskStatus {
         timestamp: now,
-        err: why.into(),
+        err: reason.into(),
         stated_reason: Some(types::TaskReason::Unallocated),
         ..task.status.clone()
     };

@@ -60,36 +60,31 @@ pub fn allocate_network(
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
     let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
-    let (requested_ipv6, requested) =
-        (requested().find(|c| c.is_ipv6()), requested().find(|c| !c.is_ipv6()));
-    let requested_subnet = requested.and_then(|config| config.subnet.parse::<Subnet>().ok());
-    let subnet = match requested_subnet {
+    let requested_ipv4 = requested().find(|config| !config.is_ipv6());
+    let requested_ipv6 = requested().find(|config| config.is_ipv6());
+
+    let subnet = match requested_ipv4.and_then(|config| config.subnet.parse::<Subnet>().ok()) {
         Some(subnet) => check_free(view, subnet)?,
-        None => choose(view)?,
+        None => choose_ipv4(view)?,
     };
     debug_assert!(check_free(view, subnet).is_ok(), "subnets never overlap");
-    let gateway = subnet.hosts().map(|hosts| subnet.address(*hosts.start()));
-    let mut config = IpamConfig {
-        family: IpFamily::V4,
-        subnet: subnet.to_string(),
-        gateway: gateway.map_or_else(String::new, |gateway| gateway.to_string()),
-        ..requested.cloned().unwrap_or_default()
+    let ipv4 = ipv4_config(subnet, requested_ipv4);
+    let ipv6 = if spec.ipv6_enabled {
+        Some(allocate_ipv6(view, subnet, &ipv4.gateway, requested_ipv6, entropy)?)
+    } else {
+        None
     };
-    if let Some(requested) = requested.filter(|requested| !requested.gateway.is_empty()) {
-        config.gateway.clone_from(&requested.gateway);
-    }
-    let ipv6 = || allocate_ipv6(view, (subnet, &config.gateway), requested_ipv6, entropy);
-    let ipv6 = spec.ipv6_enabled.then(ipv6).transpose()?;
+
     let mut options = spec.driver.clone().unwrap_or_default().options;
     if let Some(mtu) = crate::mtu::reduced(view, &spec) {
-        let option = options.entry(MTU_OPTION.to_owned());
-        option.or_insert_with(|| mtu.to_string());
+        options.entry(MTU_OPTION.to_owned()).or_insert_with(|| mtu.to_string());
     }
     options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
+
     let driver = Driver { name: OVERLAY.to_owned(), options };
     let ipam = IpamOptions {
         driver: Some(Driver { name: "default".to_owned(), ..Driver::default() }),
-        configs: [config].into_iter().chain(ipv6).collect(),
+        configs: [ipv4].into_iter().chain(ipv6).collect(),
     };
     Ok(Network {
         id: NetworkId::random(entropy),
@@ -101,10 +96,26 @@ pub fn allocate_network(
     })
 }
 
+/// Completes the requested IPv4 settings. The default gateway is the subnet's first host address.
+fn ipv4_config(subnet: Subnet, requested: Option<&IpamConfig>) -> IpamConfig {
+    let mut config = IpamConfig {
+        family: IpFamily::V4,
+        subnet: subnet.to_string(),
+        ..requested.cloned().unwrap_or_default()
+    };
+    if config.gateway.is_empty()
+        && let Some(hosts) = subnet.hosts()
+    {
+        config.gateway = subnet.address(*hosts.start()).to_string();
+    }
+    config
+}
+
 /// The IPv6 subnet of a network with this IPv4 subnet and gateway.
 fn allocate_ipv6(
     view: &State,
-    (ipv4, gateway): (Subnet, &str),
+    ipv4: Subnet,
+    ipv4_gateway: &str,
     requested: Option<&IpamConfig>,
     entropy: &mut dyn Entropy,
 ) -> Result<IpamConfig, SubnetError> {
@@ -112,22 +123,22 @@ fn allocate_ipv6(
         Some(subnet) => check_free(view, subnet)?,
         None => choose_ipv6(view, entropy),
     };
+
     let unfit = |why: String| SubnetError::Unfit { subnet, why };
     if Subnet::of(MESH_PREFIX.into(), 96).is_some_and(|mesh| mesh.overlaps(subnet)) {
         return Err(unfit(format!("the routing mesh uses {MESH_PREFIX}/96")));
     }
-    let dual = DualStack::new(ipv4, subnet);
-    let dual = dual.ok_or_else(|| unfit(format!("it is smaller than {ipv4}; use a /64")))?;
-    let gateway = gateway.parse().ok().and_then(|ipv4| dual.ipv6_of(ipv4));
+    let dual_stack = DualStack::new(ipv4, subnet)
+        .ok_or_else(|| unfit(format!("it is smaller than {ipv4}; use a /64")))?;
+
+    let derived_gateway = ipv4_gateway.parse().ok().and_then(|address| dual_stack.ipv6_of(address));
     let requested_gateway = requested.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
-    let (is_other, gateway) = (
-        requested_gateway.is_some() && requested_gateway != gateway,
-        gateway.map(|ip| ip.to_string()).unwrap_or_default(),
-    );
-    if is_other {
+    let gateway = derived_gateway.map(|address| address.to_string()).unwrap_or_default();
+    if requested_gateway.is_some() && requested_gateway != derived_gateway {
         let why = format!("its gateway follows from the IPv4 gateway, and is {gateway}");
         return Err(unfit(why));
     }
+
     Ok(IpamConfig {
         family: IpFamily::V6,
         subnet: subnet.to_string(),
@@ -149,7 +160,7 @@ fn choose_ipv6(view: &State, entropy: &mut dyn Entropy) -> Subnet {
 }
 
 /// The subnets that networks have.
-fn taken(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
+fn subnets_in_use(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
     view.networks().iter().flat_map(|network| {
         let configs = network.ipam.iter().flat_map(|ipam| &ipam.configs);
         configs.filter_map(|config| Some((config.subnet.parse().ok()?, &**network)))
@@ -157,7 +168,7 @@ fn taken(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
 }
 
 fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
-    match taken(view).find(|(other, _)| other.overlaps(subnet)) {
+    match subnets_in_use(view).find(|(other, _)| other.overlaps(subnet)) {
         None => Ok(subnet),
         Some((other, network)) => Err(SubnetError::Taken {
             subnet,
@@ -167,34 +178,43 @@ fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
     }
 }
 
-fn choose(view: &State) -> Result<Subnet, SubnetError> {
+/// Returns the first free subnet of the address pools, preferably one that no node has a route to.
+fn choose_ipv4(view: &State) -> Result<Subnet, SubnetError> {
     let cluster = view.cluster();
-    let mut pools = cluster.map_or_else(Vec::new, |c| c.default_address_pool.clone());
+    let mut pools = cluster.map_or_else(Vec::new, |cluster| cluster.default_address_pool.clone());
     if pools.is_empty() {
         pools.push(POOL_DEFAULT.to_owned());
     }
-    let size = cluster.and_then(|c| u8::try_from(c.subnet_size).ok());
-    let size = size.filter(|size| *size > 0).unwrap_or(SUBNET_SIZE_DEFAULT);
-    let taken: Vec<Subnet> = taken(view).map(|(subnet, _)| subnet).collect();
-    let nodes: Vec<IpAddr> = view.nodes().iter().filter_map(|n| n.status.ip()).collect();
-    let mut routes: Vec<_> = view.nodes().iter().flat_map(|n| network_status::routes(n)).collect();
+    let parsed_pools = || pools.iter().filter_map(|pool| pool.parse::<Subnet>().ok());
+    let size = cluster
+        .and_then(|cluster| u8::try_from(cluster.subnet_size).ok())
+        .filter(|size| *size > 0)
+        .unwrap_or(SUBNET_SIZE_DEFAULT);
+
+    // Sort the routes and drop the nested ones, so that a binary search finds an overlap.
+    let mut routes: Vec<_> =
+        view.nodes().iter().flat_map(|node| network_status::routes(node)).collect();
     routes.sort_by_key(|route| (route.base(), route.prefix_len()));
-    let parsed = || pools.iter().filter_map(|pool| pool.parse::<Subnet>().ok());
     // A route that covers a whole pool does not help to choose among its subnets.
-    routes.retain(|route| !parsed().any(|pool| route.includes(pool)));
+    routes.retain(|route| !parsed_pools().any(|pool| route.includes(pool)));
     routes.dedup_by(|inner, outer| outer.includes(*inner));
-    let is_routed = |part: &Subnet| {
-        let next = routes.partition_point(|route| route.last() < number(part.base()));
-        routes.get(next).is_some_and(|route| route.overlaps(*part))
+    let is_routed = |subnet: &Subnet| {
+        let next = routes.partition_point(|route| route.last() < number(subnet.base()));
+        routes.get(next).is_some_and(|route| route.overlaps(*subnet))
     };
-    let parts = || parsed().flat_map(|pool| pool.parts(size));
-    let is_free = |part: &Subnet| {
-        !taken.iter().any(|other| other.overlaps(*part))
-            && !nodes.iter().any(|node| part.contains(*node))
+
+    let taken: Vec<Subnet> = subnets_in_use(view).map(|(subnet, _)| subnet).collect();
+    let node_addresses: Vec<IpAddr> =
+        view.nodes().iter().filter_map(|node| node.status.ip()).collect();
+    let is_free = |subnet: &Subnet| {
+        !taken.iter().any(|other| other.overlaps(*subnet))
+            && !node_addresses.iter().any(|address| subnet.contains(*address))
     };
-    let unrouted = parts().filter(|part| !is_routed(part));
+
+    let candidates = || parsed_pools().flat_map(|pool| pool.parts(size));
+    let unrouted = candidates().filter(|subnet| !is_routed(subnet));
     unrouted
-        .chain(parts())
+        .chain(candidates())
         .find(is_free)
         .ok_or_else(|| SubnetError::Exhausted { pools: pools.join(", ") })
 }
@@ -202,7 +222,7 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
 /// Picks a random VNI, so that a node that missed a network's removal does not confuse it with the
 /// next network.
 fn choose_vni(view: &State, entropy: &mut dyn Entropy) -> u32 {
-    let is_taken = |vni: u32| view.networks().iter().any(|n| n.vni() == Some(vni));
+    let is_taken = |vni: u32| view.networks().iter().any(|network| network.vni() == Some(vni));
     loop {
         let drawn = entropy.below(VNI_COUNT.into());
         let vni = VNI_MIN + u32::try_from(drawn).unwrap_or_default();

@@ -14,7 +14,7 @@ use types::{
 };
 
 use super::{AddressError, AddressPool, Holder};
-use crate::claims::{Claims, parse};
+use crate::claims::{Claims, parse_address};
 
 impl AddressPool {
     fn read(view: &State, network: &Network) -> Result<Self, AddressError> {
@@ -22,7 +22,7 @@ impl AddressPool {
     }
 
     fn holder(&self, address: &str) -> Option<Holder> {
-        self.holder_of(self.number(parse(address)?)?)
+        self.holder_of(self.number_in_range(parse_address(address)?)?)
     }
 }
 
