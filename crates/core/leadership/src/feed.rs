@@ -27,7 +27,7 @@ impl FeedReader {
     pub fn take(&mut self, feed: &History) -> Resume {
         match feed.after(self.seen, COMMITS_MAX) {
             Resume::Commits(commits) if feed.version() > self.seen => {
-                self.seen = commits.last().map_or(self.seen, |c| c.version);
+                self.seen = commits.last().map_or(self.seen, |commit| commit.version);
                 Resume::Commits(commits)
             }
             _ => {

@@ -1,6 +1,13 @@
 //! The leader's speculative state: its clock, the proposals in flight and the *head*, which is the
 //! committed cluster state with those proposals applied. Turns drafts and plans into log entries,
 //! which the caller must propose in order.
+//!
+//! ```text
+//! draft or steps ─accept─> in flight, and part of the head ─commit─> committed
+//! ```
+//!
+//! The next draft builds on the head, so writers do not wait for each other's commits. See
+//! `design/store.md`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -108,7 +115,7 @@ pub struct LeaderState {
     leadership: Leadership,
     began: Timestamp,
     /// The number of consecutive checks that found its clock behind.
-    behind: u32,
+    checks_behind: u32,
     view: Speculative,
     feed: History,
     /// The sizes of the entries in flight, oldest first. `bytes` is their sum.
@@ -133,7 +140,7 @@ impl LeaderState {
         Self {
             leadership,
             began: wall.max(state.time()),
-            behind: 0,
+            checks_behind: 0,
             feed: History::new(state.version(), HISTORY_CHANGES_MAX),
             view: Speculative::new(leadership.term, state),
             sizes: VecDeque::new(),
@@ -159,8 +166,8 @@ impl LeaderState {
     /// whether it has stayed far behind, because the wall clock was corrected or the machine slept.
     /// The leadership must then end, and the next one starts from the wall clock.
     pub fn is_behind(&mut self, now: Timestamp, wall: Timestamp) -> bool {
-        self.behind = if wall.since(now) > BEHIND_MAX { self.behind + 1 } else { 0 };
-        self.behind >= BEHIND_CHECKS
+        self.checks_behind = if wall.since(now) > BEHIND_MAX { self.checks_behind + 1 } else { 0 };
+        self.checks_behind >= BEHIND_CHECKS
     }
 
     /// Committed state plus everything in flight.
@@ -203,14 +210,15 @@ impl LeaderState {
     /// # Errors
     /// Fails, leaving the head unchanged, if the entry would be too large.
     pub fn accept(&mut self, draft: Draft) -> Result<Bytes, TooLarge> {
-        let (tx, commit, state) = draft.finish();
-        assert_eq!(tx.version, self.head().version() + 1, "drafts are made on the head");
-        let entry = (self.encode)(&tx);
-        let bytes = entry.len();
+        let (transaction, commit, state) = draft.finish();
+        assert_eq!(transaction.version, self.head().version() + 1, "drafts are made on the head");
 
+        let entry = (self.encode)(&transaction);
+        let bytes = entry.len();
         if bytes > TRANSACTION_BYTES_MAX {
-            return Err(TooLarge { bytes, actions: tx.actions });
+            return Err(TooLarge { bytes, actions: transaction.actions });
         }
+
         self.changes += commit.changes.len();
         self.feed.push(self.view.accept_finished(commit, state));
         self.sizes.push_back(bytes);
@@ -231,30 +239,37 @@ impl LeaderState {
     }
 
     /// Builds one transaction, and splits it in half if it is too large.
-    fn pack(&mut self, steps: &mut dyn Iterator<Item = Step>, now: Timestamp, out: &mut Accepted) {
+    fn pack(
+        &mut self,
+        steps: &mut dyn Iterator<Item = Step>,
+        now: Timestamp,
+        accepted: &mut Accepted,
+    ) {
         let mut draft = Draft::new(self.head(), now);
-        let mut lengths = Vec::new();
+        let mut step_lengths = Vec::new();
         while draft.len() < self.limits.plan_actions_max
             && let Some(step) = steps.next()
         {
             let before = draft.len();
             match draft.add(step) {
-                Ok(()) => lengths.push(draft.len() - before),
-                Err(why) => out.dropped.push(why),
+                Ok(()) => step_lengths.push(draft.len() - before),
+                Err(why) => accepted.dropped.push(why),
             }
         }
         if draft.is_empty() {
             return;
         }
+
         match self.accept(draft) {
-            Ok(entry) => out.entries.push(entry),
-            Err(large) if lengths.len() == 1 => out.too_large.push(large.bytes),
-            Err(large) => {
-                let mut actions = large.actions.into_iter();
-                let (first, second) = lengths.split_at(lengths.len() / 2);
+            Ok(entry) => accepted.entries.push(entry),
+            Err(too_large) if step_lengths.len() == 1 => accepted.too_large.push(too_large.bytes),
+            Err(too_large) => {
+                // The guards have been checked, so the steps are rebuilt from their actions alone.
+                let mut actions = too_large.actions.into_iter();
+                let (first, second) = step_lengths.split_at(step_lengths.len() / 2);
                 for half in [first, second] {
                     let step = |length: &usize| Step::together(actions.by_ref().take(*length));
-                    self.pack(&mut half.iter().map(step), now, out);
+                    self.pack(&mut half.iter().map(step), now, accepted);
                 }
                 assert_eq!(actions.len(), 0, "a half has no more actions than the whole");
             }
@@ -267,14 +282,16 @@ impl LeaderState {
         if term != self.view.term() {
             return None;
         }
-        let done = self.view.commit(version)?;
-        self.changes -= done.commit.changes.len();
+
+        let committed = self.view.commit(version)?;
+        self.changes -= committed.commit.changes.len();
         self.bytes -= self.sizes.pop_front().unwrap_or_default();
+
         debug_assert!(
             self.bytes == 0 || !self.sizes.is_empty(),
             "only what is in flight takes room"
         );
         assert_eq!(self.sizes.len(), self.in_flight(), "one size for each in flight");
-        Some(done)
+        Some(committed)
     }
 }

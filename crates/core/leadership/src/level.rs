@@ -4,7 +4,7 @@
 //! being raised. The leader therefore calls [`LevelRaiser::poll`] with all applied members while it
 //! holds the head (the state including uncommitted proposals), and calls [`admit`] on the head
 //! after it has applied a new member. Either `poll` sees the new member, or `admit` sees the new
-//! level.
+//! level. See `design/upgrades.md`.
 
 use std::time::Duration;
 
@@ -45,27 +45,33 @@ pub enum LevelStatus {
 /// Returns the status of the level, given all raft members including learners.
 pub fn level_status(state: &State, members: &[MemberLevel]) -> LevelStatus {
     let next = state.feature_level() + 1;
-    let Some(cluster) = state.cluster().filter(|_| next <= NEWEST) else {
+    if next > NEWEST {
+        return LevelStatus::Newest;
+    }
+    let Some(cluster) = state.cluster() else {
         return LevelStatus::Newest;
     };
+
     let label = cluster.spec.annotations.labels.get(POLICY_LABEL);
     // Raising the level is irreversible, so an invalid policy means "hold".
     let policy = label.map_or(LevelPolicy::Auto, |text| text.parse().unwrap_or(LevelPolicy::Hold));
-    let behind = members.iter().filter(|member| member.level_max < Some(next));
-    let behind: Vec<_> = behind.copied().collect();
-    match policy {
-        LevelPolicy::Hold => LevelStatus::Held,
-        LevelPolicy::UpTo(level) if level < next => LevelStatus::Held,
-        _ if !behind.is_empty() => LevelStatus::HeldBackBy(behind),
-        LevelPolicy::Auto => LevelStatus::AfterGrace,
+    let status_if_supported = match policy {
+        LevelPolicy::Hold => return LevelStatus::Held,
+        LevelPolicy::UpTo(level) if level < next => return LevelStatus::Held,
         LevelPolicy::UpTo(_) => LevelStatus::Now,
-    }
+        LevelPolicy::Auto => LevelStatus::AfterGrace,
+    };
+
+    let behind: Vec<_> =
+        members.iter().filter(|member| member.level_max < Some(next)).copied().collect();
+    if behind.is_empty() { status_if_supported } else { LevelStatus::HeldBackBy(behind) }
 }
 
 /// Times the grace period for the next level. A new leader restarts it, which is the safe choice.
 #[derive(Debug)]
 pub struct LevelRaiser {
     grace: Duration,
+    /// Since when every member has supported the next level.
     since: Option<Timestamp>,
 }
 
@@ -83,13 +89,15 @@ impl LevelRaiser {
         now: Timestamp,
     ) -> Option<Action> {
         assert!(!members.is_empty(), "a leader is a member");
+
+        // The grace period starts again unless an arm below restores `since`.
         let since = self.since.take().unwrap_or(now);
         match level_status(head, members) {
             LevelStatus::AfterGrace if now.since(since) < self.grace => {
                 self.since = Some(since);
                 None
             }
-            // At the next level, these names could not be told from settings.
+            // Reserved names must be escaped first, or the next level would read them as settings.
             LevelStatus::AfterGrace | LevelStatus::Now if reserved_names::are_pending(head) => {
                 self.since = Some(since);
                 None
@@ -118,10 +126,11 @@ pub struct TooOld {
 /// # Errors
 /// Fails if the cluster's level is higher.
 pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
-    match head.feature_level() {
-        level if level > known => Err(TooOld { level, known }),
-        _ => Ok(()),
+    let level = head.feature_level();
+    if level > known {
+        return Err(TooOld { level, known });
     }
+    Ok(())
 }
 
 #[cfg(test)]

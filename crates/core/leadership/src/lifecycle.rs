@@ -3,6 +3,12 @@
 //! A leadership starts when this manager is the raft leader, has applied all earlier terms and has
 //! free disk space. If it ends while the manager is still the raft leader, its proposals may still
 //! commit, so the next leadership waits until they are applied.
+//!
+//! ```text
+//! Following ─begin─> Leading ─end─> Pausing ─resume─> Settling ─all applied─> Following
+//! ```
+//!
+//! A deposed leader returns to `Following` directly.
 
 use std::time::Duration;
 
@@ -88,28 +94,32 @@ impl LeaderLifecycle {
         {
             self.phase = Phase::Following;
         }
+
         let term = log.leads?;
         let is_ready = log.ready_term == Some(term);
         // On a full disk, the first write would end the leadership.
         if self.phase != Phase::Following || !is_ready || !log.has_free_space {
             return None;
         }
-        (self.phase, self.epoch) = (Phase::Leading, self.epoch + 1);
-        let epoch = self.epoch;
-        Some(Leadership { term, epoch })
+
+        self.phase = Phase::Leading;
+        self.epoch += 1;
+        Some(Leadership { term, epoch: self.epoch })
     }
 
     /// Ends the present leadership. Returns the pause after which [`Self::resume`] is due, if any.
     pub fn end(&mut self, why: &EndReason) -> Option<Duration> {
         assert_eq!(self.phase, Phase::Leading, "what ends has begun");
-        let (phase, pause) = match why {
-            EndReason::Deposed => (Phase::Following, None),
-            EndReason::Refused(_) | EndReason::Behind | EndReason::Lost(_) => {
-                (Phase::Pausing, Some(LEADERSHIP_PAUSE))
+        match why {
+            EndReason::Deposed => {
+                self.phase = Phase::Following;
+                None
             }
-        };
-        self.phase = phase;
-        pause
+            EndReason::Refused(_) | EndReason::Behind | EndReason::Lost(_) => {
+                self.phase = Phase::Pausing;
+                Some(LEADERSHIP_PAUSE)
+            }
+        }
     }
 
     /// Ends the pause. Every earlier proposal has been rejected, or is in the log up to `last`.

@@ -27,22 +27,28 @@ pub struct Member {
 
 /// Returns the raft member of a node.
 pub fn member_of(members: &[Member], node: NodeId) -> Option<&Member> {
-    members.iter().find(|m| m.node_id == node)
+    members.iter().find(|member| member.node_id == node)
 }
 
 /// Returns the managers to announce to agents, which are the voters.
 pub fn announced(members: &[Member]) -> Arc<[Manager]> {
-    let voters = members.iter().filter(|m| m.voter);
-    let managers =
-        voters.map(|m| Manager { node: m.node_id, addr: m.addr.clone(), weight: MANAGER_WEIGHT });
-    managers.collect()
+    members
+        .iter()
+        .filter(|member| member.voter)
+        .map(|member| Manager {
+            node: member.node_id,
+            addr: member.addr.clone(),
+            weight: MANAGER_WEIGHT,
+        })
+        .collect()
 }
 
 /// Whether a majority of the remaining voters is reachable after `node` has left.
 pub fn has_quorum_without(members: &[Member], node: NodeId) -> bool {
-    let rest: Vec<_> = members.iter().filter(|m| m.voter && m.node_id != node).collect();
-    let reachable = rest.iter().filter(|m| m.reachable).count();
-    !rest.is_empty() && reachable > rest.len() / 2
+    let remaining: Vec<_> =
+        members.iter().filter(|member| member.voter && member.node_id != node).collect();
+    let reachable = remaining.iter().filter(|member| member.reachable).count();
+    !remaining.is_empty() && reachable > remaining.len() / 2
 }
 
 #[cfg(test)]

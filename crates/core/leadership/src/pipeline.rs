@@ -2,6 +2,10 @@
 //!
 //! Stages never call each other. Each sees what the one before proposed in the same pass, because
 //! the caller proposes a plan and lets the pipeline catch up before it asks the next stage.
+//!
+//! For one pass, the caller calls [`Pipeline::begin`], then [`Pipeline::advance`],
+//! [`Pipeline::plan`] and [`Pipeline::catch_up`] for each stage, and last [`Pipeline::next_pass`].
+//! See `design/architecture.md`.
 
 use std::sync::Arc;
 
@@ -46,7 +50,9 @@ impl Pipeline {
         match changes {
             Resume::Commits(commits) => {
                 for change in commits.iter().flat_map(|commit| &commit.changes) {
-                    self.stages.iter_mut().for_each(|stage| stage.observe(change));
+                    for stage in &mut self.stages {
+                        stage.observe(change);
+                    }
                 }
             }
             Resume::Compacted => self.stages = (self.factory)(&head, now),
@@ -56,7 +62,9 @@ impl Pipeline {
 
     /// Begins a pass.
     pub fn begin(&mut self) {
-        (self.began, self.turns, self.timer) = (self.head.version(), 0, None);
+        self.began = self.head.version();
+        self.turns = 0;
+        self.timer = None;
     }
 
     /// Selects the next stage. Returns `None` at the end of the pass.

@@ -4,11 +4,9 @@
 //! first removes the raft member, which needs a quorum, and only then changes the object. A demoted
 //! manager therefore never remains a voter.
 
-use std::sync::Arc;
-
 use cluster_state::State;
 use types::node::Membership;
-use types::{Node, NodeId, NodeRole};
+use types::{NodeId, NodeRole};
 
 use crate::member::{Member, has_quorum_without, member_of};
 
@@ -25,24 +23,30 @@ pub enum RoleChange {
     Demote(NodeId),
 }
 
-/// Returns the pending role changes. `own` is this manager's node.
-pub fn pending_changes(state: &State, members: &[Member], own: NodeId) -> Vec<RoleChange> {
-    let of_node = |node: &Arc<Node>| {
-        let member = member_of(members, node.id);
-        match (node.spec.desired_role, node.role, member) {
-            (NodeRole::Manager, NodeRole::Worker, _) => Some(RoleChange::Promote(node.id)),
-            (NodeRole::Worker, _, Some(_)) if node.id == own => Some(RoleChange::StepDown(own)),
-            (NodeRole::Worker, _, Some(m)) => Some(RoleChange::Remove(node.id, m.raft_id)),
-            (NodeRole::Worker, NodeRole::Manager, None) => Some(RoleChange::Demote(node.id)),
-            _ => None,
+/// Returns the pending role changes. `local_node` is this manager's node.
+pub fn pending_changes(state: &State, members: &[Member], local_node: NodeId) -> Vec<RoleChange> {
+    let remove = |member: &Member| {
+        if member.node_id == local_node {
+            RoleChange::StepDown(local_node)
+        } else {
+            RoleChange::Remove(member.node_id, member.raft_id)
         }
     };
-    let removed = |m: &&Member| state.nodes().get(m.node_id).is_none();
-    let stray = members.iter().filter(removed).map(|m| match m.node_id {
-        id if id == own => RoleChange::StepDown(own),
-        id => RoleChange::Remove(id, m.raft_id),
-    });
-    state.nodes().iter().filter_map(of_node).chain(stray).collect()
+
+    let mut changes = Vec::new();
+    for node in state.nodes().iter() {
+        let change = match (node.spec.desired_role, node.role, member_of(members, node.id)) {
+            (NodeRole::Manager, NodeRole::Worker, _) => RoleChange::Promote(node.id),
+            (NodeRole::Worker, _, Some(member)) => remove(member),
+            (NodeRole::Worker, NodeRole::Manager, None) => RoleChange::Demote(node.id),
+            _ => continue,
+        };
+        changes.push(change);
+    }
+
+    let without_node = members.iter().filter(|member| !state.nodes().contains(member.node_id));
+    changes.extend(without_node.map(remove));
+    changes
 }
 
 impl RoleChange {

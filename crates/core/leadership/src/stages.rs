@@ -75,6 +75,7 @@ impl StageKind {
     }
 }
 
+/// Implements [`Stage`] with a type's own methods. Add `entropy` if its `plan` takes that argument.
 macro_rules! stage {
     ($type:ident $(, $entropy:ident)?) => {
         impl Stage for $type {
