@@ -32,23 +32,26 @@ impl Dependencies {
     ///
     /// # Errors
     /// Describes the first one that is missing.
-    pub(crate) fn restrict(&self, task: &Arc<Task>) -> Result<Run, MissingDependency> {
+    pub(crate) fn resolve(&self, task: &Arc<Task>) -> Result<Run, MissingDependency> {
         let mut run = Run { task: task.clone(), secrets: Vec::new(), configs: Vec::new() };
         if let Some(container) = task.spec().container() {
             for reference in &container.secrets {
-                let secret = self.secrets.get(&reference.secret_id);
-                let secret =
-                    secret.ok_or_else(|| self.missing("secret", &reference.secret_name))?;
+                let secret = self
+                    .secrets
+                    .get(&reference.secret_id)
+                    .ok_or_else(|| self.missing("secret", &reference.secret_name))?;
                 run.secrets.push(secret.clone());
             }
             for reference in &container.configs {
-                let config = self.configs.get(&reference.config_id);
-                let config =
-                    config.ok_or_else(|| self.missing("config", &reference.config_name))?;
+                let config = self
+                    .configs
+                    .get(&reference.config_id)
+                    .ok_or_else(|| self.missing("config", &reference.config_name))?;
                 run.configs.push(config.clone());
             }
         }
-        self.add_listed(task, &mut run);
+
+        self.add_resource_references(task, &mut run);
         Ok(run)
     }
 
@@ -63,7 +66,7 @@ impl Dependencies {
     }
 
     /// Adds the spec's resource references. The runtime itself reports any that are missing.
-    fn add_listed(&self, task: &Task, run: &mut Run) {
+    fn add_resource_references(&self, task: &Task, run: &mut Run) {
         for reference in &task.spec().resource_references {
             let id = &reference.resource_id;
             match reference.kind {

@@ -4,7 +4,8 @@
 //! waits for a conflicting task that is stopping. It waits for one that keeps running only if its
 //! mount is exclusive, or if no manager has said yet which tasks keep running.
 //!
-//! A task only waits for tasks of a higher [`Presence`], so waits cannot form a cycle.
+//! A task only waits for tasks of a higher [`Presence`], so waits cannot form a cycle. See "Start
+//! interlock" in `design/agent.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,13 @@ enum Resource {
     Slot(ServiceId, u64),
 }
 
+/// A task's use of a resource.
+struct ResourceUse {
+    resource: Resource,
+    /// Whether the task also waits for other users that keep running.
+    is_exclusive: bool,
+}
+
 /// Why a task cannot start yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Conflict {
@@ -64,13 +72,13 @@ impl Interlock {
     }
 
     pub(crate) fn add(&mut self, task: &Task) {
-        for (resource, _) in self.resources(task) {
+        for ResourceUse { resource, .. } in self.resources(task) {
             self.users.entry(resource).or_default().insert(task.id);
         }
     }
 
     pub(crate) fn remove(&mut self, task: &Task) {
-        for (resource, _) in self.resources(task) {
+        for ResourceUse { resource, .. } in self.resources(task) {
             let Some(users) = self.users.get_mut(&resource) else {
                 continue;
             };
@@ -89,48 +97,61 @@ impl Interlock {
         is_current: bool,
         look_up: impl Fn(TaskId) -> Option<(&'a Task, Presence)>,
     ) -> Option<Conflict> {
-        let (_, own) = look_up(task.id)?;
-        let on = |(resource, is_exclusive): (Resource, bool)| {
-            let blocks = |(_, presence): &(&Task, Presence)| {
-                *presence > own && (*presence == Presence::Stopping || is_exclusive || !is_current)
-            };
-            let users = self.users.get(&resource)?.iter();
-            let (other, presence) = users.filter_map(|id| look_up(*id)).find(blocks)?;
-            Some(Conflict {
-                with: other.id,
-                reason: reason(&resource, is_exclusive, other, presence),
-            })
-        };
-        self.resources(task).into_iter().find_map(on)
+        let (_, own_presence) = look_up(task.id)?;
+
+        for ResourceUse { resource, is_exclusive } in self.resources(task) {
+            let users = self.users.get(&resource).into_iter().flatten();
+            for (other, presence) in users.filter_map(|id| look_up(*id)) {
+                let cannot_share = presence == Presence::Stopping || is_exclusive || !is_current;
+                if presence > own_presence && cannot_share {
+                    let reason = wait_reason(&resource, is_exclusive, other, presence);
+                    return Some(Conflict { with: other.id, reason });
+                }
+            }
+        }
+        None
     }
 
-    /// Returns a task's resources, and whether it needs each one exclusively.
-    fn resources(&self, task: &Task) -> Vec<(Resource, bool)> {
-        let volume = |mount: &Mount| {
-            let name = self.volume_name(task, mount)?;
-            let is_exclusive = mount.volume_flag(EXCLUSIVE_LABEL) == Some(true);
-            Some((Resource::Volume(name), is_exclusive))
-        };
-        let slot = task.service_id.map(|service| (Resource::Slot(service, task.slot), false));
-        writable_mounts(task).filter_map(volume).chain(slot).collect()
+    /// Returns the volumes that a task writes to, and its slot.
+    fn resources(&self, task: &Task) -> Vec<ResourceUse> {
+        let mut uses = Vec::new();
+        for mount in writable_mounts(task) {
+            if let Some(name) = self.volume_name(task, mount) {
+                let is_exclusive = mount.volume_flag(EXCLUSIVE_LABEL) == Some(true);
+                uses.push(ResourceUse { resource: Resource::Volume(name), is_exclusive });
+            }
+        }
+
+        if let Some(service) = task.service_id {
+            let resource = Resource::Slot(service, task.slot);
+            uses.push(ResourceUse { resource, is_exclusive: false });
+        }
+        uses
     }
 
     /// Expands the templates in a mount's volume name. Returns `None` for an empty name, and for an
     /// invalid template, for which the executor rejects the task.
     fn volume_name(&self, task: &Task, mount: &Mount) -> Option<String> {
-        let facts = TemplateContext::of(task, task.node_id, &self.hostname, &self.platform);
-        let name = expand_text(&mount.source, &facts).ok()?;
+        let context = TemplateContext::of(task, task.node_id, &self.hostname, &self.platform);
+        let name = expand_text(&mount.source, &context).ok()?;
         (!name.is_empty()).then_some(name)
     }
 }
 
 /// The mounts through which a task can write to a named volume.
 pub(crate) fn writable_mounts(task: &Task) -> impl Iterator<Item = &Mount> {
-    let mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
-    mounts.filter(|m| m.kind == MountKind::Volume && !m.readonly && !m.source.is_empty())
+    let mounts = task.spec().container().into_iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| {
+        mount.kind == MountKind::Volume && !mount.readonly && !mount.source.is_empty()
+    })
 }
 
-fn reason(resource: &Resource, is_exclusive: bool, other: &Task, presence: Presence) -> String {
+fn wait_reason(
+    resource: &Resource,
+    is_exclusive: bool,
+    other: &Task,
+    presence: Presence,
+) -> String {
     let other = task_name(other);
     match (resource, presence) {
         (Resource::Slot(..), Presence::Stopping) => {

@@ -11,7 +11,8 @@
 //! - An unassigned task is stopped, then removed, then deleted from the database.
 //!
 //! Nothing here reads a clock, does I/O or knows containers, connections or the wire format.
-//! Secrets and configs are kept in memory only and never reach a database write.
+//! Secrets and configs are kept in memory only and never reach a database write. See
+//! `design/agent.md`.
 
 mod dependencies;
 mod input;

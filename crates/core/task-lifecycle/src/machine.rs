@@ -11,6 +11,10 @@
 //! its engine or machine went down, or an earlier agent left it and it is lost: SHUTDOWN
 //! no longer assigned: stop, remove, forget
 //! ```
+//!
+//! The worker calls [`TaskMachine::advance`], which compares the observed state with the task's
+//! [`Goal`] and returns the next command. The result of that command comes back through
+//! [`TaskMachine::handle_outcome`]. See "Task states" in `design/agent.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +24,7 @@ use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
 use crate::dependencies::{Dependencies, MissingDependency};
-use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Started};
+use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Run, Started, StoredTask};
 use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 
@@ -99,6 +103,12 @@ enum Operation {
     Remove,
 }
 
+/// A command to issue, and what the machine remembers about it while it is in flight.
+struct NextCommand {
+    operation: Operation,
+    command: Command,
+}
+
 /// The end state that the machine drives a task towards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
@@ -111,28 +121,25 @@ impl TaskMachine {
     /// Creates the machine for a new assignment, starting from the status that the manager knows.
     pub(crate) fn new(task: Arc<Task>) -> Self {
         let status = task.status.clone();
-        Self::with(Some(task), status)
+        Self::with_status(Some(task), status)
     }
 
     /// Restores the machine for a stored task.
-    pub(crate) fn restored(
-        task: Arc<Task>,
-        status: Option<TaskStatus>,
-        assigned: bool,
-        incomplete: bool,
-    ) -> Self {
+    pub(crate) fn restored(stored: StoredTask) -> Self {
+        let StoredTask { task, status, assigned, incomplete } = stored;
         let known = task.status.clone();
-        let status = status.filter(|s| s.state >= known.state).unwrap_or(known);
+        let status = status.filter(|stored| stored.state >= known.state).unwrap_or(known);
+
         // A terminal task is stopped again, in case someone restarted its container.
-        Self { assigned, incomplete, ..Self::with(Some(task), status) }
+        Self { assigned, incomplete, ..Self::with_status(Some(task), status) }
     }
 
     /// Creates the machine for a task that was found on the node but is unknown to the managers.
     pub(crate) fn leftover() -> Self {
-        Self { assigned: false, ..Self::with(None, TaskStatus::default()) }
+        Self { assigned: false, ..Self::with_status(None, TaskStatus::default()) }
     }
 
-    fn with(assignment: Option<Arc<Task>>, status: TaskStatus) -> Self {
+    fn with_status(assignment: Option<Arc<Task>>, status: TaskStatus) -> Self {
         Self {
             assignment,
             assigned: true,
@@ -153,7 +160,8 @@ impl TaskMachine {
 
     /// Records that the task was already running when the agent started.
     pub(crate) fn adopt(&mut self) {
-        (self.watched, self.adopted) = (true, true);
+        self.watched = true;
+        self.adopted = true;
     }
 
     /// Applies an updated assignment. Returns whether it differs from the previous one.
@@ -163,31 +171,34 @@ impl TaskMachine {
             "a machine serves one task"
         );
         self.incomplete = false;
+
         // The manager's state is ahead if this node reported it before a crash, or if the manager
         // has orphaned the task.
         if task.status.state > self.status.state {
             self.status = task.status.clone();
             self.revision += 1;
         }
+
         let is_new = self.assignment.as_ref().is_none_or(|old| {
             old.desired_state != task.desired_state || !equal_ignoring_status(old, &task)
         });
         // The change may have removed the cause of the last failure.
-        if let (true, Activity::BackingOff { goal: Goal::Run, .. }) = (is_new, self.activity) {
+        if is_new && matches!(self.activity, Activity::BackingOff { goal: Goal::Run, .. }) {
             self.activity = Activity::Idle;
         }
+
         self.assignment = Some(task);
         is_new
     }
 
     /// Returns whether the manager's copy of the status matches the observed one.
     pub(crate) fn status_matches(&self, known: &TaskStatus) -> bool {
-        let own = &self.status;
-        own.state == known.state
-            && own.message == known.message
-            && own.err == known.err
-            && own.container == known.container
-            && own.ports == known.ports
+        let observed = &self.status;
+        observed.state == known.state
+            && observed.message == known.message
+            && observed.err == known.err
+            && observed.container == known.container
+            && observed.ports == known.ports
     }
 
     /// Returns when the current backoff or stop timeout expires.
@@ -200,19 +211,23 @@ impl TaskMachine {
     }
 
     pub(crate) fn presence(&self) -> Presence {
-        match self.status.state {
-            _ if self.stopped => Presence::Absent,
-            _ if self.goal() != Goal::Run => Presence::Stopping,
-            state if self.adopted || state >= TaskState::Running => Presence::Running,
-            TaskState::Starting => Presence::Starting(self.last_start),
-            _ => Presence::Absent,
+        if self.stopped {
+            Presence::Absent
+        } else if self.goal() != Goal::Run {
+            Presence::Stopping
+        } else if self.adopted || self.status.state >= TaskState::Running {
+            Presence::Running
+        } else if self.status.state == TaskState::Starting {
+            Presence::Starting(self.last_start)
+        } else {
+            Presence::Absent
         }
     }
 
     /// Whether the task's next step is to start, for which it needs a [`Clearance`].
     pub(crate) fn is_due_to_start(&self, now: Timestamp) -> bool {
         matches!(self.status.state, TaskState::Ready | TaskState::Starting)
-            && self.desired() > TaskState::Ready
+            && self.desired_state() > TaskState::Ready
             && self.goal() == Goal::Run
             && self.may_act(Goal::Run, now)
     }
@@ -230,28 +245,32 @@ impl TaskMachine {
         if !self.may_act(goal, now) {
             return None;
         }
+
         // End the backoff even if no command follows. Otherwise its timer would keep firing.
         if matches!(self.activity, Activity::BackingOff { .. }) {
             self.activity = Activity::Idle;
         }
-        let (operation, command) = match goal {
-            // A restored cluster state can want a task again whose stop hangs.
-            Goal::Run if self.is_stopping() => self.stop(now),
-            Goal::Run => match self.run(now, dependencies, clearance) {
+
+        let NextCommand { operation, command } = match goal {
+            // The stop has timed out. Finish it, even if a restored cluster state wants the task
+            // again.
+            Goal::Run if self.is_stopping() => self.next_stop_command(now),
+            Goal::Run => match self.next_run_command(now, dependencies, clearance) {
                 // The task has just failed, but it may already have processes.
-                None if self.goal() == Goal::Stop => self.stop(now),
+                None if self.goal() == Goal::Stop => self.next_stop_command(now),
                 next => next?,
             },
-            Goal::Stop | Goal::Remove if !self.stopped => self.stop(now),
-            Goal::Remove => (Operation::Remove, Command::Remove),
+            Goal::Stop | Goal::Remove if !self.stopped => self.next_stop_command(now),
+            Goal::Remove => NextCommand { operation: Operation::Remove, command: Command::Remove },
             Goal::Stop => return None,
         };
+
         debug_assert!(
             operation != Operation::Remove || self.stopped,
             "nothing is removed that may run"
         );
         debug_assert!(
-            operation != Operation::Start || self.desired() > TaskState::Ready,
+            operation != Operation::Start || self.desired_state() > TaskState::Ready,
             "what is held back does not start"
         );
         debug_assert!(
@@ -259,6 +278,7 @@ impl TaskMachine {
                 || !matches!(operation, Operation::Prepare | Operation::Start),
             "what has ended never runs again"
         );
+
         if operation == Operation::Start {
             self.last_start = Some(attempt);
         }
@@ -269,23 +289,24 @@ impl TaskMachine {
     fn goal(&self) -> Goal {
         if !self.assigned {
             Goal::Remove
-        } else if self.desired() >= TaskState::Shutdown || self.status.state.is_terminal() {
+        } else if self.desired_state() >= TaskState::Shutdown || self.status.state.is_terminal() {
             Goal::Stop
         } else {
             Goal::Run
         }
     }
 
-    fn desired(&self) -> TaskState {
-        let assignment = self.assignment.as_ref();
-        assignment.map_or(TaskState::Remove, |t| t.desired_state)
+    fn desired_state(&self) -> TaskState {
+        self.assignment.as_ref().map_or(TaskState::Remove, |task| task.desired_state)
     }
 
     /// Returns whether a new command may be issued to reach `goal`.
     fn may_act(&self, goal: Goal, now: Timestamp) -> bool {
         match self.activity {
             Activity::Idle => true,
-            Activity::BackingOff { until, goal: then } => now >= until || goal != then,
+            Activity::BackingOff { until, goal: failed_goal } => {
+                now >= until || goal != failed_goal
+            }
             Activity::Busy { operation, .. } => match operation {
                 Operation::Prepare | Operation::Start | Operation::Wait => goal != Goal::Run,
                 Operation::Stop { until } => now >= until,
@@ -295,54 +316,55 @@ impl TaskMachine {
     }
 
     /// Returns the next command on the path to `RUNNING`.
-    fn run(
+    fn next_run_command(
         &mut self,
         now: Timestamp,
         dependencies: &Dependencies,
         clearance: Clearance,
-    ) -> Option<(Operation, Command)> {
+    ) -> Option<NextCommand> {
         if self.status.state < TaskState::Accepted {
             self.move_to(TaskState::Accepted, "accepted", now);
         }
+
         match self.status.state {
-            TaskState::Accepted if self.desired() <= TaskState::Accepted => None,
+            TaskState::Accepted if self.desired_state() <= TaskState::Accepted => None,
             TaskState::Accepted | TaskState::Preparing => {
                 let run = self.resolve_dependencies(now, dependencies)?;
                 if self.status.state < TaskState::Preparing {
                     self.move_to(TaskState::Preparing, "preparing", now);
                 }
-                Some((Operation::Prepare, Command::Prepare(run)))
+                Some(NextCommand { operation: Operation::Prepare, command: Command::Prepare(run) })
             }
-            TaskState::Ready if self.desired() <= TaskState::Ready => None,
+            TaskState::Ready if self.desired_state() <= TaskState::Ready => None,
             TaskState::Ready | TaskState::Starting => {
                 let run = self.resolve_dependencies(now, dependencies)?;
-                if clearance != Clearance::Granted {
-                    if let Clearance::Denied(reason) = clearance {
+                match clearance {
+                    Clearance::Granted => {}
+                    Clearance::Pending => return None,
+                    Clearance::Denied(reason) => {
                         self.set_wait_reason(reason, now);
+                        return None;
                     }
-                    return None;
                 }
+
                 if self.status.state < TaskState::Starting {
                     self.move_to(TaskState::Starting, "starting", now);
                 }
-                Some((Operation::Start, Command::Start(run)))
+                Some(NextCommand { operation: Operation::Start, command: Command::Start(run) })
             }
-            _ => Some((Operation::Wait, Command::Wait)),
+            _ => Some(NextCommand { operation: Operation::Wait, command: Command::Wait }),
         }
     }
 
     /// Returns the task with its secrets and configs, or `None` while one is missing. Fails the
     /// task if one was removed from the cluster.
-    fn resolve_dependencies(
-        &mut self,
-        now: Timestamp,
-        dependencies: &Dependencies,
-    ) -> Option<crate::input::Run> {
+    fn resolve_dependencies(&mut self, now: Timestamp, dependencies: &Dependencies) -> Option<Run> {
         let assignment = self.assignment.clone()?;
         if self.incomplete && self.status.state < TaskState::Ready {
             return None;
         }
-        match dependencies.restrict(&assignment) {
+
+        match dependencies.resolve(&assignment) {
             Ok(run) => Some(run),
             Err(MissingDependency::Pending(why)) => {
                 self.awaits_dependency = true;
@@ -351,8 +373,8 @@ impl TaskMachine {
             }
             Err(MissingDependency::Gone(why)) => {
                 let was_started = self.status.state >= TaskState::Starting;
-                let end = if was_started { TaskReason::Failed } else { TaskReason::Rejected };
-                self.fail(end, why, now);
+                let reason = if was_started { TaskReason::Failed } else { TaskReason::Rejected };
+                self.fail(reason, why, now);
                 None
             }
         }
@@ -367,44 +389,50 @@ impl TaskMachine {
     }
 
     /// Returns a graceful stop, or a kill if the stop has timed out.
-    fn stop(&self, now: Timestamp) -> (Operation, Command) {
+    fn next_stop_command(&self, now: Timestamp) -> NextCommand {
         if self.is_stopping() {
-            return (Operation::Kill, Command::Kill);
+            return NextCommand { operation: Operation::Kill, command: Command::Kill };
         }
+
         let grace = self.stop_grace_period();
         let drain = self.assignment.as_ref().and_then(|task| task.service_spec.options.drain());
         let until = now
             .plus(drain.unwrap_or_default())
             .plus(grace.unwrap_or(defaults::STOP_GRACE_PERIOD))
             .plus(defaults::STOP_SLACK);
-        (Operation::Stop { until }, Command::Stop)
+        NextCommand { operation: Operation::Stop { until }, command: Command::Stop }
     }
 
     /// Handles the result of a command, unless it was abandoned. Returns whether the task has been
     /// removed.
-    pub(crate) fn done(
+    pub(crate) fn handle_outcome(
         &mut self,
         attempt: Attempt,
         outcome: CommandOutcome,
         now: Timestamp,
     ) -> bool {
         let operation = match self.activity {
-            Activity::Busy { attempt: a, operation } if a == attempt => operation,
+            Activity::Busy { attempt: in_flight, operation } if in_flight == attempt => operation,
             _ => return false,
         };
+
         self.activity = Activity::Idle;
         if !matches!(outcome, CommandOutcome::Failed(_)) {
             self.backoff.reset();
         }
         self.watched |= matches!(outcome, CommandOutcome::Prepared | CommandOutcome::Started(_));
+
         match (operation, outcome) {
-            (_, CommandOutcome::Failed(failure)) => return self.failed(operation, failure, now),
+            (Operation::Remove, CommandOutcome::Failed(Failure::Missing(_))) => return true,
+            (_, CommandOutcome::Failed(failure)) => self.handle_failure(operation, failure, now),
             (Operation::Prepare, CommandOutcome::Prepared) => {
                 self.move_to(TaskState::Ready, "prepared", now)
             }
-            (Operation::Start, CommandOutcome::Started(started)) => self.started(started, now),
+            (Operation::Start, CommandOutcome::Started(started)) => {
+                self.handle_started(started, now)
+            }
             (Operation::Start | Operation::Wait, CommandOutcome::Ended(ended)) => {
-                self.ended(ended, now)
+                self.handle_exit(ended, now)
             }
             (Operation::Start | Operation::Wait, CommandOutcome::Killed(reason, ended)) => {
                 self.exit_with_error(reason, ended, now);
@@ -419,7 +447,7 @@ impl TaskMachine {
                 // As with a lost node, this counts as neither a completion nor a restart attempt.
                 self.exit_with_error(TaskReason::Interrupted, ended, now);
             }
-            (Operation::Stop { .. } | Operation::Kill, _) => self.stopped(now),
+            (Operation::Stop { .. } | Operation::Kill, _) => self.handle_stopped(now),
             (Operation::Remove, _) => return true,
             // The result does not match the command, so retry after a delay.
             _ => self.back_off(now),
@@ -427,7 +455,7 @@ impl TaskMachine {
         false
     }
 
-    fn started(&mut self, started: Started, now: Timestamp) {
+    fn handle_started(&mut self, started: Started, now: Timestamp) {
         self.stopped = false;
         self.status.container = Some(Box::new(started.container));
         self.status.ports = started.ports;
@@ -441,7 +469,7 @@ impl TaskMachine {
         }
     }
 
-    fn ended(&mut self, ended: Ended, now: Timestamp) {
+    fn handle_exit(&mut self, ended: Ended, now: Timestamp) {
         if !ended.success {
             return self.exit_with_error(TaskReason::Failed, ended, now);
         }
@@ -454,51 +482,44 @@ impl TaskMachine {
         self.fail(reason, ended.reason, now);
     }
 
-    fn stopped(&mut self, now: Timestamp) {
+    fn handle_stopped(&mut self, now: Timestamp) {
         self.stopped = true;
         if self.assigned && !self.status.state.is_terminal() {
             self.end(TaskReason::Ordered, "shutdown", now);
         }
     }
 
-    fn failed(&mut self, operation: Operation, failure: Failure, now: Timestamp) -> bool {
+    fn handle_failure(&mut self, operation: Operation, failure: Failure, now: Timestamp) {
         self.survived_kill |= operation == Operation::Kill;
-        let (text, is_final) = match failure {
-            Failure::Retry(text) => (text, false),
-            Failure::Fatal(text) => (text, true),
-            Failure::Missing(text) => match operation {
-                Operation::Stop { .. } | Operation::Kill => {
-                    self.stopped(now);
-                    return false;
-                }
-                Operation::Remove => return true,
-                Operation::Prepare => (text, false),
-                Operation::Start | Operation::Wait if self.watched => {
+
+        match (operation, failure) {
+            (Operation::Stop { .. } | Operation::Kill, Failure::Missing(_)) => {
+                self.handle_stopped(now)
+            }
+            (Operation::Start | Operation::Wait, Failure::Missing(text)) => {
+                if self.watched {
                     self.fail(TaskReason::Lost, text, now);
-                    return false;
-                }
-                // A prune or a reboot removed it, which does not count as a restart attempt.
-                Operation::Start | Operation::Wait => {
+                } else {
+                    // A prune or a reboot removed it, which does not count as a restart attempt.
                     self.fail(TaskReason::Interrupted, VANISHED.to_owned(), now);
-                    return false;
                 }
-            },
-        };
-        match operation {
-            Operation::Prepare if is_final => self.fail(TaskReason::Rejected, text, now),
-            Operation::Start | Operation::Wait if is_final => {
+            }
+            (Operation::Prepare, Failure::Fatal(text)) => {
+                self.fail(TaskReason::Rejected, text, now)
+            }
+            (Operation::Start | Operation::Wait, Failure::Fatal(text)) => {
                 self.fail(TaskReason::Failed, text, now)
             }
             // The task keeps running. An unresponsive engine is reported in the node's status.
-            Operation::Wait => self.back_off(now),
-            _ => {
+            (Operation::Wait, Failure::Retry(_)) => self.back_off(now),
+            // Everything else is retried. Stopping and removing never give up.
+            (_, Failure::Retry(text) | Failure::Fatal(text) | Failure::Missing(text)) => {
                 if self.assigned && !self.status.state.is_terminal() {
                     self.set_wait_reason(text, now);
                 }
                 self.back_off(now);
             }
         }
-        false
     }
 
     fn back_off(&mut self, now: Timestamp) {
@@ -513,7 +534,7 @@ impl TaskMachine {
         self.status.state = state;
         self.status.message = message(text);
         self.status.err = Box::default();
-        self.stamp(now);
+        self.mark_status_changed(now);
     }
 
     /// Moves to a terminal state without an error.
@@ -534,18 +555,18 @@ impl TaskMachine {
         self.status.state = state;
         self.status.stated_reason = Some(reason);
         self.status.err = text.into();
-        self.stamp(now);
+        self.mark_status_changed(now);
     }
 
     /// Records why the task is blocked, unless the status already says so.
     fn set_wait_reason(&mut self, reason: String, now: Timestamp) {
         if *self.status.err != *reason {
             self.status.err = reason.into();
-            self.stamp(now);
+            self.mark_status_changed(now);
         }
     }
 
-    fn stamp(&mut self, now: Timestamp) {
+    fn mark_status_changed(&mut self, now: Timestamp) {
         self.status.timestamp = now;
         self.status.applied_by = None;
         self.status.applied_at = Timestamp::ZERO;

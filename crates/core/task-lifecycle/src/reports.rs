@@ -12,14 +12,21 @@ use crate::limits::{REPORT_RETRY_PAUSE, REPORT_TASKS_MAX};
 pub(crate) struct Reports {
     connected: bool,
     pending: BTreeSet<TaskId>,
-    /// The report's number, and the revision of each status in it.
-    in_flight: Option<(u64, BTreeMap<TaskId, u64>)>,
+    in_flight: Option<SentReport>,
+    /// The number of the last report.
     serial: u64,
     not_before: Timestamp,
     /// A session ended during a report. Managers reject the whole report and end the session if a
     /// restore has assigned one of its tasks to another node. Reporting therefore pauses until the
     /// next complete set of assignments.
     awaits_assignments: bool,
+}
+
+#[derive(Debug)]
+struct SentReport {
+    number: u64,
+    /// The revision of each status in the report.
+    revisions: BTreeMap<TaskId, u64>,
 }
 
 impl Reports {
@@ -31,8 +38,8 @@ impl Reports {
 
     pub(crate) fn disconnected(&mut self) {
         self.connected = false;
-        if let Some((_, tasks)) = self.in_flight.take() {
-            self.pending.extend(tasks.into_keys());
+        if let Some(sent) = self.in_flight.take() {
+            self.pending.extend(sent.revisions.into_keys());
             self.awaits_assignments = true;
         }
     }
@@ -48,20 +55,21 @@ impl Reports {
     }
 
     /// Removes a status that the managers already have or no longer need.
-    pub(crate) fn drop(&mut self, task: TaskId) {
+    pub(crate) fn remove(&mut self, task: TaskId) {
         self.pending.remove(&task);
-        if let Some((_, tasks)) = &mut self.in_flight {
-            tasks.remove(&task);
+        if let Some(sent) = &mut self.in_flight {
+            sent.revisions.remove(&task);
         }
     }
 
     /// Returns when the next report is due, or `None` if there is none or it cannot be sent.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
-        let is_free = self.connected && self.in_flight.is_none() && !self.pending.is_empty();
-        (is_free && !self.awaits_assignments).then_some(self.not_before)
+        let can_send = self.connected && self.in_flight.is_none() && !self.pending.is_empty();
+        (can_send && !self.awaits_assignments).then_some(self.not_before)
     }
 
-    /// Takes the next report. `revision` gives the revision of a task's status, if it has one.
+    /// Takes the next report, and returns its number and tasks. `revision` gives the revision of a
+    /// task's status, if it has one.
     pub(crate) fn take(
         &mut self,
         now: Timestamp,
@@ -70,21 +78,23 @@ impl Reports {
         if self.wake_at()? > now {
             return None;
         }
-        let mut tasks = BTreeMap::new();
-        while tasks.len() < REPORT_TASKS_MAX {
+
+        let mut revisions = BTreeMap::new();
+        while revisions.len() < REPORT_TASKS_MAX {
             let Some(task) = self.pending.pop_first() else {
                 break;
             };
             if let Some(revision) = revision(task) {
-                tasks.insert(task, revision);
+                revisions.insert(task, revision);
             }
         }
-        if tasks.is_empty() {
+        if revisions.is_empty() {
             return None;
         }
+
         self.serial += 1;
-        let ids = tasks.keys().copied().collect();
-        self.in_flight = Some((self.serial, tasks));
+        let ids = revisions.keys().copied().collect();
+        self.in_flight = Some(SentReport { number: self.serial, revisions });
         Some((self.serial, ids))
     }
 
@@ -96,12 +106,12 @@ impl Reports {
         now: Timestamp,
         revision: impl Fn(TaskId) -> Option<u64>,
     ) {
-        if self.in_flight.as_ref().is_none_or(|(id, _)| *id != report) {
+        let Some(sent) = self.in_flight.take_if(|sent| sent.number == report) else {
             return;
-        }
-        let (_, tasks) = self.in_flight.take().unwrap_or_default();
-        for (task, sent) in tasks {
-            if !accepted || revision(task).is_some_and(|r| r != sent) {
+        };
+
+        for (task, sent_revision) in sent.revisions {
+            if !accepted || revision(task).is_some_and(|current| current != sent_revision) {
                 self.pending.insert(task);
             }
         }
@@ -135,7 +145,7 @@ mod tests {
     #[test]
     fn a_task_that_is_unassigned_during_its_report_is_not_reported_again() {
         let mut reports = in_flight();
-        reports.drop(MOVED);
+        reports.remove(MOVED);
         reports.connected();
         reports.assignments_are_known();
         assert_eq!(next(&mut reports), Some(vec![OWN]));
@@ -146,7 +156,7 @@ mod tests {
         let mut reports = in_flight();
         reports.connected();
         assert_eq!(next(&mut reports), None);
-        reports.drop(MOVED);
+        reports.remove(MOVED);
         reports.assignments_are_known();
         assert_eq!(next(&mut reports), Some(vec![OWN]));
     }

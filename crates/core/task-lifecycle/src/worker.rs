@@ -1,4 +1,11 @@
-//! The state machine of all tasks of a node: inputs in, effects out.
+//! The state machine of all tasks of a node.
+//!
+//! An input marks tasks as dirty. [`Worker::handle`] then advances the [`TaskMachine`] of each
+//! dirty task, and sends the next status report if one is due.
+//!
+//! At startup, the executor lists the tasks that exist on the node. One without a stored record is
+//! *found* until a manager sends the complete set of assignments. If that set does not include it,
+//! it is a *leftover*, and is removed. See `design/agent.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +27,7 @@ pub struct Worker {
     dependencies: Dependencies,
     reports: Reports,
     timers: Timers<TaskId>,
+    /// The number of the last executor command.
     attempts: u64,
     /// The ID of the last assignments message, or `None` until a complete set arrives.
     last_message: Option<String>,
@@ -34,27 +42,34 @@ pub struct Worker {
     /// Found tasks that no manager knows of. Their slots and volumes are not known either.
     leftovers: BTreeSet<TaskId>,
     interlock: Interlock,
-    /// Tasks that are due to start, keyed by the task that blocks them. The key is `None` until the
-    /// executor has listed the existing tasks.
-    waiting: BTreeMap<Option<TaskId>, BTreeSet<TaskId>>,
+    /// Tasks that are due to start, by what blocks them.
+    waiting: BTreeMap<Blocker, BTreeSet<TaskId>>,
     /// Tasks to be advanced.
     dirty: BTreeSet<TaskId>,
     effects: Vec<Effect>,
+}
+
+/// What keeps a task from starting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Blocker {
+    /// The executor has not listed the existing tasks yet.
+    Listing,
+    Task(TaskId),
 }
 
 impl Worker {
     /// Creates a worker from stored tasks. The first [`Input::Tick`] is due immediately and resumes
     /// them.
     pub fn new(stored: impl IntoIterator<Item = StoredTask>) -> Self {
-        let mut this = Self::default();
-        for s in stored {
-            let id = s.task.id;
-            this.interlock.add(&s.task);
-            let machine = TaskMachine::restored(s.task, s.status, s.assigned, s.incomplete);
-            this.machines.insert(id, machine);
-            this.dirty.insert(id);
+        let mut worker = Self::default();
+        for record in stored {
+            let id = record.task.id;
+            worker.interlock.add(&record.task);
+            let machine = TaskMachine::restored(record);
+            worker.machines.insert(id, machine);
+            worker.dirty.insert(id);
         }
-        this
+        worker
     }
 
     /// Handles one input.
@@ -69,27 +84,32 @@ impl Worker {
                 self.reports.disconnected();
             }
             Input::Assignments(message) => self.apply_assignments(message),
-            Input::Done { task, attempt, outcome } => self.done(task, attempt, outcome, now),
-            Input::Found(tasks) => self.found(tasks),
+            Input::Done { task, attempt, outcome } => {
+                self.handle_outcome(task, attempt, outcome, now)
+            }
+            Input::Found(tasks) => self.handle_found(tasks),
             Input::Adopted(tasks) => self.adopt(tasks),
             Input::Described { hostname, platform } => {
                 self.interlock = Interlock::new(hostname, platform);
-                let tasks = self.machines.values().filter_map(|m| m.assignment.as_ref());
-                tasks.for_each(|task| self.interlock.add(task));
+                for task in self.machines.values().filter_map(|machine| machine.assignment.as_ref())
+                {
+                    self.interlock.add(task);
+                }
                 self.wake_all();
             }
             Input::Reported { report, accepted } => {
                 let machines = &self.machines;
-                let revision = |id| machines.get(&id).map(|m| m.revision);
+                let revision = |id| machines.get(&id).map(|machine| machine.revision);
                 self.reports.handle_response(report, accepted, now, revision);
             }
             Input::Tick => {}
         }
+
         while let Some(task) = self.timers.pop(now) {
             self.dirty.insert(task);
         }
         self.advance_all(now);
-        self.report(now);
+        self.send_report(now);
         std::mem::take(&mut self.effects)
     }
 
@@ -104,8 +124,8 @@ impl Worker {
 
     /// Returns the assigned tasks with their observed statuses.
     pub fn tasks(&self) -> impl Iterator<Item = (&Arc<Task>, &TaskStatus)> {
-        let assigned = self.machines.values().filter(|m| m.assigned);
-        assigned.filter_map(|m| Some((m.assignment.as_ref()?, &m.status)))
+        let assigned = self.machines.values().filter(|machine| machine.assigned);
+        assigned.filter_map(|machine| Some((machine.assignment.as_ref()?, &machine.status)))
     }
 
     /// Returns a task as a manager last sent it, or `None` if no manager knows it.
@@ -123,7 +143,7 @@ impl Worker {
         self.machines.is_empty()
     }
 
-    fn found(&mut self, tasks: Vec<TaskId>) {
+    fn handle_found(&mut self, tasks: Vec<TaskId>) {
         let is_unknown = |id: &TaskId| !self.machines.contains_key(id);
         self.found.extend(tasks.into_iter().filter(is_unknown));
         self.is_listed = true;
@@ -133,15 +153,18 @@ impl Worker {
 
     fn adopt(&mut self, tasks: Vec<TaskId>) {
         for id in tasks {
-            match self.machines.get_mut(&id) {
-                Some(machine) => machine.adopt(),
-                None => drop(self.adopted.insert(id)),
+            if let Some(machine) = self.machines.get_mut(&id) {
+                machine.adopt();
+            } else {
+                self.adopted.insert(id);
             }
         }
     }
 
     fn apply_assignments(&mut self, message: Assignments) {
-        if !message.complete && self.last_message.as_ref() != Some(&message.applies_to) {
+        let is_out_of_sequence =
+            !message.complete && self.last_message.as_ref() != Some(&message.applies_to);
+        if is_out_of_sequence {
             // Request only one resync, and ignore messages until the complete set arrives.
             if self.last_message.take().is_some() {
                 self.effects.push(Effect::Resync);
@@ -152,13 +175,16 @@ impl Worker {
         if message.complete {
             self.dependencies = Dependencies::default();
         }
-        let mut listed = BTreeSet::new();
+
         // Apply secrets and configs first, so that they exist before the tasks that need them.
-        let (tasks, dependencies) = split(message.changes);
+        let (tasks, dependencies): (Vec<_>, Vec<_>) =
+            message.changes.into_iter().partition(is_task_change);
         let has_dependencies = !dependencies.is_empty();
         for change in dependencies {
             self.apply_dependency(change);
         }
+
+        let mut listed = BTreeSet::new();
         for change in tasks {
             match change {
                 Change::UpdateTask(task) => {
@@ -169,20 +195,26 @@ impl Worker {
                 _ => {}
             }
         }
+
         if message.complete {
             self.is_complete = true;
             self.reports.assignments_are_known();
-            let is_gone = |(id, m): &(&TaskId, &TaskMachine)| m.assigned && !listed.contains(id);
-            let gone: Vec<_> = self.machines.iter().filter(is_gone).collect();
-            let gone: Vec<_> = gone.into_iter().map(|(id, _)| *id).collect();
-            for id in gone {
+            let unlisted: Vec<_> = self
+                .machines
+                .iter()
+                .filter(|(id, machine)| machine.assigned && !listed.contains(*id))
+                .map(|(id, _)| *id)
+                .collect();
+            for id in unlisted {
                 self.unassign(id);
             }
             self.remove_leftovers();
             self.wake_all();
         }
+
         if has_dependencies || message.complete {
-            let awaits_dependency = self.machines.iter().filter(|(_, m)| m.awaits_dependency);
+            let awaits_dependency =
+                self.machines.iter().filter(|(_, machine)| machine.awaits_dependency);
             self.dirty.extend(awaits_dependency.map(|(id, _)| *id));
         }
     }
@@ -190,50 +222,66 @@ impl Worker {
     fn apply_dependency(&mut self, change: Change) {
         let dependencies = &mut self.dependencies;
         match change {
-            Change::UpdateSecret(s) => drop(dependencies.secrets.insert(s.id, s)),
-            Change::RemoveSecret(id) => drop(dependencies.secrets.remove(&id)),
-            Change::UpdateConfig(c) => drop(dependencies.configs.insert(c.id, c)),
-            Change::RemoveConfig(id) => drop(dependencies.configs.remove(&id)),
+            Change::UpdateSecret(secret) => {
+                dependencies.secrets.insert(secret.id, secret);
+            }
+            Change::RemoveSecret(id) => {
+                dependencies.secrets.remove(&id);
+            }
+            Change::UpdateConfig(config) => {
+                dependencies.configs.insert(config.id, config);
+            }
+            Change::RemoveConfig(id) => {
+                dependencies.configs.remove(&id);
+            }
             Change::UpdateTask(_) | Change::RemoveTask(_) => {}
         }
     }
 
-    fn assign(&mut self, task: Arc<Task>, complete: bool) {
+    fn assign(&mut self, task: Arc<Task>, is_complete_set: bool) {
         let id = task.id;
         self.found.remove(&id);
         self.dirty.insert(id);
-        let mut machine = match self.machines.get_mut(&id) {
-            Some(machine) if !machine.assigned => {
-                machine.reassignment = Some(task);
-                return;
-            }
-            Some(machine) => {
-                let known = task.status.clone();
-                let before = machine.revision;
-                let old = machine.assignment.clone();
-                if machine.update(task.clone()) {
-                    old.inspect(|old| self.interlock.remove(old));
-                    self.interlock.add(&task);
-                    self.effects.push(persist(task, true));
-                }
-                if machine.revision != before {
-                    self.effects.push(persist_status(id, machine));
-                }
-                if machine.status_matches(&known) {
-                    self.reports.drop(id);
-                } else if complete {
-                    self.reports.add(id);
-                }
-                return;
-            }
-            None => TaskMachine::new(task.clone()),
+
+        let Some(machine) = self.machines.get_mut(&id) else {
+            return self.add_task(task);
         };
+        if !machine.assigned {
+            // The task starts over once its removal has finished.
+            machine.reassignment = Some(task);
+            return;
+        }
+
+        let old_revision = machine.revision;
+        let old_assignment = machine.assignment.clone();
+        if machine.update(task.clone()) {
+            if let Some(old) = old_assignment {
+                self.interlock.remove(&old);
+            }
+            self.interlock.add(&task);
+            self.effects.push(persist_task(task.clone(), true));
+        }
+        if machine.revision != old_revision {
+            self.effects.push(persist_status(id, machine));
+        }
+
+        // A complete set shows which statuses the managers have missed.
+        if machine.status_matches(&task.status) {
+            self.reports.remove(id);
+        } else if is_complete_set {
+            self.reports.add(id);
+        }
+    }
+
+    fn add_task(&mut self, task: Arc<Task>) {
+        let id = task.id;
+        let mut machine = TaskMachine::new(task.clone());
         if self.adopted.remove(&id) {
             machine.adopt();
         }
         self.interlock.add(&task);
         self.machines.insert(id, machine);
-        self.effects.push(persist(task, true));
+        self.effects.push(persist_task(task, true));
     }
 
     fn unassign(&mut self, id: TaskId) {
@@ -245,10 +293,11 @@ impl Worker {
         if !machine.assigned {
             return;
         }
+
         machine.assigned = false;
-        self.reports.drop(id);
+        self.reports.remove(id);
         if let Some(task) = machine.assignment.clone() {
-            self.effects.push(persist(task, false));
+            self.effects.push(persist_task(task, false));
         }
     }
 
@@ -265,38 +314,47 @@ impl Worker {
         }
     }
 
-    fn done(&mut self, id: TaskId, attempt: Attempt, outcome: CommandOutcome, now: Timestamp) {
+    fn handle_outcome(
+        &mut self,
+        id: TaskId,
+        attempt: Attempt,
+        outcome: CommandOutcome,
+        now: Timestamp,
+    ) {
         let Some(machine) = self.machines.get_mut(&id) else {
             return;
         };
-        let before = machine.revision;
-        let is_gone = machine.done(attempt, outcome, now);
+
+        let old_revision = machine.revision;
+        let is_removed = machine.handle_outcome(attempt, outcome, now);
         self.dirty.insert(id);
-        if machine.revision != before {
+        if machine.revision != old_revision {
             self.status_changed(id);
         }
-        if is_gone {
+        if is_removed {
             self.forget(id);
         }
     }
 
+    /// Deletes all state of a task whose resources were removed.
     fn forget(&mut self, id: TaskId) {
         debug_assert!(
-            self.machines.get(&id).is_none_or(|m| !m.assigned),
+            self.machines.get(&id).is_none_or(|machine| !machine.assigned),
             "what is assigned is never forgotten"
         );
-        let (assignment, reassignment) = match self.machines.remove(&id) {
-            Some(machine) => (machine.assignment, machine.reassignment),
-            None => (None, None),
-        };
-        assignment.inspect(|task| self.interlock.remove(task));
+
+        let machine = self.machines.remove(&id);
+        if let Some(task) = machine.as_ref().and_then(|machine| machine.assignment.as_ref()) {
+            self.interlock.remove(task);
+        }
         self.leftovers.remove(&id);
-        self.wake(id);
+        self.wake_blocked_by(id);
         self.timers.clear(id);
         self.dirty.remove(&id);
-        self.reports.drop(id);
+        self.reports.remove(id);
         self.effects.push(Effect::Persist(Write::Forget(id)));
-        if let Some(task) = reassignment {
+
+        if let Some(task) = machine.and_then(|machine| machine.reassignment) {
             self.assign(task, true);
         }
     }
@@ -305,22 +363,23 @@ impl Worker {
         self.dependencies.is_complete = self.last_message.is_some();
         while let Some(id) = self.dirty.pop_first() {
             let clearance = self.clearance(id, now);
-            self.wake(id);
+            self.wake_blocked_by(id);
             let Some(machine) = self.machines.get_mut(&id) else {
                 continue;
             };
+
             let attempt = Attempt(self.attempts + 1);
-            let before = machine.revision;
+            let old_revision = machine.revision;
             let command = machine.advance(now, &self.dependencies, clearance, attempt);
             self.timers.set(id, machine.deadline());
-            let has_changed = machine.revision != before;
-            if has_changed {
+            if machine.revision != old_revision {
                 self.status_changed(id);
             }
+
             if let Some(command) = command {
                 debug_assert!(
                     !matches!(command, crate::Command::Remove)
-                        || self.machines.get(&id).is_some_and(|m| !m.assigned),
+                        || self.machines.get(&id).is_some_and(|machine| !machine.assigned),
                     "only what a manager took away is removed"
                 );
                 self.attempts = attempt.0;
@@ -332,18 +391,21 @@ impl Worker {
     /// Decides whether a task may start now. If another task blocks it, the task is registered in
     /// `waiting`, and is checked again whenever the blocking task is advanced.
     fn clearance(&mut self, id: TaskId, now: Timestamp) -> Clearance {
-        let machine = self.machines.get(&id).filter(|m| m.is_due_to_start(now));
-        let task = machine.and_then(|m| m.assignment.as_ref());
+        let machine = self.machines.get(&id).filter(|machine| machine.is_due_to_start(now));
+        let task = machine.and_then(|machine| machine.assignment.as_ref());
         let Some(task) = task.filter(|task| !task.is_unmanaged()) else {
             return Clearance::Granted;
         };
-        let (awaited, clearance) = match self.conflict(task) {
-            _ if !self.is_listed => (None, Clearance::Pending),
-            Some(conflict) => (Some(conflict.with), Clearance::Denied(conflict.reason)),
-            None => return Clearance::Granted,
-        };
-        self.waiting.entry(awaited).or_default().insert(id);
-        clearance
+
+        if !self.is_listed {
+            self.waiting.entry(Blocker::Listing).or_default().insert(id);
+            return Clearance::Pending;
+        }
+        if let Some(conflict) = self.conflict(task) {
+            self.waiting.entry(Blocker::Task(conflict.with)).or_default().insert(id);
+            return Clearance::Denied(conflict.reason);
+        }
+        Clearance::Granted
     }
 
     fn conflict(&self, task: &Task) -> Option<Conflict> {
@@ -365,6 +427,7 @@ impl Worker {
                 machine.presence() == Presence::Stopping && (has_volumes || !machine.survived_kill)
             })
         };
+
         let (with, what) = match self.found.first() {
             Some(id) => (*id, "to be identified by a manager"),
             None => (*self.leftovers.iter().find(blocks)?, "to stop"),
@@ -374,8 +437,8 @@ impl Worker {
     }
 
     /// Marks the tasks that wait for task `id` to be advanced again.
-    fn wake(&mut self, id: TaskId) {
-        let waiting = self.waiting.remove(&Some(id));
+    fn wake_blocked_by(&mut self, id: TaskId) {
+        let waiting = self.waiting.remove(&Blocker::Task(id));
         self.dirty.extend(waiting.into_iter().flatten());
     }
 
@@ -395,19 +458,22 @@ impl Worker {
         }
     }
 
-    fn report(&mut self, now: Timestamp) {
+    fn send_report(&mut self, now: Timestamp) {
         let machines = &self.machines;
-        let revision = |id| machines.get(&id).filter(|m| m.assigned).map(|m| m.revision);
+        let revision = |id| {
+            machines.get(&id).filter(|machine| machine.assigned).map(|machine| machine.revision)
+        };
         let Some((report, tasks)) = self.reports.take(now, revision) else {
             return;
         };
-        let status = |id: TaskId| machines.get(&id).map(|m| (id, m.status.clone()));
+
+        let status = |id: TaskId| machines.get(&id).map(|machine| (id, machine.status.clone()));
         let statuses = tasks.into_iter().filter_map(status).collect();
         self.effects.push(Effect::Report { report, statuses });
     }
 }
 
-fn persist(task: Arc<Task>, assigned: bool) -> Effect {
+fn persist_task(task: Arc<Task>, assigned: bool) -> Effect {
     Effect::Persist(Write::Task { task, assigned })
 }
 
@@ -416,8 +482,6 @@ fn persist_status(task: TaskId, machine: &TaskMachine) -> Effect {
     Effect::Persist(Write::Status { task, status })
 }
 
-/// Splits changes into those of tasks and those of secrets and configs.
-fn split(changes: Vec<Change>) -> (Vec<Change>, Vec<Change>) {
-    let is_task = |c: &Change| matches!(c, Change::UpdateTask(_) | Change::RemoveTask(_));
-    changes.into_iter().partition(is_task)
+fn is_task_change(change: &Change) -> bool {
+    matches!(change, Change::UpdateTask(_) | Change::RemoveTask(_))
 }
