@@ -5,45 +5,51 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use constraint::affinity::{Affinity, Key};
-use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
+use types::{Node, NodeId, ServiceId, Task, TaskId, TaskState};
 
 use crate::index::occupied;
 
 /// Returns the services that an affinity matches.
-pub(crate) fn services(affinity: &Affinity, view: &State) -> BTreeSet<ServiceId> {
+pub(crate) fn matching_services(affinity: &Affinity, view: &State) -> BTreeSet<ServiceId> {
     if affinity.is_static() || affinity.selects_tasks() {
         return BTreeSet::new();
     }
-    let all = view.services().iter();
-    all.filter(|s| affinity.matches_service(s)).map(|s| s.id).collect()
+    view.services()
+        .iter()
+        .filter(|service| affinity.matches_service(service))
+        .map(|service| service.id)
+        .collect()
 }
 
-/// Whether a matching task other than `without` is active on the node.
-pub(crate) fn finds_task(
+/// Whether a matching task other than `ignored_task` is active on the node.
+pub(crate) fn has_matching_task(
     affinity: &Affinity,
     view: &State,
     node: NodeId,
-    without: Option<TaskId>,
+    ignored_task: Option<TaskId>,
 ) -> bool {
-    active_tasks(view, node, without).any(|t| affinity.matches_task(t))
+    active_tasks(view, node, ignored_task).any(|task| affinity.matches_task(task))
 }
 
-/// Whether the node has a matching object, ignoring the task `without`. Needs no index.
-pub(crate) fn finds(
+/// Whether the node has a matching object, ignoring the task `ignored_task`. Needs no index.
+pub(crate) fn has_match(
     affinity: &Affinity,
     view: &State,
     node: &Node,
-    without: Option<TaskId>,
+    ignored_task: Option<TaskId>,
 ) -> bool {
     match affinity.key() {
         Key::Image => affinity.matches_node_images(node),
-        Key::Task | Key::ContainerLabel(_) => finds_task(affinity, view, node.id, without),
+        Key::Task | Key::ContainerLabel(_) => {
+            has_matching_task(affinity, view, node.id, ignored_task)
+        }
         Key::Service | Key::Volume | Key::ServiceLabel(_) => {
-            let tasks = active_tasks(view, node.id, without);
-            let services: BTreeSet<ServiceId> = tasks.filter_map(|t| t.service_id).collect();
-            let services = services.into_iter();
-            let mut services = services.filter_map(|id| view.services().get(id));
-            services.any(|s: &Arc<Service>| affinity.matches_service(s))
+            let tasks = active_tasks(view, node.id, ignored_task);
+            let services: BTreeSet<ServiceId> = tasks.filter_map(|task| task.service_id).collect();
+            services
+                .into_iter()
+                .filter_map(|id| view.services().get(id))
+                .any(|service| affinity.matches_service(service))
         }
     }
 }
@@ -52,12 +58,12 @@ pub(crate) fn finds(
 fn active_tasks(
     view: &State,
     node: NodeId,
-    without: Option<TaskId>,
+    ignored_task: Option<TaskId>,
 ) -> impl Iterator<Item = &Arc<Task>> {
     let counts = move |task: &&Arc<Task>| {
         occupied(task).is_some()
             && task.desired_state <= TaskState::Complete
-            && Some(task.id) != without
+            && Some(task.id) != ignored_task
     };
     view.tasks().on_node(node).filter(counts)
 }

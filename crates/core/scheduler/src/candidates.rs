@@ -6,7 +6,8 @@
 //!
 //! Nodes that run the group's service, or a service that its affinities match, rank differently for
 //! the group than for its class. These *exceptions* are evaluated separately. A recurring group
-//! with many exceptions gets its own ranking in the [`RankingCache`].
+//! with many exceptions gets its own ranking in the [`RankingCache`]. See "Index" in
+//! `design/scheduling.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,9 +23,9 @@ use crate::filter;
 use crate::index::{NodeIndex, NodePos};
 use crate::queue::GroupKey;
 use crate::ranking::{LeafId, RankEntry, Ranking};
-use crate::ranking_cache::RankingCache;
+use crate::ranking_cache::{CacheLookup, RankingCache};
 use crate::requirements::Load;
-use crate::spread::{Candidate, Leaf, Order, Rank, Tree, order};
+use crate::spread::{Candidate, Leaf, Order, Rank, Tree};
 
 /// Visiting a node through the ranking costs about four times as much as in a sequential scan.
 const RANKED_VISIT_COST: usize = 4;
@@ -59,13 +60,13 @@ pub(crate) struct Search<'a> {
 
 impl Search<'_> {
     /// Finds the candidates for `tasks` tasks, and arranges them by placement preference and rank.
-    pub(crate) fn tree(&mut self, index: &mut NodeIndex, tasks: usize) -> Tree {
-        let found = self.first_ranked(index, tasks);
-        if !self.class.reqs.spread.is_empty() {
-            let found = found.unwrap_or_else(|| self.all(index));
-            return self.by_preference(index, found);
+    pub(crate) fn build_tree(&mut self, index: &mut NodeIndex, tasks: usize) -> Tree {
+        let candidates = self.search_ranking(index, tasks);
+        if !self.class.requirements.spread.is_empty() {
+            let candidates = candidates.unwrap_or_else(|| self.scan_all_nodes(index));
+            return self.group_by_branch(index, candidates);
         }
-        Tree::flat(found.unwrap_or_else(|| best(self.all(index), tasks)))
+        Tree::flat(candidates.unwrap_or_else(|| keep_best(self.scan_all_nodes(index), tasks)))
     }
 
     /// Charges one task to a candidate. Returns the node's new rank and the task's load, or `None`
@@ -73,23 +74,26 @@ impl Search<'_> {
     pub(crate) fn place(
         &self,
         index: &mut NodeIndex,
-        (before, pos): Candidate,
+        candidate: Candidate,
     ) -> Option<(Rank, Load)> {
-        let (reqs, service) = (&self.class.reqs, self.key.service);
+        let pos = candidate.pos;
         if !self.has_capacity(index, pos) || !self.is_below_max_replicas(index, pos) {
             return None;
         }
+
+        let requirements = &self.class.requirements;
+        let service = self.key.service;
         let load = Load {
-            nano_cpus: reqs.nano_cpus,
-            memory_bytes: reqs.memory_bytes,
-            ports: reqs.ports.clone(),
+            nano_cpus: requirements.nano_cpus,
+            memory_bytes: requirements.memory_bytes,
+            ports: requirements.ports.clone(),
             generic: self.claim(index, pos),
             active: true,
             nominated: false,
-            preemptible: service.map(|_| self.key.priority.0),
+            preemptible: service.is_some().then_some(self.key.priority.0),
         };
         let service_tasks = index.charge(pos, service, &load);
-        Some((self.rank(index, pos, service_tasks, before.order.0), load))
+        Some((self.rank(index, pos, service_tasks, candidate.rank.order.score), load))
     }
 
     /// Ranks a node, if it has capacity.
@@ -105,56 +109,53 @@ impl Search<'_> {
         pos: NodePos,
         service_tasks: u32,
     ) -> Option<Candidate> {
-        let limit = self.class.reqs.max_replicas;
-        let below = limit == 0 || u64::from(service_tasks) < limit;
-        let fits = below && self.has_capacity(index, pos);
-        fits.then(|| (self.rank(index, pos, service_tasks, 0), pos))
+        let fits = self.class.requirements.allows_another_replica(service_tasks.into())
+            && self.has_capacity(index, pos);
+        fits.then(|| Candidate { rank: self.rank(index, pos, service_tasks, 0), pos })
     }
 
     /// Scans all feasible nodes. The service's task counts are also sorted by position, so one
     /// merge pass reads both.
-    fn all(&self, index: &NodeIndex) -> Vec<Candidate> {
-        let counts = index.service(self.key.service);
-        let mut counts = counts.into_iter().flatten().peekable();
-        let mut found = Vec::with_capacity(self.class.fitting().len());
+    fn scan_all_nodes(&self, index: &NodeIndex) -> Vec<Candidate> {
+        let mut counts = index.service(self.key.service).into_iter().flatten().peekable();
+        let mut candidates = Vec::with_capacity(self.class.fitting().len());
         for pos in self.class.fitting() {
-            while counts.next_if(|(at, _)| *at < pos).is_some() {}
-            let here = counts.next_if(|(at, _)| *at == pos);
-            let service_tasks = here.map_or(0, |(_, count)| *count);
-            found.extend(self.candidate_with_count(index, *pos, service_tasks));
+            while counts.next_if(|(counted, _)| *counted < pos).is_some() {}
+            let on_node = counts.next_if(|(counted, _)| *counted == pos);
+            let service_tasks = on_node.map_or(0, |(_, count)| *count);
+            candidates.extend(self.candidate_with_count(index, *pos, service_tasks));
         }
-        found
+        candidates
     }
 
     fn has_capacity(&self, index: &NodeIndex, pos: NodePos) -> bool {
         let entry = index.entry(pos);
-        let fits = |node| filter::check_capacity(&self.class.reqs, node, &entry.usage).is_none();
+        let fits =
+            |node| filter::check_capacity(&self.class.requirements, node, &entry.usage).is_none();
         entry.node.as_deref().is_some_and(fits) && self.class.affinities.hold(index, self.view, pos)
     }
 
     fn is_below_max_replicas(&self, index: &NodeIndex, pos: NodePos) -> bool {
-        let limit = self.class.reqs.max_replicas;
+        let limit = self.class.requirements.max_replicas;
         limit == 0 || u64::from(index.service_tasks(self.key.service, pos)) < limit
     }
 
     fn rank(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32, last_draw: u32) -> Rank {
         let entry = index.entry(pos);
         let weight = || {
-            let node = entry.node.as_ref();
-            node.map_or(0, |n| entry.usage.weight(&self.class.reqs, n))
+            entry.node.as_ref().map_or(0, |node| entry.usage.weight(&self.class.requirements, node))
         };
-        let tasks = entry.usage.active;
+        let next_draw = || draw(self.seed, entry.id, last_draw);
+
         Rank {
             failures: penalty(self.failed, entry.id),
             misses: self.class.misses(pos, index, self.view),
-            order: order(self.strategy, (service_tasks, tasks), weight, || {
-                draw(self.seed, entry.id, last_draw)
-            }),
-            pulls: self.pulls(pos),
+            order: Order::new(self.strategy, service_tasks, entry.usage.active, weight, next_draw),
+            pulls: self.must_pull(pos),
         }
     }
 
-    fn pulls(&self, pos: NodePos) -> bool {
+    fn must_pull(&self, pos: NodePos) -> bool {
         let holders = self.holders.as_ref();
         holders.is_some_and(|positions| !positions.contains(&pos))
     }
@@ -162,35 +163,51 @@ impl Search<'_> {
     fn claim(&self, index: &NodeIndex, pos: NodePos) -> Vec<GenericResource> {
         let entry = index.entry(pos);
         let node = entry.node.as_ref();
-        node.map_or_else(Vec::new, |n| entry.usage.claim(&self.class.reqs, n))
+        node.map_or_else(Vec::new, |node| entry.usage.claim(&self.class.requirements, node))
     }
 
     /// Returns the exceptions and the best `tasks` nodes of each branch; no other node can win.
     /// Nodes with a failure penalty do not count toward that number. Returns `None` if a full scan
     /// is cheaper.
-    fn first_ranked(&mut self, index: &mut NodeIndex, tasks: usize) -> Option<Vec<Candidate>> {
-        let visits = tasks.saturating_mul(self.class.leaf_count() as usize);
-        let left = (self.class.fitting().len() / RANKED_VISIT_COST).checked_sub(visits + 1)?;
-        match self.exceptions(index, tasks, left) {
-            Some(exceptions) if self.class.affinities.requires_match() => {
-                Some(self.rank_exceptions(index, &exceptions))
-            }
-            Some(exceptions) => {
-                self.class.rank(self.strategy, index);
-                self.by_ranking(index, self.class.ranking()?, tasks, &exceptions)
-            }
-            None => {
-                let mut ranking = self.ranking_cache.take(self.key, index, left)?;
-                Ranking::refresh(&mut ranking, self.strategy, index, |pos, index| {
-                    self.rank_entry(index, pos)
-                });
-                let ranking = ranking?;
-                let exceptions = self.few_holders(tasks).cloned().unwrap_or_default();
-                let found = self.by_ranking(index, &ranking, tasks, &exceptions);
-                self.ranking_cache.put(self.key, ranking, index);
-                found
-            }
+    fn search_ranking(&mut self, index: &mut NodeIndex, tasks: usize) -> Option<Vec<Candidate>> {
+        // What a full scan would cost, in visits, beyond those that the walk needs in any case.
+        let walk_visits = tasks.saturating_mul(self.class.leaf_count() as usize);
+        let spare_visits =
+            (self.class.fitting().len() / RANKED_VISIT_COST).checked_sub(walk_visits + 1)?;
+
+        let Some(exceptions) = self.exceptions(index, tasks, spare_visits) else {
+            return self.search_group_ranking(index, tasks, spare_visits);
+        };
+        if self.class.affinities.requires_match() {
+            // Only the exceptions run a matching service.
+            return Some(self.rank_exceptions(index, &exceptions));
         }
+
+        self.class.refresh_ranking(self.strategy, index);
+        self.collect_from_ranking(index, self.class.ranking()?, tasks, &exceptions)
+    }
+
+    /// Like [`Self::search_ranking`], for a group with too many exceptions to use that of its
+    /// class.
+    fn search_group_ranking(
+        &mut self,
+        index: &mut NodeIndex,
+        tasks: usize,
+        changes_max: usize,
+    ) -> Option<Vec<Candidate>> {
+        let cached = match self.ranking_cache.take(self.key, index, changes_max) {
+            CacheLookup::Hit(ranking) => Some(ranking),
+            CacheLookup::WorthBuilding => None,
+            CacheLookup::ScanIsCheaper => return None,
+        };
+        let ranking = Ranking::refresh(cached, self.strategy, index, |pos, index| {
+            self.rank_entry(index, pos)
+        });
+
+        let exceptions = self.few_holders(tasks).cloned().unwrap_or_default();
+        let candidates = self.collect_from_ranking(index, &ranking, tasks, &exceptions);
+        self.ranking_cache.put(self.key, ranking, index);
+        candidates
     }
 
     /// Returns the nodes that rank differently for the group than for its class, or `None` if they
@@ -201,16 +218,19 @@ impl Search<'_> {
         tasks: usize,
         limit: usize,
     ) -> Option<BTreeSet<NodePos>> {
-        let own = self.strategy == Strategy::Spread || self.class.reqs.max_replicas > 0;
-        let own = own.then_some(self.key.service);
-        let named = self.class.affinities.services()?.map(Some);
-        let mut left = limit;
+        let own_tasks_matter =
+            self.strategy == Strategy::Spread || self.class.requirements.max_replicas > 0;
+        let own_service = own_tasks_matter.then_some(self.key.service);
+        let matched_services = self.class.affinities.services()?.map(Some);
+
+        let mut remaining = limit;
         let mut exceptions = BTreeSet::new();
-        for service in own.into_iter().chain(named) {
+        for service in own_service.into_iter().chain(matched_services) {
             let positions = index.service(service);
-            left = left.checked_sub(positions.map_or(0, BTreeMap::len))?;
+            remaining = remaining.checked_sub(positions.map_or(0, BTreeMap::len))?;
             exceptions.extend(positions.into_iter().flat_map(BTreeMap::keys));
         }
+
         if let Some(holders) = self.few_holders(tasks) {
             exceptions.extend(holders.iter());
         }
@@ -222,9 +242,10 @@ impl Search<'_> {
         if !self.class.fits(pos) {
             return None;
         }
-        let (rank, _) = self.candidate(index, pos)?;
+
+        let rank = self.candidate(index, pos)?.rank;
         let order = match self.strategy {
-            Strategy::Random => (0, 0),
+            Strategy::Random => Order::default(),
             Strategy::Spread | Strategy::Binpack => rank.order,
         };
         Some(RankEntry {
@@ -243,18 +264,19 @@ impl Search<'_> {
 
     /// Returns the exceptions and the best other nodes of each branch, or `None` if random draws
     /// find too few.
-    fn by_ranking(
+    fn collect_from_ranking(
         &self,
         index: &NodeIndex,
         ranking: &Ranking,
         tasks: usize,
         exceptions: &BTreeSet<NodePos>,
     ) -> Option<Vec<Candidate>> {
-        let mut found = self.rank_exceptions(index, exceptions);
+        let mut candidates = self.rank_exceptions(index, exceptions);
         let by_image = self.holders.is_some() && self.few_holders(tasks).is_none();
         let mut entropy = SeededEntropy::new(self.seed);
+
         for leaf in 0..self.class.leaf_count() {
-            let more = match self.strategy {
+            let of_branch = match self.strategy {
                 Strategy::Random => self.draw_candidates(
                     index,
                     ranking.lists(leaf),
@@ -264,31 +286,30 @@ impl Search<'_> {
                 )?,
                 Strategy::Spread | Strategy::Binpack => {
                     let stop = StopCondition::new(tasks, by_image);
-                    self.sorted(index, ranking.sorted(leaf), stop, exceptions)
+                    self.walk_ranking(index, ranking.sorted(leaf), stop, exceptions)
                 }
             };
-            found.extend(more);
+            candidates.extend(of_branch);
         }
-        Some(found)
+        Some(candidates)
     }
 
     /// Returns the nodes that have the image, if they are few enough to treat as exceptions.
     fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<NodePos>> {
-        let holders = self.holders.as_deref();
-        holders.filter(|h| h.len() <= tasks + HOLDERS_FEW)
+        self.holders.as_deref().filter(|holders| holders.len() <= tasks + HOLDERS_FEW)
     }
 
     /// Collects candidates in ranking order, skipping the exceptions, until `stop` is reached.
-    fn sorted<'f>(
+    fn walk_ranking<'f>(
         &self,
         index: &NodeIndex,
         ranking: impl Iterator<Item = &'f RankEntry>,
         mut stop: StopCondition,
         exceptions: &BTreeSet<NodePos>,
     ) -> Vec<Candidate> {
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         for entry in ranking {
-            let level = (entry.misses, entry.order);
+            let level = Level { misses: entry.misses, order: entry.order };
             if stop.is_reached(level) {
                 break;
             }
@@ -296,11 +317,11 @@ impl Search<'_> {
                 continue;
             }
             if let Some(candidate) = self.candidate(index, entry.pos) {
-                stop.count(level, candidate.0);
-                found.push(candidate);
+                stop.count(level, candidate.rank);
+                candidates.push(candidate);
             }
         }
-        found
+        candidates
     }
 
     /// Draws random nodes until there is one per task, or returns `None` after too many draws.
@@ -313,41 +334,49 @@ impl Search<'_> {
         exceptions: &BTreeSet<NodePos>,
         entropy: &mut SeededEntropy,
     ) -> Option<Vec<Candidate>> {
-        let mut found = Vec::new();
-        let mut good = 0;
-        let mut visit = |pos: NodePos, found: &mut Vec<Candidate>| {
-            let open = !exceptions.contains(&pos);
-            if let Some(candidate) = open.then(|| self.candidate(index, pos)).flatten() {
-                good += usize::from(candidate.0.failures == 0);
-                found.push(candidate);
-            }
-            good >= tasks
+        let mut candidates = Vec::new();
+        let mut unpenalized = 0;
+        let visit = |pos: NodePos| {
+            if exceptions.contains(&pos) { None } else { self.candidate(index, pos) }
         };
+        let draws_max = tasks.saturating_mul(DRAWS_PER_TASK_MAX);
+
         for positions in lists {
-            if positions.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
-                if positions.iter().fold(false, |_, pos| visit(*pos, &mut found)) {
+            // Taking all of a short list costs no more than drawing from it.
+            if positions.len() <= draws_max {
+                for candidate in positions.iter().filter_map(|pos| visit(*pos)) {
+                    unpenalized += usize::from(candidate.rank.failures == 0);
+                    candidates.push(candidate);
+                }
+                if unpenalized >= tasks {
                     break;
                 }
                 continue;
             }
+
             let mut seen = BTreeSet::new();
-            let mut draws = tasks * DRAWS_PER_TASK_MAX;
-            loop {
-                let at = usize::try_from(entropy.below(positions.len() as u64)).ok()?;
-                if seen.insert(at) && visit(positions[at], &mut found) {
-                    return Some(found);
+            for _ in 0..=draws_max {
+                let drawn = usize::try_from(entropy.below(positions.len() as u64)).ok()?;
+                if seen.insert(drawn)
+                    && let Some(candidate) = visit(positions[drawn])
+                {
+                    unpenalized += usize::from(candidate.rank.failures == 0);
+                    candidates.push(candidate);
                 }
-                draws = draws.checked_sub(1)?;
+                if unpenalized >= tasks {
+                    return Some(candidates);
+                }
             }
+            return None;
         }
-        Some(found)
+        Some(candidates)
     }
 
     /// Groups candidates by branch. The service's tasks on full nodes also count for their branch.
-    fn by_preference(&self, index: &NodeIndex, candidates: Vec<Candidate>) -> Tree {
+    fn group_by_branch(&self, index: &NodeIndex, candidates: Vec<Candidate>) -> Tree {
         let mut leaves: BTreeMap<LeafId, Leaf> = BTreeMap::new();
         for candidate in candidates {
-            if let Some(leaf) = self.class.leaf(candidate.1) {
+            if let Some(leaf) = self.class.leaf(candidate.pos) {
                 leaves.entry(leaf).or_default().candidates.push(candidate);
             }
         }
@@ -356,14 +385,19 @@ impl Search<'_> {
                 leaves.entry(leaf).or_default().tasks += u64::from(*tasks);
             }
         }
+
         let paths = self.class.paths().iter();
         let leaves = paths.filter_map(|(path, id)| Some((path.clone(), leaves.remove(id)?)));
-        Tree::new(leaves.collect(), self.class.reqs.spread.len())
+        Tree::new(leaves.collect(), self.class.requirements.spread.len())
     }
 }
 
 /// The sort key of a class's ranking: unsatisfied soft expressions, then the strategy's order.
-type Level = (u8, Order);
+#[derive(Clone, Copy, PartialEq)]
+struct Level {
+    misses: u8,
+    order: Order,
+}
 
 /// Decides when a walk through the ranking can stop.
 struct StopCondition {
@@ -371,58 +405,63 @@ struct StopCondition {
     /// Whether the image breaks ties. If so, the walk continues through a level until enough of its
     /// nodes have the image.
     by_image: bool,
-    good: usize,
+    /// The number of counted nodes, which are those without a failure penalty.
+    unpenalized: usize,
     /// The level at which the walk had found one node without a failure penalty for each task.
     boundary: Option<Level>,
     /// The number of counted nodes that no later node can outrank: all nodes of earlier levels, and
     /// the nodes of the current level that have the image.
-    sure: usize,
+    unbeatable: usize,
     /// The level of the node counted last.
     last: Option<Level>,
 }
 
 impl StopCondition {
     fn new(tasks: usize, by_image: bool) -> Self {
-        Self { tasks, by_image, good: 0, boundary: None, sure: 0, last: None }
+        Self { tasks, by_image, unpenalized: 0, boundary: None, unbeatable: 0, last: None }
     }
 
     /// Whether no node of this level or a later one can be among the best.
     fn is_reached(&self, level: Level) -> bool {
-        let full = self.good >= self.tasks;
-        full && (!self.by_image || self.sure >= self.tasks || self.boundary != Some(level))
+        let has_enough = self.unpenalized >= self.tasks;
+        has_enough
+            && (!self.by_image || self.unbeatable >= self.tasks || self.boundary != Some(level))
     }
 
     fn count(&mut self, level: Level, rank: Rank) {
         if rank.failures > 0 {
             return;
         }
+
         if self.last != Some(level) {
             self.last = Some(level);
-            self.sure = self.good;
+            self.unbeatable = self.unpenalized;
         }
-        self.good += 1;
-        self.sure += usize::from(!rank.pulls);
-        if self.good >= self.tasks && self.boundary.is_none() {
+        self.unpenalized += 1;
+        self.unbeatable += usize::from(!rank.pulls);
+        if self.unpenalized >= self.tasks && self.boundary.is_none() {
             self.boundary = Some(level);
         }
     }
 }
 
-/// Returns a node's next score for the `random` strategy: its previous score `before` (initially 0)
-/// plus a random interval. The node with the lowest score gets the task.
+/// Returns a node's next score for the `random` strategy: its `previous` score (initially 0) plus a
+/// random interval. The node with the lowest score gets the task.
 ///
 /// Intervals are exponentially distributed (piecewise linear between powers of two). That
 /// distribution is memoryless, so every node is equally likely to be next.
-pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
+pub(crate) fn draw(seed: u64, node: NodeId, previous: u32) -> u32 {
     let bytes = node.to_bytes();
     let (high, low) = bytes.split_at(8);
-    let word = |half: &[u8]| half.iter().fold(0u64, |word, b| (word << 8) | u64::from(*b));
-    let mixed = seed ^ word(high).rotate_left(17) ^ word(low) ^ (u64::from(before) << 32);
+    let word = |half: &[u8]| half.iter().fold(0u64, |word, byte| (word << 8) | u64::from(*byte));
+    let mixed = seed ^ word(high).rotate_left(17) ^ word(low) ^ (u64::from(previous) << 32);
     let drawn = SeededEntropy::new(mixed).next_u64() | 1;
+
+    // Approximate `-log2(drawn / 2^64)` as a fixed-point number with 16 fractional bits.
     let zeros = drawn.leading_zeros();
-    let rest = (drawn << zeros << 1) >> 48;
-    let pause = (zeros << 16) + (0xffff - u32::try_from(rest).unwrap_or(0));
-    before.saturating_add(pause)
+    let fraction = (drawn << zeros << 1) >> 48;
+    let interval = (zeros << 16) + (0xffff - u32::try_from(fraction).unwrap_or(0));
+    previous.saturating_add(interval)
 }
 
 /// Derives a group's random seed from the ID of its first task.
@@ -432,7 +471,7 @@ pub(crate) fn seed_of(first: Option<&TaskId>) -> u64 {
 }
 
 /// Keeps the best `tasks` candidates. Each can take at least one task, so no worse one is needed.
-fn best(mut candidates: Vec<Candidate>, tasks: usize) -> Vec<Candidate> {
+fn keep_best(mut candidates: Vec<Candidate>, tasks: usize) -> Vec<Candidate> {
     if (1..candidates.len()).contains(&tasks) {
         candidates.select_nth_unstable(tasks);
         candidates.truncate(tasks);

@@ -1,6 +1,9 @@
 //! Equivalence classes: tasks with identical requirements share their filter results.
 //!
 //! The node filters run once per class and node, and again only when the node changes.
+//!
+//! A class also owns the [`Ranking`] of its nodes, and remembers why its groups are
+//! [`Unschedulable`]. See "Index" in `design/scheduling.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use crate::ranking::Content;
 use crate::ranking::{LeafId, RankEntry, Ranking};
 use crate::requirements::Requirements;
 use crate::resolved_affinities::ResolvedAffinities;
-use crate::spread::{order, path};
+use crate::spread::{Order, branch_path};
 
 /// The maximum number of idle classes (classes without pending tasks). They stay cached because a
 /// restart of a task needs its class again. At 100,000 nodes, 64 classes take 32 MiB.
@@ -48,14 +51,16 @@ pub(crate) enum Verdict {
 #[derive(Debug)]
 pub(crate) struct Class {
     /// Their requirements.
-    pub(crate) reqs: Requirements,
+    pub(crate) requirements: Requirements,
     constraints: Constraints,
     /// Affinities to what runs on a node.
     pub(crate) affinities: ResolvedAffinities,
     /// For each node position, the number of soft constraints and soft image affinities that the
     /// node does not satisfy. Empty if the class has no such expressions.
     misses: Vec<u8>,
+    /// The number of pending tasks.
     tasks: usize,
+    /// The verdict of the node filters for each position.
     verdicts: Vec<Verdict>,
     fitting: Vec<NodePos>,
     /// The branch of each node, if there are placement preferences.
@@ -63,7 +68,8 @@ pub(crate) struct Class {
     /// The branches that have or once had a node.
     paths: BTreeMap<Vec<String>, LeafId>,
     ranking: Option<Ranking>,
-    known: bool,
+    /// Whether the node filters have run. They first run when the class is scheduled.
+    is_evaluated: bool,
     /// The unschedulable groups, if any.
     pub(crate) waiting: Option<Unschedulable>,
 }
@@ -89,7 +95,7 @@ pub(crate) struct Classes {
     /// Idle classes, longest idle first.
     idle: Vec<ClassId>,
     /// Classes with affinities to what runs on nodes.
-    bound: BTreeSet<ClassId>,
+    with_affinities: BTreeSet<ClassId>,
     next: ClassId,
     last: Option<Recent>,
 }
@@ -105,20 +111,20 @@ struct Recent {
 }
 
 impl Class {
-    fn new(reqs: Requirements) -> Self {
-        let constraints = filter::parse_constraints(&reqs);
+    fn new(requirements: Requirements) -> Self {
+        let constraints = filter::parse_constraints(&requirements);
         Self {
             affinities: ResolvedAffinities::of(constraints.affinities.as_ref()),
             constraints,
             misses: Vec::new(),
-            reqs,
+            requirements,
             tasks: 0,
             verdicts: Vec::new(),
             fitting: Vec::new(),
             leaves: Vec::new(),
             paths: BTreeMap::new(),
             ranking: None,
-            known: false,
+            is_evaluated: false,
             waiting: None,
         }
     }
@@ -136,19 +142,19 @@ impl Class {
     /// Returns the verdict on a node, including the filters that depend on its tasks.
     pub(crate) fn verdict(&self, pos: NodePos, index: &NodeIndex, view: &State) -> Verdict {
         let entry = index.entry(pos);
-        match (self.verdicts.get(pos as usize), &entry.node) {
-            (Some(Verdict::Fits), Some(_)) if !self.affinities.hold(index, view, pos) => {
-                Verdict::Fails(Filter::Affinity)
-            }
-            (Some(Verdict::Fits), Some(node)) => {
-                match filter::check_capacity(&self.reqs, node, &entry.usage) {
-                    None => Verdict::Fits,
-                    Some(failed) => Verdict::Fails(failed),
-                }
-            }
-            (Some(verdict), Some(_)) => *verdict,
-            _ => Verdict::Absent,
+        let (Some(node_verdict), Some(node)) = (self.verdicts.get(pos as usize), &entry.node)
+        else {
+            return Verdict::Absent;
+        };
+        if *node_verdict != Verdict::Fits {
+            return *node_verdict;
         }
+
+        if !self.affinities.hold(index, view, pos) {
+            return Verdict::Fails(Filter::Affinity);
+        }
+        filter::check_capacity(&self.requirements, node, &entry.usage)
+            .map_or(Verdict::Fits, Verdict::Fails)
     }
 
     /// Returns [`Class::verdict`] for every position.
@@ -175,7 +181,7 @@ impl Class {
 
     /// Returns the branch of a node, or `None` for a vacant position.
     pub(crate) fn leaf(&self, pos: NodePos) -> Option<LeafId> {
-        if self.reqs.spread.is_empty() {
+        if self.requirements.spread.is_empty() {
             return Some(0);
         }
         let leaf = self.leaves.get(pos as usize).copied();
@@ -183,15 +189,13 @@ impl Class {
     }
 
     /// Brings the ranking up to date.
-    pub(crate) fn rank(&mut self, strategy: Strategy, index: &mut NodeIndex) {
-        let mut ranking = self.ranking.take();
-        Ranking::refresh(&mut ranking, strategy, index, |pos, index| {
-            self.rank_entry(pos, strategy, index)
-        });
-        self.ranking = ranking;
+    pub(crate) fn refresh_ranking(&mut self, strategy: Strategy, index: &mut NodeIndex) {
+        let previous = self.ranking.take();
+        let rank_entry = |pos, index: &NodeIndex| self.rank_entry(pos, strategy, index);
+        self.ranking = Some(Ranking::refresh(previous, strategy, index, rank_entry));
     }
 
-    /// Returns the ranking as of the last [`Class::rank`].
+    /// Returns the ranking as of the last [`Class::refresh_ranking`].
     pub(crate) fn ranking(&self) -> Option<&Ranking> {
         self.ranking.as_ref()
     }
@@ -208,7 +212,7 @@ impl Class {
 
     #[cfg(test)]
     fn ranked(&mut self, strategy: Strategy, index: &mut NodeIndex) -> Option<Content> {
-        self.rank(strategy, index);
+        self.refresh_ranking(strategy, index);
         self.ranking.as_ref().map(Ranking::content)
     }
 
@@ -219,14 +223,15 @@ impl Class {
         }
         let entry = index.entry(pos);
         let node = entry.node.as_deref()?;
-        if filter::check_capacity(&self.reqs, node, &entry.usage).is_some() {
+        if filter::check_capacity(&self.requirements, node, &entry.usage).is_some() {
             return None;
         }
-        let weight = || entry.usage.weight(&self.reqs, node);
+
+        let weight = || entry.usage.weight(&self.requirements, node);
         Some(RankEntry {
             leaf: self.leaf(pos)?,
             misses: self.misses.get(pos as usize).copied().unwrap_or(0),
-            order: order(strategy, (0, entry.usage.active), weight, || 0),
+            order: Order::new(strategy, 0, entry.usage.active, weight, || 0),
             pos,
         })
     }
@@ -235,7 +240,7 @@ impl Class {
         let Some(node) = &entry.node else {
             return Verdict::Absent;
         };
-        match filter::check_node(&self.reqs, &self.constraints, node) {
+        match filter::check_node(&self.requirements, &self.constraints, node) {
             None => Verdict::Fits,
             Some(failed) => Verdict::Fails(failed),
         }
@@ -245,20 +250,21 @@ impl Class {
         self.verdicts = index.entries().map(|(_, entry)| self.check(entry)).collect();
         self.fitting = (0..)
             .zip(&self.verdicts)
-            .filter(|(_, v)| **v == Verdict::Fits)
+            .filter(|(_, verdict)| **verdict == Verdict::Fits)
             .map(|(pos, _)| pos)
             .collect();
-        if self.constraints.ranks() {
-            let missed = |entry: &Entry| {
-                let node = entry.node.as_ref();
-                node.map_or(0, |n| self.constraints.misses(n))
-            };
-            self.misses = index.entries().map(|(_, entry)| missed(entry)).collect();
+
+        if self.constraints.has_soft_expressions() {
+            self.misses = index.entries().map(|(_, entry)| self.node_misses(entry)).collect();
         }
-        if !self.reqs.spread.is_empty() {
+        if !self.requirements.spread.is_empty() {
             self.leaves = index.entries().map(|(_, entry)| self.leaf_of(entry)).collect();
         }
-        self.known = true;
+        self.is_evaluated = true;
+    }
+
+    fn node_misses(&self, entry: &Entry) -> u8 {
+        entry.node.as_ref().map_or(0, |node| self.constraints.misses(node))
     }
 
     /// The branch that a node belongs to.
@@ -266,32 +272,32 @@ impl Class {
         let Some(node) = &entry.node else {
             return NO_LEAF;
         };
-        let next = LeafId::try_from(self.paths.len()).unwrap_or(NO_LEAF);
-        let path = path(&self.reqs.spread, node);
-        *self.paths.entry(path).or_insert(next)
+        let next_id = LeafId::try_from(self.paths.len()).unwrap_or(NO_LEAF);
+        *self.paths.entry(branch_path(&self.requirements.spread, node)).or_insert(next_id)
     }
 
     fn filter_node(&mut self, pos: NodePos, entry: &Entry) {
         let verdict = self.check(entry);
-        let at = pos as usize;
-        if self.verdicts.len() <= at {
-            self.verdicts.resize(at + 1, Verdict::Absent);
+        let offset = pos as usize;
+        if self.verdicts.len() <= offset {
+            self.verdicts.resize(offset + 1, Verdict::Absent);
         }
-        self.verdicts[at] = verdict;
-        if self.constraints.ranks() {
+        self.verdicts[offset] = verdict;
+
+        if self.constraints.has_soft_expressions() {
             self.misses.resize(self.verdicts.len().max(self.misses.len()), 0);
-            let node = entry.node.as_ref();
-            self.misses[at] = node.map_or(0, |n| self.constraints.misses(n));
+            self.misses[offset] = self.node_misses(entry);
         }
-        if !self.reqs.spread.is_empty() {
+        if !self.requirements.spread.is_empty() {
             let leaf = self.leaf_of(entry);
             self.leaves.resize(self.verdicts.len(), NO_LEAF);
-            self.leaves[at] = leaf;
+            self.leaves[offset] = leaf;
         }
-        match (verdict == Verdict::Fits, self.fitting.binary_search(&pos)) {
-            (true, Err(before)) => self.fitting.insert(before, pos),
-            (false, Ok(here)) => {
-                self.fitting.remove(here);
+
+        match self.fitting.binary_search(&pos) {
+            Err(gap) if verdict == Verdict::Fits => self.fitting.insert(gap, pos),
+            Ok(listed) if verdict != Verdict::Fits => {
+                self.fitting.remove(listed);
             }
             _ => {}
         }
@@ -300,12 +306,12 @@ impl Class {
 
 impl Unschedulable {
     /// Records the verdict on a node, and returns whether it changed.
-    pub(crate) fn note(&mut self, pos: NodePos, verdict: Verdict) -> bool {
-        let at = pos as usize;
-        if self.verdicts.len() <= at {
-            self.verdicts.resize(at + 1, Verdict::Absent);
+    pub(crate) fn record_verdict(&mut self, pos: NodePos, verdict: Verdict) -> bool {
+        let offset = pos as usize;
+        if self.verdicts.len() <= offset {
+            self.verdicts.resize(offset + 1, Verdict::Absent);
         }
-        std::mem::replace(&mut self.verdicts[at], verdict) != verdict
+        std::mem::replace(&mut self.verdicts[offset], verdict) != verdict
     }
 
     /// Counts the nodes that each filter rejects. The verdicts cover every filter except the
@@ -344,18 +350,21 @@ impl Classes {
         if class.tasks > 0 {
             return;
         }
+
         debug_assert!(!self.idle.contains(&id), "a class with tasks is not idle");
         class.waiting = None;
         self.idle.push(id);
-        let ranked = self.idle.iter().rev().nth(IDLE_RANKINGS_MAX);
-        if let Some(class) = ranked.and_then(|id| self.classes.get_mut(id)) {
+
+        // As an idle class ages, it first loses its ranking, and is then evicted.
+        let aged = self.idle.iter().rev().nth(IDLE_RANKINGS_MAX);
+        if let Some(class) = aged.and_then(|id| self.classes.get_mut(id)) {
             class.ranking = None;
         }
         if self.idle.len() > IDLE_CLASSES_MAX {
             let oldest = self.idle.remove(0);
-            self.bound.remove(&oldest);
+            self.with_affinities.remove(&oldest);
             if let Some(class) = self.classes.remove(&oldest) {
-                self.ids.remove(&class.reqs);
+                self.ids.remove(&class.requirements);
             }
             self.last = None;
         }
@@ -363,16 +372,22 @@ impl Classes {
 
     /// Returns the ID of a task's class, creating the class if necessary. Does not add the task.
     pub(crate) fn id_of(&mut self, task: &Task) -> ClassId {
-        let shared = task.networks.is_empty();
-        if let Some(recent) = self.last.as_ref().filter(|r| shared && r.is_like(task)) {
+        // The comparison with the recent task does not cover network attachments.
+        let is_cacheable = task.networks.is_empty();
+        if is_cacheable
+            && let Some(recent) = &self.last
+            && recent.is_like(task)
+        {
             return recent.id;
         }
-        let reqs = Requirements::of(task);
-        let id = match self.ids.get(&reqs) {
+
+        let requirements = Requirements::of(task);
+        let id = match self.ids.get(&requirements) {
             Some(id) => *id,
-            None => self.add(reqs),
+            None => self.add(requirements),
         };
-        if shared {
+
+        if is_cacheable {
             self.last = Some(Recent {
                 spec: task.service_spec.clone(),
                 endpoint: task.endpoint.clone(),
@@ -384,14 +399,14 @@ impl Classes {
     }
 
     /// Returns a class, after filtering all nodes if this is its first use.
-    pub(crate) fn known(
+    pub(crate) fn get_evaluated(
         &mut self,
         id: ClassId,
         index: &NodeIndex,
         view: &State,
     ) -> Option<&mut Class> {
         let class = self.classes.get_mut(&id)?;
-        if !class.known {
+        if !class.is_evaluated {
             class.filter_all(index);
             class.affinities.resolve(view);
         }
@@ -415,7 +430,7 @@ impl Classes {
 
     /// Filters a changed node again for every class.
     pub(crate) fn node_changed(&mut self, pos: NodePos, entry: &Entry) {
-        for class in self.classes.values_mut().filter(|c| c.known) {
+        for class in self.classes.values_mut().filter(|class| class.is_evaluated) {
             class.filter_node(pos, entry);
         }
     }
@@ -423,29 +438,32 @@ impl Classes {
     /// Applies a service change, and returns the classes whose affinities now match different
     /// services.
     pub(crate) fn service_changed(&mut self, id: ServiceId, new: Option<&Service>) -> Vec<ClassId> {
-        let mut moved = Vec::new();
-        for class_id in &self.bound {
-            let class = self.classes.get_mut(class_id).filter(|c| c.known);
-            if class.is_some_and(|c| c.affinities.follow(id, new)) {
-                moved.push(*class_id);
+        let mut affected = Vec::new();
+        for class_id in &self.with_affinities {
+            let class = self.classes.get_mut(class_id).filter(|class| class.is_evaluated);
+            if class.is_some_and(|class| class.affinities.service_changed(id, new)) {
+                affected.push(*class_id);
             }
         }
-        moved
+        affected
     }
 
     /// Returns the classes with hard affinities to individual tasks.
-    pub(crate) fn serial(&self) -> BTreeSet<ClassId> {
-        let bound = self.bound.iter().copied();
-        bound.filter(|id| self.classes.get(id).is_some_and(|c| c.affinities.is_serial())).collect()
+    pub(crate) fn serial_classes(&self) -> BTreeSet<ClassId> {
+        let with_affinities = self.with_affinities.iter().copied();
+        with_affinities
+            .filter(|id| self.classes.get(id).is_some_and(|class| class.affinities.is_serial()))
+            .collect()
     }
 
-    fn add(&mut self, reqs: Requirements) -> ClassId {
+    fn add(&mut self, requirements: Requirements) -> ClassId {
         let id = self.next;
         self.next += 1;
-        self.ids.insert(Arc::new(reqs.clone()), id);
-        let class = Class::new(reqs);
+        self.ids.insert(Arc::new(requirements.clone()), id);
+
+        let class = Class::new(requirements);
         if !class.affinities.is_empty() {
-            self.bound.insert(id);
+            self.with_affinities.insert(id);
         }
         self.classes.insert(id, class);
         debug_assert_eq!(
@@ -461,12 +479,12 @@ impl Classes {
 
 impl Recent {
     fn is_like(&self, task: &Task) -> bool {
-        let endpoint = match (&self.endpoint, &task.endpoint) {
+        let same_endpoint = match (&self.endpoint, &task.endpoint) {
             (None, None) => true,
             (Some(a), Some(b)) => Arc::ptr_eq(a, b),
             _ => false,
         };
-        endpoint
+        same_endpoint
             && Arc::ptr_eq(&self.spec, &task.service_spec)
             && self.log_driver == task.log_driver
     }

@@ -2,7 +2,7 @@
 //! insufficient, and how the remaining nodes rank.
 //!
 //! This is a pure function of the cluster state. It uses the scheduler's filters, and reads only
-//! the tasks of nodes that pass the node filters.
+//! the tasks of nodes that pass the node filters. See "Explanations" in `design/scheduling.md`.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use types::node::NETWORK_PLUGIN;
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
-use crate::affinities::finds;
+use crate::affinities::has_match;
 use crate::candidates::{draw, seed_of};
-use crate::failures::{Failures, penalty, spec_key};
+use crate::failures::{Failures, SpecKey, penalty};
 use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
 use crate::index::occupied;
 use crate::pinning;
 use crate::preempt;
-use crate::requirements::{Load, Requirements};
-use crate::spread::{Rank, order, path};
+use crate::requirements::{Load, Plugin, Requirements};
+use crate::spread::{Order, Rank, branch_path};
 use crate::usage::NodeUsage;
 
 /// The maximum number of example nodes per filter.
@@ -176,11 +176,19 @@ impl Explanation {
 pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     let task = view.tasks().get(id)?;
     let mut explainer = Explainer::new(view, task, now);
-    let preassigned = task.node_id.filter(|_| task.status.state < TaskState::Assigned);
-    match preassigned {
-        Some(node) => view.nodes().get(node).into_iter().for_each(|n| explainer.evaluate(n)),
-        None => view.nodes().iter().for_each(|n| explainer.evaluate(n)),
+
+    if let Some(preassigned) = task.node_id
+        && task.status.state < TaskState::Assigned
+    {
+        if let Some(node) = view.nodes().get(preassigned) {
+            explainer.evaluate(node);
+        }
+    } else {
+        for node in view.nodes().iter() {
+            explainer.evaluate(node);
+        }
     }
+
     Some(explainer.finish())
 }
 
@@ -191,9 +199,10 @@ pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String
     explainer.binding = Ok(volume_claims::Binding::default());
     if volume_claims::single_namespace(view, &task.service_spec).is_some() {
         let written = &task.service_spec.options.affinities;
-        explainer.reqs.affinities.clone_from(written);
-        explainer.constraints = filter::parse_constraints(&explainer.reqs);
+        explainer.requirements.affinities.clone_from(written);
+        explainer.constraints = filter::parse_constraints(&explainer.requirements);
     }
+
     explainer.evaluate(node);
     explainer.nearest.map(|(_, nearest)| nearest.example.detail)
 }
@@ -202,7 +211,7 @@ pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String
 struct Explainer<'a> {
     view: &'a State,
     task: &'a Task,
-    reqs: Requirements,
+    requirements: Requirements,
     constraints: Constraints,
     binding: Result<volume_claims::Binding, volume_claims::VolumeConflict>,
     failures: Failures,
@@ -210,7 +219,7 @@ struct Explainer<'a> {
     filtered: BTreeMap<Filter, Filtered>,
     exhausted: BTreeMap<String, Exhausted>,
     nearest: Option<(Closeness, Nearest)>,
-    coming: Vec<PendingPreemption>,
+    preemptions: Vec<PendingPreemption>,
     strategy: Strategy,
     image: Option<String>,
     /// The number of the service's other active tasks in each branch of the placement preferences.
@@ -218,37 +227,52 @@ struct Explainer<'a> {
     suitable: Vec<(Score, Ranked)>,
 }
 
-/// How close a rejected node comes to fitting; higher is closer. Consists of the first failing
-/// filter, then the free amount of the insufficient resource in thousandths of the request.
-type Closeness = (Filter, i64);
+/// How close a rejected node comes to fitting; higher is closer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Closeness {
+    /// The first failing filter.
+    filter: Filter,
+    /// The free amount of the insufficient resource, in thousandths of the request.
+    share: i64,
+}
 
-/// The sort key of a node: the tasks in its branches, then its rank.
-type Score = (Vec<u64>, Rank, NodeId);
+/// The sort key of a suitable node; lower is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    /// The service's tasks in each branch that contains the node, outermost first.
+    branch_tasks: Vec<u64>,
+    rank: Rank,
+    node: NodeId,
+}
 
 impl<'a> Explainer<'a> {
     fn new(view: &'a State, task: &'a Task, now: Timestamp) -> Self {
-        let reqs = Requirements::of(task);
-        let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
-        let strategy = reqs.strategy.or_else(of_cluster).unwrap_or_default();
-        let branches = branches(view, task, &reqs);
-        let image = image(view, task);
+        let requirements = Requirements::of(task);
+        let of_cluster = || view.cluster().map(|cluster| cluster.spec.options.strategy);
+        let strategy = requirements.strategy.or_else(of_cluster).unwrap_or_default();
+        let branches = count_tasks_by_branch(view, task, &requirements);
+        let image = reported_image(view, task);
+
         let mut failures = Failures::default();
         if let Some(service) = task.service_id {
-            view.tasks().of_service(service).for_each(|t| failures.record(t));
+            for sibling in view.tasks().of_service(service) {
+                failures.record(sibling);
+            }
             failures.expire(now);
         }
+
         Self {
-            constraints: filter::parse_constraints(&reqs),
+            constraints: filter::parse_constraints(&requirements),
             binding: pinning::binding(view, task),
             view,
             task,
-            reqs,
+            requirements,
             failures,
             evaluated: 0,
             filtered: BTreeMap::new(),
             exhausted: BTreeMap::new(),
             nearest: None,
-            coming: Vec::new(),
+            preemptions: Vec::new(),
             strategy,
             image,
             branches,
@@ -256,20 +280,22 @@ impl<'a> Explainer<'a> {
         }
     }
 
+    /// Records the first filter that rejects a node, or else the node's rank.
     fn evaluate(&mut self, node: &Node) {
         self.evaluated += 1;
         if let Some(detail) = self.missing_volume(node) {
             return self.reject(Filter::Pinning, node, detail);
         }
-        if let Some(failed) = filter::check_node(&self.reqs, &self.constraints, node) {
-            let detail = self.detail_of_node(failed, node);
+        if let Some(failed) = filter::check_node(&self.requirements, &self.constraints, node) {
+            let detail = self.describe_rejection(failed, node);
             return self.reject(failed, node, detail);
         }
         if let Some(detail) = self.unmet_affinity(node) {
             return self.reject(Filter::Affinity, node, detail);
         }
-        let (usage, service_tasks) = self.count(node);
-        if let Some(lack) = usage.shortage(&self.reqs, node) {
+
+        let (usage, service_tasks) = self.usage_without_task(node);
+        if let Some(lack) = usage.shortage(&self.requirements, node) {
             let shortage = Exhausted {
                 resource: lack.resource.to_owned(),
                 nodes: 1,
@@ -278,104 +304,124 @@ impl<'a> Explainer<'a> {
             };
             return self.reject_for_shortage(shortage, node);
         }
-        if let Some(port) = self.reqs.ports.iter().find(|p| usage.uses(p)) {
-            let detail = format!("port {}/{} is taken", port.0, port.1.name());
+        if let Some(port) = self.requirements.ports.iter().find(|port| usage.uses(port)) {
+            let detail = format!("port {}/{} is taken", port.number, port.protocol.name());
             return self.reject(Filter::HostPorts, node, detail);
         }
-        let limit = self.reqs.max_replicas;
-        if limit > 0 && u64::from(service_tasks) >= limit {
+        if !self.requirements.allows_another_replica(service_tasks.into()) {
+            let limit = self.requirements.max_replicas;
             let detail = format!("{service_tasks} of at most {limit} tasks of the service");
             return self.reject(Filter::MaxReplicas, node, detail);
         }
-        let found = self.rank(node, &usage, service_tasks);
-        self.suitable.push(found);
+
+        self.suitable.push(self.rank(node, &usage, service_tasks));
     }
 
     fn rank(&self, node: &Node, usage: &NodeUsage, service_tasks: u32) -> (Score, Ranked) {
-        let path = path(&self.reqs.spread, node);
+        let path = branch_path(&self.requirements.spread, node);
         let in_branch = |depth| self.branches.get(&path[..depth]).copied().unwrap_or(0);
-        let counts: Vec<u64> = (1..=path.len()).map(in_branch).collect();
-        let held = self.image.as_ref();
+        let branch_tasks: Vec<u64> = (1..=path.len()).map(in_branch).collect();
+
         let ranked = Ranked {
             node: node.id,
             hostname: node.hostname().to_owned(),
-            branches: path.into_iter().zip(counts.iter().copied()).collect(),
-            failures: penalty(self.failures.of(spec_key(self.task)), node.id),
+            branches: path.into_iter().zip(branch_tasks.iter().copied()).collect(),
+            failures: penalty(self.failures.of(SpecKey::of(self.task)), node.id),
             missed: self.unmet_soft_expressions(node),
-            weight: usage.weight(&self.reqs, node),
-            holds_image: held.map(|image| images::held(node).any(|i| i == image)),
+            weight: usage.weight(&self.requirements, node),
+            holds_image: self
+                .image
+                .as_ref()
+                .map(|image| images::held(node).any(|held| held == image)),
             service_tasks,
             tasks: usage.active,
         };
-        let tasks = (service_tasks, usage.active);
+
         let rank = Rank {
             failures: ranked.failures,
             misses: u32::try_from(ranked.missed.len()).unwrap_or(u32::MAX),
-            order: order(
+            order: Order::new(
                 self.strategy,
-                tasks,
+                service_tasks,
+                usage.active,
                 || ranked.weight,
                 || draw(seed_of(Some(&self.task.id)), node.id, 0),
             ),
             pulls: ranked.holds_image == Some(false),
         };
-        ((counts, rank, node.id), ranked)
+        (Score { branch_tasks, rank, node: node.id }, ranked)
     }
 
     /// Why the volumes of the task exclude a node.
     fn missing_volume(&self, node: &Node) -> Option<String> {
-        match &self.binding {
-            Ok(binding) if (binding.common.as_ref()).is_some_and(|c| !c.contains(&node.id)) => {
-                Some("it cannot run another service that shares the task's volumes".to_owned())
-            }
-            Ok(binding) => {
-                let required = binding.required.as_ref()?;
-                (!required.nodes.contains(&node.id)).then(|| required.describe(self.view))
-            }
-            Err(conflict) => Some(conflict.describe(self.view)),
+        let binding = match &self.binding {
+            Ok(binding) => binding,
+            Err(conflict) => return Some(conflict.describe(self.view)),
+        };
+        if binding.common.as_ref().is_some_and(|common| !common.contains(&node.id)) {
+            return Some("it cannot run another service that shares the task's volumes".to_owned());
         }
+
+        let required = binding.required.as_ref()?;
+        (!required.nodes.contains(&node.id)).then(|| required.describe(self.view))
     }
 
     /// Why the task waits, if its volumes are the cause.
     fn volume_reason(&self, nearest: Option<&Nearest>) -> Option<String> {
         let required = match &self.binding {
             Ok(binding) => binding.required.as_ref()?,
-            Err(conflict) => return Some(pinning::blocked(self.view, conflict)),
+            Err(conflict) => return Some(pinning::conflict_reason(self.view, conflict)),
         };
-        let failed = nearest.map(|n| n.filter).filter(|f| *f != Filter::Pinning);
+        if !self.suitable.is_empty() {
+            return None;
+        }
+
+        let failed =
+            nearest.map(|nearest| nearest.filter).filter(|failed| *failed != Filter::Pinning);
         let node = *required.nodes.first()?;
-        let reason = || pinning::unavailable(self.view, required, node, failed);
-        self.suitable.is_empty().then(reason)
+        Some(pinning::unavailable_reason(self.view, required, node, failed))
     }
 
     /// Soft expressions that do not hold on a node.
     fn unmet_soft_expressions(&self, node: &Node) -> Vec<String> {
-        let constraints = self.constraints.constraints.iter().flatten();
-        let constraints = constraints
-            .filter(|c| c.is_soft() && !constraint::matches(c, node))
+        let constraints = self
+            .constraints
+            .constraints
+            .iter()
+            .flatten()
+            .filter(|expression| expression.is_soft() && !constraint::matches(expression, node))
             .map(ToString::to_string);
-        let affinities = self.constraints.affinities.iter().flatten();
-        let without = Some(self.task.id);
-        let affinities = affinities
-            .filter(|a| a.is_soft() && !a.holds(finds(a, self.view, node, without)))
+
+        let ignored_task = Some(self.task.id);
+        let affinities = self
+            .constraints
+            .affinities
+            .iter()
+            .flatten()
+            .filter(|affinity| {
+                affinity.is_soft()
+                    && !affinity.holds(has_match(affinity, self.view, node, ignored_task))
+            })
             .map(ToString::to_string);
         constraints.chain(affinities).collect()
     }
 
     /// The first hard affinity that does not hold on a node.
     fn first_unmet_affinity(&self, node: &Node) -> Option<&affinity::Affinity> {
-        let without = Some(self.task.id);
+        let ignored_task = Some(self.task.id);
         let affinities = self.constraints.affinities.iter().flatten();
-        let mut hard = affinities.filter(|a| !a.is_soft());
-        hard.find(|a| !a.holds(finds(a, self.view, node, without)))
+        let mut hard = affinities.filter(|affinity| !affinity.is_soft());
+        hard.find(|affinity| !affinity.holds(has_match(affinity, self.view, node, ignored_task)))
     }
 
     /// Describes the first hard affinity that a node does not satisfy.
     fn unmet_affinity(&self, node: &Node) -> Option<String> {
         if self.constraints.affinities.is_none() {
-            let errors = self.reqs.affinities.iter().map(|a| affinity::parse(a));
-            return errors.filter_map(Result::err).next().map(|e| e.to_string());
+            let error =
+                self.requirements.affinities.iter().find_map(|text| affinity::parse(text).err());
+            return error.map(|error| error.to_string());
         }
+
         let unmet = self.first_unmet_affinity(node)?;
         let (what, source) = match unmet.key() {
             affinity::Key::Service | affinity::Key::ServiceLabel(_) => ("service", ""),
@@ -396,31 +442,37 @@ impl<'a> Explainer<'a> {
 
     /// Returns the usage of a node by other tasks and their nominations, and the number of those
     /// tasks that belong to the same service.
-    fn count(&mut self, node: &Node) -> (NodeUsage, u32) {
+    fn usage_without_task(&mut self, node: &Node) -> (NodeUsage, u32) {
         let view = self.view;
         let mut usage = NodeUsage::default();
         let mut service_tasks = 0;
-        let mut urgent: BTreeMap<TaskId, &Task> = BTreeMap::new();
+        let mut other_preemptors: BTreeMap<TaskId, &Task> = BTreeMap::new();
         let mut ending = Vec::new();
         for task in view.tasks().on_node(node.id) {
             if task.id == self.task.id || occupied(task).is_none() {
                 continue;
             }
+
             let load = Load::of(task);
             service_tasks += u32::from(load.active && task.service_id == self.task.service_id);
             usage.add(&load);
             match preempt::preemptor_of(view, task) {
                 Some(other) if other.id == self.task.id => ending.push(task.id),
-                Some(other) => _ = urgent.insert(other.id, other),
+                Some(other) => {
+                    other_preemptors.insert(other.id, other);
+                }
                 None => {}
             }
         }
-        for other in urgent.values() {
-            let reqs = Requirements::of(other);
-            usage.add(&preempt::nominated_load(&reqs, &usage, node));
+
+        // Nominations are not stored, so derive them from the victims that are still stopping.
+        for other in other_preemptors.values() {
+            let requirements = Requirements::of(other);
+            usage.add(&preempt::nominated_load(&requirements, &usage, node));
         }
+
         if !ending.is_empty() {
-            self.coming.push(PendingPreemption {
+            self.preemptions.push(PendingPreemption {
                 node: node.id,
                 hostname: node.hostname().to_owned(),
                 ending,
@@ -436,12 +488,13 @@ impl<'a> Explainer<'a> {
     /// Records a rejection. `share` is the available part of the missing resource, in thousandths.
     fn reject_with_share(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
         let example = Example { node: node.id, hostname: node.hostname().to_owned(), detail };
-        let closeness = (filter, share);
-        if self.nearest.as_ref().is_none_or(|(c, _)| *c < closeness) {
+        let closeness = Closeness { filter, share };
+        if self.nearest.as_ref().is_none_or(|(closest, _)| *closest < closeness) {
             let example = example.clone();
             let nearest = Nearest { filter, example, expression: None, label: None };
             self.nearest = Some((closeness, nearest));
         }
+
         let filtered = self.filtered.entry(filter).or_insert_with(|| Filtered {
             filter,
             nodes: 0,
@@ -460,9 +513,11 @@ impl<'a> Explainer<'a> {
             amount(&shortage.resource, shortage.wanted),
             amount(&shortage.resource, shortage.free_max)
         );
-        let share = i128::from(shortage.free_max) * 1000 / i128::from(shortage.wanted.max(1));
-        let share = i64::try_from(share.clamp(0, 1000)).unwrap_or(0);
+
+        let thousandths = i128::from(shortage.free_max) * 1000 / i128::from(shortage.wanted.max(1));
+        let share = i64::try_from(thousandths.clamp(0, 1000)).unwrap_or(0);
         self.reject_with_share(Filter::Resources, share, node, detail);
+
         match self.exhausted.get_mut(&shortage.resource) {
             Some(known) => {
                 known.nodes += 1;
@@ -474,24 +529,24 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    fn detail_of_node(&self, failed: Filter, node: &Node) -> String {
+    fn describe_rejection(&self, failed: Filter, node: &Node) -> String {
         match failed {
             Filter::Ready => format!("is {}", node.status.state.name()),
             Filter::Availability => {
                 format!("its availability is {}", node.spec.availability.name())
             }
             Filter::Platform => match &node.description {
-                Some(d) => format!(
+                Some(description) => format!(
                     "is {}/{} (reported by the node)",
-                    d.platform.os, d.platform.architecture
+                    description.platform.os, description.platform.architecture
                 ),
                 None => "has not said what platform it is".to_owned(),
             },
             Filter::Plugins => self.missing_plugins(node),
             Filter::Constraints => self.unmet_constraint(node),
             Filter::RunOptions | Filter::Consent => {
-                let failed = filter::check_run_options(&self.reqs, node);
-                failed.map(|(_, why)| why).unwrap_or_default()
+                let rejection = filter::check_run_options(&self.requirements, node);
+                rejection.map(|rejection| rejection.reason).unwrap_or_default()
             }
             Filter::Affinity => self.unmet_affinity(node).unwrap_or_default(),
             other => other.reason(1),
@@ -499,78 +554,53 @@ impl<'a> Explainer<'a> {
     }
 
     fn missing_plugins(&self, node: &Node) -> String {
-        if node.carries_networks() && filter::lacks_encryption(&self.reqs, node) {
+        if node.carries_networks() && filter::lacks_encryption(&self.requirements, node) {
             let needs = types::data_path::REQUIREMENTS;
             return format!("cannot encrypt traffic, which needs {needs}");
         }
-        if self.reqs.is_in_mesh && node.blocks_mesh() {
+        if self.requirements.is_in_mesh && node.blocks_mesh() {
             let why = network_status::problem(node).unwrap_or_default();
             return format!("cannot serve published ports: {why}");
         }
-        let missing: Vec<String> = self
-            .reqs
+
+        let missing: Vec<&Plugin> = self
+            .requirements
             .plugins
             .iter()
-            .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
-            .map(|p| match p.kind {
-                types::ingress::PLUGIN_KIND if p.name != types::ingress::PLUGIN_NAME => {
-                    "support for HTTPS to its tasks, which needs swarmd 0.4.0".to_owned()
-                }
-                types::ingress::PLUGIN_KIND => {
-                    "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
-                        .to_owned()
-                }
-                types::image::PLUGIN_KIND => {
-                    "access to pushed images, which needs swarmd 0.3.0 with Docker".to_owned()
-                }
-                types::seed::PLUGIN_KIND if p.name == types::seed::PLUGIN_NAME => {
-                    "support for volumes with initial content, which needs swarmd 0.3.0 and a \
-                     local Docker Engine that is not rootless"
-                        .to_owned()
-                }
-                types::seed::PLUGIN_KIND if p.name == types::seed::STORED_PLUGIN_NAME => {
-                    "support for large files of a project, which needs swarmd 0.4.0 and a local \
-                     Docker Engine that is not rootless"
-                        .to_owned()
-                }
-                _ if p.name == types::one_off::PLUGIN_NAME => {
-                    "support for one-off commands, which needs swarmd 0.4.0 with Docker".to_owned()
-                }
-                _ if p.name == types::dual_stack::PLUGIN => {
-                    "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6".to_owned()
-                }
-                _ if p.name == types::port_scope::PLUGIN => {
-                    "support for ports with an address, interface or constraint, which needs \
-                     swarmd 0.3.0"
-                        .to_owned()
-                }
-                kind => format!("{} plugin {}", kind.to_lowercase(), p.name),
+            .filter(|plugin| {
+                node.description
+                    .as_ref()
+                    .is_some_and(|description| !has_plugin(description, plugin))
             })
             .collect();
-        let lacks_networks = missing.contains(&format!("network plugin {NETWORK_PLUGIN}"));
-        let lacks = format!("has no {}", missing.join(", "));
-        match network_status::problem(node).filter(|_| lacks_networks) {
-            Some(why) => format!("{lacks}, it {why}"),
-            None => lacks,
+        let descriptions: Vec<String> = missing.iter().copied().map(describe_plugin).collect();
+        let detail = format!("has no {}", descriptions.join(", "));
+
+        let lacks_networks =
+            missing.iter().any(|plugin| plugin.kind == "Network" && plugin.name == NETWORK_PLUGIN);
+        if lacks_networks && let Some(problem) = network_status::problem(node) {
+            return format!("{detail}, it {problem}");
         }
+        detail
     }
 
     /// The first hard constraint that does not hold for a node.
     fn first_unmet_constraint(&self, node: &Node) -> Option<&constraint::Constraint> {
         let constraints = self.constraints.constraints.iter().flatten();
-        let mut hard = constraints.filter(|c| !c.is_soft());
-        hard.find(|c| !constraint::matches(c, node))
+        let mut hard = constraints.filter(|expression| !expression.is_soft());
+        hard.find(|expression| !constraint::matches(expression, node))
     }
 
     fn unmet_constraint(&self, node: &Node) -> String {
         if self.constraints.constraints.is_none() {
-            let errors = self.reqs.constraints.iter().map(|c| constraint::parse(c));
-            let error = errors.filter_map(Result::err).next();
-            return error.map(|e| e.to_string()).unwrap_or_default();
+            let error =
+                self.requirements.constraints.iter().find_map(|text| constraint::parse(text).err());
+            return error.map(|error| error.to_string()).unwrap_or_default();
         }
         let Some(unmet) = self.first_unmet_constraint(node) else {
             return String::new();
         };
+
         let found = unmet.key().read(node);
         let source = if unmet.key().is_self_reported() { " (reported by the node)" } else { "" };
         if found.is_empty() {
@@ -582,13 +612,14 @@ impl<'a> Explainer<'a> {
 
     /// The node that comes closest, with the expression that it does not fulfil.
     fn nearest(&self) -> Option<Nearest> {
-        let (_, nearest) = self.nearest.as_ref()?;
-        let mut nearest = nearest.clone();
+        let (_, recorded) = self.nearest.as_ref()?;
+        let mut nearest = recorded.clone();
         let node = self.view.nodes().get(nearest.example.node)?;
+
         match nearest.filter {
             Filter::Constraints => {
                 let unmet = self.first_unmet_constraint(node);
-                let mut written = self.reqs.constraints.iter();
+                let mut written = self.requirements.constraints.iter();
                 let found = written.find(|text| constraint::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
                 let label = unmet.and_then(constraint::Constraint::required_label);
@@ -596,7 +627,7 @@ impl<'a> Explainer<'a> {
             }
             Filter::Affinity => {
                 let unmet = self.first_unmet_affinity(node);
-                let mut written = self.reqs.affinities.iter();
+                let mut written = self.requirements.affinities.iter();
                 let found = written.find(|text| affinity::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
             }
@@ -608,11 +639,13 @@ impl<'a> Explainer<'a> {
     fn finish(mut self) -> Explanation {
         let nearest = self.nearest();
         let volume_reason = self.volume_reason(nearest.as_ref());
+
         self.suitable.sort_by(|(a, _), (b, _)| a.cmp(b));
         let suitable = self.suitable.len();
         self.suitable.truncate(RANKED_MAX);
         let mut filtered: Vec<Filtered> = self.filtered.into_values().collect();
-        filtered.sort_by_key(|f| std::cmp::Reverse(f.nodes));
+        filtered.sort_by_key(|rejected| std::cmp::Reverse(rejected.nodes));
+
         Explanation {
             task: self.task.id,
             node: self.task.node_id,
@@ -622,7 +655,7 @@ impl<'a> Explainer<'a> {
             ranked: self.suitable.into_iter().map(|(_, ranked)| ranked).collect(),
             suitable,
             nearest,
-            preemptions: self.coming,
+            preemptions: self.preemptions,
             volume_reason,
             strategy: self.strategy,
             priority: self.task.service_spec.options.priority,
@@ -630,27 +663,69 @@ impl<'a> Explainer<'a> {
     }
 }
 
+/// Describes a missing plugin. Ours stand for features of swarmd, which are named instead.
+fn describe_plugin(plugin: &Plugin) -> String {
+    let feature = match (plugin.kind, plugin.name.as_str()) {
+        (types::ingress::PLUGIN_KIND, types::ingress::PLUGIN_NAME) => {
+            "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
+        }
+        (types::ingress::PLUGIN_KIND, _) => {
+            "support for HTTPS to its tasks, which needs swarmd 0.4.0"
+        }
+        (types::image::PLUGIN_KIND, _) => {
+            "access to pushed images, which needs swarmd 0.3.0 with Docker"
+        }
+        (types::seed::PLUGIN_KIND, types::seed::PLUGIN_NAME) => {
+            "support for volumes with initial content, which needs swarmd 0.3.0 and a local \
+             Docker Engine that is not rootless"
+        }
+        (types::seed::PLUGIN_KIND, types::seed::STORED_PLUGIN_NAME) => {
+            "support for large files of a project, which needs swarmd 0.4.0 and a local Docker \
+             Engine that is not rootless"
+        }
+        (_, types::one_off::PLUGIN_NAME) => {
+            "support for one-off commands, which needs swarmd 0.4.0 with Docker"
+        }
+        (_, types::dual_stack::PLUGIN) => {
+            "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6"
+        }
+        (_, types::port_scope::PLUGIN) => {
+            "support for ports with an address, interface or constraint, which needs swarmd 0.3.0"
+        }
+        (kind, name) => return format!("{} plugin {name}", kind.to_lowercase()),
+    };
+    feature.to_owned()
+}
+
 /// Returns the name under which nodes report the image of a service's task, if any does.
-fn image(view: &State, task: &Task) -> Option<String> {
+fn reported_image(view: &State, task: &Task) -> Option<String> {
     task.service_id?;
     let is_held = |name: &String| {
         let mut nodes = view.nodes().iter();
-        nodes.any(|n| images::held(n).any(|i| i == name))
+        nodes.any(|node| images::held(node).any(|held| held == name))
     };
     images::reported(&task.spec().container()?.image).find(is_held)
 }
 
 /// Counts the service's active tasks, except `task`, in each branch of its placement preferences.
-fn branches(view: &State, task: &Task, reqs: &Requirements) -> BTreeMap<Vec<String>, u64> {
+fn count_tasks_by_branch(
+    view: &State,
+    task: &Task,
+    requirements: &Requirements,
+) -> BTreeMap<Vec<String>, u64> {
     let mut branches = BTreeMap::new();
-    let Some(service) = task.service_id.filter(|_| !reqs.spread.is_empty()) else {
+    if requirements.spread.is_empty() {
+        return branches;
+    }
+    let Some(service) = task.service_id else {
         return branches;
     };
+
     for other in view.tasks().of_service(service).filter(|t| t.id != task.id) {
-        let counts = other.desired_state <= TaskState::Complete;
-        let node = occupied(other).filter(|_| counts);
-        if let Some(node) = node.and_then(|id| view.nodes().get(id)) {
-            let path = path(&reqs.spread, node);
+        if other.desired_state <= TaskState::Complete
+            && let Some(node) = occupied(other).and_then(|id| view.nodes().get(id))
+        {
+            let path = branch_path(&requirements.spread, node);
             for depth in 1..=path.len() {
                 *branches.entry(path[..depth].to_vec()).or_default() += 1;
             }

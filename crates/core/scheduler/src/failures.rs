@@ -22,7 +22,25 @@ pub(crate) const FAILURES_MIN: u32 = 5;
 const FAILURES_MAX: usize = 100_000;
 
 /// A service's spec version.
-pub(crate) type SpecKey = (Option<ServiceId>, Option<u64>);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SpecKey {
+    pub(crate) service: Option<ServiceId>,
+    pub(crate) version: Option<u64>,
+}
+
+impl SpecKey {
+    /// Returns the spec version that a task's failures count for.
+    pub(crate) fn of(task: &Task) -> Self {
+        Self { service: task.service_id, version: task.spec_version }
+    }
+}
+
+#[derive(Debug)]
+struct Failure {
+    spec: SpecKey,
+    node: NodeId,
+    is_rejection: bool,
+}
 
 /// The failures of one spec version on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,7 +51,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    fn counts(self) -> bool {
+    fn is_penalized(self) -> bool {
         self.rejections > 0 || self.failures >= FAILURES_MIN
     }
 
@@ -48,8 +66,8 @@ impl Tally {
 /// Code that predicts the scheduler's choices must therefore keep its own instance.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// Failures by time. The flag marks rejections.
-    log: BTreeMap<(Timestamp, u64), (SpecKey, NodeId, bool)>,
+    /// Failures by time, and then by the order in which they were recorded.
+    log: BTreeMap<(Timestamp, u64), Failure>,
     counts: BTreeMap<SpecKey, BTreeMap<NodeId, Tally>>,
     recorded: u64,
 }
@@ -58,7 +76,9 @@ impl Failures {
     /// Collects the failures of the tasks in the cluster state.
     pub fn new(view: &State, now: Timestamp) -> Self {
         let mut failures = Self::default();
-        view.tasks().iter().for_each(|t| failures.record(t));
+        for task in view.tasks().iter() {
+            failures.record(task);
+        }
         failures.expire(now);
         failures
     }
@@ -66,14 +86,16 @@ impl Failures {
     /// Applies a change.
     pub fn observe(&mut self, change: &Change) {
         if let Change::Task(diff) = change {
-            self.follow(diff.old.as_deref(), diff.new.as_deref());
+            self.task_changed(diff.old.as_deref(), diff.new.as_deref());
         }
     }
 
     /// Counts a task that has just failed.
-    pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
+    pub(crate) fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
         let has_failed = |task: &Task| task.status.has_failed();
-        if let Some(new) = new.filter(|new| new.node_id.is_some() && has_failed(new))
+        if let Some(new) = new
+            && new.node_id.is_some()
+            && has_failed(new)
             && !old.is_some_and(has_failed)
         {
             self.record(new);
@@ -82,17 +104,22 @@ impl Failures {
 
     /// Counts a task that failed or was rejected; others are ignored.
     pub(crate) fn record(&mut self, task: &Task) {
-        let Some(node) = task.node_id.filter(|_| task.status.has_failed()) else {
+        let Some(node) = task.node_id else {
             return;
         };
-        let spec = spec_key(task);
-        self.recorded += 1;
+        if !task.status.has_failed() {
+            return;
+        }
+
+        let spec = SpecKey::of(task);
         let is_rejection = task.status.reason() == Some(TaskReason::Rejected);
-        self.log.insert((failure_time(task), self.recorded), (spec, node, is_rejection));
-        let nodes = self.counts.entry(spec).or_default();
-        let tally = nodes.entry(node).or_default();
+        self.recorded += 1;
+        self.log.insert((failure_time(task), self.recorded), Failure { spec, node, is_rejection });
+
+        let tally = self.counts.entry(spec).or_default().entry(node).or_default();
         tally.failures += 1;
         tally.rejections += u32::from(is_rejection);
+
         if self.log.len() > FAILURES_MAX {
             self.forget_oldest();
         }
@@ -105,27 +132,33 @@ impl Failures {
             self.counts.is_empty(),
             "the counts are those of the log"
         );
-        let is_old = |at: Timestamp| at.plus(FAILURE_AGE_MAX) <= now;
-        while self.log.first_key_value().is_some_and(|((at, _), _)| is_old(*at)) {
+
+        let is_old = |time: Timestamp| time.plus(FAILURE_AGE_MAX) <= now;
+        while self.log.first_key_value().is_some_and(|((time, _), _)| is_old(*time)) {
             self.forget_oldest();
         }
     }
 
     /// Returns when the first penalty for a spec expires, or `None` if no node is penalized.
     pub(crate) fn penalty_expiry(&self, spec: SpecKey) -> Option<Timestamp> {
-        let mut held = self.of(spec)?.clone();
-        held.retain(|_, tally| tally.counts());
-        if held.is_empty() {
+        let mut penalized = self.of(spec)?.clone();
+        penalized.retain(|_, tally| tally.is_penalized());
+        if penalized.is_empty() {
             return None;
         }
-        let mut of_spec = self.log.iter().filter(|(_, (failed, ..))| *failed == spec);
-        let last = of_spec.find(|(_, (_, node, is_rejection))| {
-            held.get_mut(node).is_some_and(|tally| {
-                tally.forget(*is_rejection);
-                !tally.counts()
-            })
-        });
-        last.map(|((at, _), _)| at.plus(FAILURE_AGE_MAX))
+
+        // Let the failures expire in order, until one of them ends a penalty.
+        for ((time, _), failure) in &self.log {
+            if failure.spec == spec
+                && let Some(tally) = penalized.get_mut(&failure.node)
+            {
+                tally.forget(failure.is_rejection);
+                if !tally.is_penalized() {
+                    return Some(time.plus(FAILURE_AGE_MAX));
+                }
+            }
+        }
+        None
     }
 
     /// Nodes with failures of a spec version.
@@ -134,13 +167,14 @@ impl Failures {
     }
 
     fn forget_oldest(&mut self) {
-        let Some((_, (spec, node, is_rejection))) = self.log.pop_first() else {
+        let Some((_, Failure { spec, node, is_rejection })) = self.log.pop_first() else {
             return;
         };
         debug_assert!(
             self.of(spec).is_some_and(|nodes| nodes.contains_key(&node)),
             "a failure counts until it is forgotten"
         );
+
         let Some(nodes) = self.counts.get_mut(&spec) else {
             return;
         };
@@ -158,13 +192,8 @@ impl Failures {
 
 /// Returns the number of failures on a node, or 0 below the threshold.
 pub(crate) fn penalty(failed: Option<&BTreeMap<NodeId, Tally>>, node: NodeId) -> u32 {
-    let tally = failed.and_then(|f| f.get(&node));
-    tally.filter(|t| t.counts()).map_or(0, |t| t.failures)
-}
-
-/// The spec version that a task's failures count for.
-pub(crate) fn spec_key(task: &Task) -> SpecKey {
-    (task.service_id, task.spec_version)
+    let tally = failed.and_then(|tallies| tallies.get(&node));
+    tally.filter(|tally| tally.is_penalized()).map_or(0, |tally| tally.failures)
 }
 
 /// Returns the time of a failure, preferring the manager's clock to the agent's.

@@ -1,7 +1,8 @@
 //! The filters that decide whether a node can run a task.
 //!
 //! *Node filters* depend only on the node, and run first. Filters that depend on its tasks run
-//! last, so that "insufficient resources" counts only nodes that the task could otherwise use.
+//! last, so that "insufficient resources" counts only nodes that the task could otherwise use. See
+//! "Filters" in `design/scheduling.md`.
 
 use constraint::Constraint;
 use constraint::affinity::{self, Affinity};
@@ -120,17 +121,23 @@ impl Counts {
     }
 
     /// Returns the filters that reject nodes, in descending order of rejections.
-    pub(crate) fn by_weight(&self) -> Vec<(Filter, usize)> {
-        let mut all: Vec<_> =
-            FILTERS.into_iter().map(|f| (f, self.of(f))).filter(|(_, nodes)| *nodes > 0).collect();
-        all.sort_by_key(|(_, nodes)| std::cmp::Reverse(*nodes));
-        all
+    pub(crate) fn most_frequent_first(&self) -> Vec<(Filter, usize)> {
+        let mut rejections: Vec<_> = FILTERS
+            .into_iter()
+            .map(|filter| (filter, self.of(filter)))
+            .filter(|(_, nodes)| *nodes > 0)
+            .collect();
+        rejections.sort_by_key(|(_, nodes)| std::cmp::Reverse(*nodes));
+        rejections
     }
 
     /// Formats the pending reason for a task's status.
     pub(crate) fn text(&self) -> String {
-        let reasons: Vec<String> =
-            self.by_weight().into_iter().map(|(filter, nodes)| filter.reason(nodes)).collect();
+        let reasons: Vec<String> = self
+            .most_frequent_first()
+            .into_iter()
+            .map(|(filter, nodes)| filter.reason(nodes))
+            .collect();
         if reasons.is_empty() {
             return "no suitable node (the cluster has no nodes)".to_owned();
         }
@@ -150,40 +157,58 @@ pub(crate) struct Constraints {
 impl Constraints {
     /// Counts the unsatisfied soft constraints and soft image affinities.
     pub(crate) fn misses(&self, node: &Node) -> u8 {
-        let constraints = self.constraints.iter().flatten();
-        let missed = constraints.filter(|c| c.is_soft() && !constraint::matches(c, node));
-        let images = self.affinities.iter().flatten();
-        let without = images
-            .filter(|a| a.is_soft() && a.is_static() && !a.holds(a.matches_node_images(node)))
-            .count();
-        u8::try_from(missed.count() + without).unwrap_or(u8::MAX)
+        let missed_constraints =
+            self.constraints.iter().flatten().filter(|expression| {
+                expression.is_soft() && !constraint::matches(expression, node)
+            });
+        let missed_images = self.image_affinities().filter(|affinity| {
+            affinity.is_soft() && !affinity.holds(affinity.matches_node_images(node))
+        });
+        u8::try_from(missed_constraints.count() + missed_images.count()).unwrap_or(u8::MAX)
     }
 
     /// Whether there is a soft constraint or a soft image affinity.
-    pub(crate) fn ranks(&self) -> bool {
-        let constraints = self.constraints.iter().flatten();
-        let mut images = self.affinities.iter().flatten();
-        constraints.into_iter().any(Constraint::is_soft)
-            || images.any(|a| a.is_soft() && a.is_static())
+    pub(crate) fn has_soft_expressions(&self) -> bool {
+        self.constraints.iter().flatten().any(Constraint::is_soft)
+            || self.image_affinities().any(Affinity::is_soft)
+    }
+
+    fn hard_constraints_hold(&self, node: &Node) -> bool {
+        self.constraints.as_ref().is_some_and(|constraints| {
+            constraints
+                .iter()
+                .all(|expression| expression.is_soft() || constraint::matches(expression, node))
+        })
+    }
+
+    fn hard_image_affinities_hold(&self, node: &Node) -> bool {
+        self.affinities.is_some()
+            && self.image_affinities().all(|affinity| {
+                affinity.is_soft() || affinity.holds(affinity.matches_node_images(node))
+            })
+    }
+
+    fn image_affinities(&self) -> impl Iterator<Item = &Affinity> {
+        self.affinities.iter().flatten().filter(|affinity| affinity.is_static())
     }
 }
 
 /// Parses the constraints and affinities of a task.
-pub(crate) fn parse_constraints(reqs: &Requirements) -> Constraints {
-    let affinities = reqs.affinities.iter().map(|text| affinity::parse(text));
+pub(crate) fn parse_constraints(requirements: &Requirements) -> Constraints {
+    let affinities = requirements.affinities.iter().map(|text| affinity::parse(text));
     Constraints {
-        constraints: constraint::parse_all(&reqs.constraints).ok(),
+        constraints: constraint::parse_all(&requirements.constraints).ok(),
         affinities: affinities.collect::<Result<_, _>>().ok(),
     }
 }
 
 /// Returns the first node filter that rejects a node.
 pub(crate) fn check_node(
-    reqs: &Requirements,
+    requirements: &Requirements,
     constraints: &Constraints,
     node: &Node,
 ) -> Option<Filter> {
-    if reqs.cluster_volumes {
+    if requirements.cluster_volumes {
         return Some(Filter::Volumes);
     }
     if node.status.state != NodeState::Ready {
@@ -192,68 +217,83 @@ pub(crate) fn check_node(
     if node.spec.availability != Availability::Active {
         return Some(Filter::Availability);
     }
-    let described = node.description.as_deref();
-    if !reqs.platforms.is_empty() && !described.is_some_and(|d| on_platform(reqs, d)) {
+
+    let description = node.description.as_deref();
+    if !requirements.platforms.is_empty()
+        && !description.is_some_and(|description| matches_platform(requirements, description))
+    {
         return Some(Filter::Platform);
     }
-    if described.is_some_and(|d| reqs.plugins.iter().any(|p| !has_plugin(d, p))) {
+    if description.is_some_and(|description| {
+        requirements.plugins.iter().any(|plugin| !has_plugin(description, plugin))
+    }) {
         return Some(Filter::Plugins);
     }
-    if lacks_encryption(reqs, node) || (reqs.is_in_mesh && node.blocks_mesh()) {
+    if lacks_encryption(requirements, node) || (requirements.is_in_mesh && node.blocks_mesh()) {
         return Some(Filter::Plugins);
     }
-    let hold = |all: &Vec<Constraint>| {
-        let mut hard = all.iter().filter(|c| !c.is_soft());
-        hard.all(|c| constraint::matches(c, node))
-    };
-    if !constraints.constraints.as_ref().is_some_and(hold) {
+
+    if !constraints.hard_constraints_hold(node) {
         return Some(Filter::Constraints);
     }
-    if let Some((filter, _)) = check_run_options(reqs, node) {
-        return Some(filter);
+    if let Some(rejection) = check_run_options(requirements, node) {
+        return Some(rejection.filter);
     }
-    let hold = |all: &Vec<Affinity>| {
-        let mut hard = all.iter().filter(|a| !a.is_soft() && a.is_static());
-        hard.all(|a| a.holds(a.matches_node_images(node)))
-    };
-    let satisfied = constraints.affinities.as_ref().is_some_and(hold);
-    (!satisfied).then_some(Filter::Affinity)
+    if !constraints.hard_image_affinities_hold(node) {
+        return Some(Filter::Affinity);
+    }
+    None
 }
 
 /// Whether a task's traffic must be encrypted, and the node cannot do that.
-pub(crate) fn lacks_encryption(reqs: &Requirements, node: &Node) -> bool {
-    let asks = |name: &str| reqs.plugins.iter().any(|plugin| plugin.name == name);
-    let is_covered = node.data_path.must_encrypt && asks(types::node::NETWORK_PLUGIN);
-    (is_covered || asks(types::data_path::PLUGIN)) && !node.can_encrypt()
+pub(crate) fn lacks_encryption(requirements: &Requirements, node: &Node) -> bool {
+    let needs_plugin = |name: &str| requirements.plugins.iter().any(|plugin| plugin.name == name);
+    let node_must_encrypt =
+        node.data_path.must_encrypt && needs_plugin(types::node::NETWORK_PLUGIN);
+    (node_must_encrypt || needs_plugin(types::data_path::PLUGIN)) && !node.can_encrypt()
 }
 
-/// Returns the run-option filter that rejects a node, and the reason as a sentence fragment.
-pub(crate) fn check_run_options(reqs: &Requirements, node: &Node) -> Option<(Filter, String)> {
-    let needs = reqs.run.as_ref()?;
-    let silent = NodeDescription::default();
-    let described = node.description.as_deref().unwrap_or(&silent);
-    let lacking = needs.lacking(described).map(|why| (Filter::RunOptions, why));
-    lacking.or_else(|| needs.refused(described).map(|why| (Filter::Consent, why)))
+/// Why a node cannot run a task with its run options.
+pub(crate) struct RunOptionRejection {
+    pub(crate) filter: Filter,
+    /// A sentence fragment.
+    pub(crate) reason: String,
+}
+
+/// Checks that a node supports and allows a task's run options.
+pub(crate) fn check_run_options(
+    requirements: &Requirements,
+    node: &Node,
+) -> Option<RunOptionRejection> {
+    let needs = requirements.run.as_ref()?;
+    let empty = NodeDescription::default();
+    let description = node.description.as_deref().unwrap_or(&empty);
+
+    if let Some(reason) = needs.lacking(description) {
+        return Some(RunOptionRejection { filter: Filter::RunOptions, reason });
+    }
+    let reason = needs.refused(description)?;
+    Some(RunOptionRejection { filter: Filter::Consent, reason })
 }
 
 /// Checks resources and host ports. The caller checks [`Filter::Affinity`] and
 /// [`Filter::MaxReplicas`], which need task counts per service.
 pub(crate) fn check_capacity(
-    reqs: &Requirements,
+    requirements: &Requirements,
     node: &Node,
     usage: &NodeUsage,
 ) -> Option<Filter> {
-    if usage.shortage(reqs, node).is_some() {
+    if usage.shortage(requirements, node).is_some() {
         return Some(Filter::Resources);
     }
-    let clash = reqs.ports.iter().any(|port| usage.uses(port));
+    let clash = requirements.ports.iter().any(|port| usage.uses(port));
     clash.then_some(Filter::HostPorts)
 }
 
-fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
-    let os = described.platform.os.to_lowercase();
-    let arch = normalize_arch(&described.platform.architecture);
-    reqs.platforms.iter().any(|(wanted_os, wanted_arch)| {
+fn matches_platform(requirements: &Requirements, description: &NodeDescription) -> bool {
+    let os = description.platform.os.to_lowercase();
+    let arch = normalize_arch(&description.platform.architecture);
+    requirements.platforms.iter().any(|(wanted_os, wanted_arch)| {
         (wanted_os.is_empty() || *wanted_os == os)
             && (wanted_arch.is_empty() || *wanted_arch == arch)
     })
@@ -262,18 +302,19 @@ fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
 /// Whether a node has a plugin. Volume and log drivers are assumed to exist on a node without an
 /// engine, and so are log drivers on an engine that lists none; the executor checks them later. All
 /// other plugins must be listed.
-pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
-    let engine = &described.engine;
+pub(crate) fn has_plugin(description: &NodeDescription, wanted: &Plugin) -> bool {
+    let engine = &description.engine;
     let lists_nothing = engine.version.is_empty()
-        && engine.plugins.iter().all(|p| p.kind == types::ingress::PLUGIN_KIND);
+        && engine.plugins.iter().all(|plugin| plugin.kind == types::ingress::PLUGIN_KIND);
     if lists_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }
-    let mut of_kind = engine.plugins.iter().filter(|p| p.kind == wanted.kind).peekable();
+
+    let mut of_kind = engine.plugins.iter().filter(|plugin| plugin.kind == wanted.kind).peekable();
     if wanted.kind == "Log" && of_kind.peek().is_none() {
         return true;
     }
-    of_kind.any(|p| same_plugin(&p.name, &wanted.name))
+    of_kind.any(|plugin| same_plugin(&plugin.name, &wanted.name))
 }
 
 /// Plugin names are image references whose missing tag is `latest`.

@@ -1,4 +1,7 @@
 //! Finds the node for services that must share one because of their volumes.
+//!
+//! In this module, a *group* is such a set of services, and its *home* is the node that already has
+//! some of its data. See `design/volumes.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,25 +38,38 @@ pub struct Rejection {
 /// A service of a group, with its parsed requirements.
 struct Member<'a> {
     task: &'a Task,
-    reqs: Requirements,
+    requirements: Requirements,
     constraints: Constraints,
+}
+
+/// How well a node suits a group that has no data yet. Lower is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    is_unavailable: bool,
+    is_full: bool,
+    /// The soft expressions of the members that the node does not satisfy.
+    misses: u32,
+    /// The active tasks of other services.
+    tasks: u32,
 }
 
 impl<'a> Member<'a> {
     fn new(task: &'a Task) -> Self {
-        let reqs = Requirements::of(task);
-        let constraints = filter::parse_constraints(&reqs);
-        Self { task, reqs, constraints }
+        let requirements = Requirements::of(task);
+        let constraints = filter::parse_constraints(&requirements);
+        Self { task, requirements, constraints }
     }
 }
 
 /// Returns the first member that could not run on a node even if the node were available and idle.
-fn rejection(members: &[Member<'_>], node: &Node) -> Option<Rejection> {
+fn first_rejection(members: &[Member<'_>], node: &Node) -> Option<Rejection> {
     let mut node = node.clone();
-    (node.status.state, node.spec.availability) = (NodeState::Ready, Availability::Active);
+    node.status.state = NodeState::Ready;
+    node.spec.availability = Availability::Active;
+
     members.iter().find_map(|member| {
         Some(Rejection {
-            filter: filter::check_node(&member.reqs, &member.constraints, &node)?,
+            filter: filter::check_node(&member.requirements, &member.constraints, &node)?,
             service: member.task.service_annotations().name.clone(),
             node: node.id,
         })
@@ -64,20 +80,22 @@ fn rejection(members: &[Member<'_>], node: &Node) -> Option<Rejection> {
 /// available and idle.
 pub fn rejection_on(group: &Group, node: &Node) -> Option<Rejection> {
     let members: Vec<_> = group.members().map(Member::new).collect();
-    rejection(&members, node)
+    first_rejection(&members, node)
 }
 
 /// Whether a node has the resources for all tasks of a group, beside those of other services.
 pub fn has_room(view: &State, group: &Group, node: &Node) -> bool {
     let members: Vec<_> = group.members().map(Member::new).collect();
-    let (_, is_full, ..) = Planner::new(view).rank(group, &members, node);
-    !is_full
+    !Planner::new(view).rank(group, &members, node).is_full
 }
 
+/// Returns the nodes that can run every member.
 fn common_nodes(view: &State, members: &[Member<'_>]) -> BTreeSet<NodeId> {
-    let all = view.nodes().iter();
-    let fitting = all.filter(|node| rejection(members, node).is_none());
-    fitting.map(|node| node.id).collect()
+    view.nodes()
+        .iter()
+        .filter(|node| first_rejection(members, node).is_none())
+        .map(|node| node.id)
+        .collect()
 }
 
 /// Restricts a task that will take the first claim on its volumes to the node that has the rest of
@@ -88,20 +106,23 @@ pub(crate) fn restrict(
     group: &Group,
     binding: &mut Binding,
 ) -> Result<(), VolumeConflict> {
-    let others = group.members().filter(|t| t.service_id != task.service_id);
+    let others = group.members().filter(|member| member.service_id != task.service_id);
     let members: Vec<_> = others.chain([task]).map(Member::new).collect();
     let common = common_nodes(view, &members);
     if let Some(home) = group.home(view, &|node| common.contains(&node))? {
         return binding.require(&home.volume, home.nodes);
     }
-    match group.claims.first() {
+
+    if let Some((volume, _)) = group.claims.first() {
         // Without other services, the usual filters decide and give the pending reason.
-        Some(_) if members.len() == 1 => {}
-        Some((volume, _)) if common.is_empty() => {
+        if members.len() == 1 {
+            return Ok(());
+        }
+        if common.is_empty() {
             return Err(VolumeConflict::NoCommonNode(volume.clone()));
         }
-        _ => binding.common = Some(common),
     }
+    binding.common = Some(common);
     Ok(())
 }
 
@@ -116,8 +137,7 @@ pub struct Planner<'a> {
 impl<'a> Planner<'a> {
     /// Starts from the tasks that the nodes have now.
     pub fn new(view: &'a State) -> Self {
-        let planned = BTreeMap::new();
-        Self { view, planned }
+        Self { view, planned: BTreeMap::new() }
     }
 
     /// Returns the node that has the group's data. If there is none, it returns the best node that
@@ -129,38 +149,43 @@ impl<'a> Planner<'a> {
         let view = self.view;
         let members: Vec<_> = group.members().map(Member::new).collect();
         let common = common_nodes(view, &members);
+
         let home = group.home(view, &|node| common.contains(&node));
         if let Some(home) = home.map_err(Impossible::Data)?
             && let Some(id) = home.nodes.first().copied()
         {
-            let rejected = view.nodes().get(id).and_then(|n| rejection(&members, n));
+            let rejected = view.nodes().get(id).and_then(|node| first_rejection(&members, node));
             return rejected.map_or(Ok(id), |why| Err(Impossible::Home(home, why)));
         }
+
         let nodes = common.iter().filter_map(|id| view.nodes().get(*id));
         let Some(best) = nodes.min_by_key(|node| self.rank(group, &members, node)) else {
-            let all = view.nodes().iter().filter_map(|n| rejection(&members, n));
-            return Err(Impossible::NoNode(all.collect()));
+            let rejections = view.nodes().iter().filter_map(|node| first_rejection(&members, node));
+            return Err(Impossible::NoNode(rejections.collect()));
         };
         let planned = self.planned.entry(best.id).or_default();
         planned.extend(group.tasks.iter().cloned());
         Ok(best.id)
     }
 
-    /// Returns the sort key of a node; lower is better.
-    fn rank(&self, group: &Group, members: &[Member<'_>], node: &Node) -> (bool, bool, u32, u32) {
-        let is_member = |task: &Task| members.iter().any(|m| m.task.service_id == task.service_id);
-        let there = self.view.tasks().on_node(node.id).map(|task| &**task);
-        let staying = there.filter(|task| task.is_active() && !is_member(task));
+    fn rank(&self, group: &Group, members: &[Member<'_>], node: &Node) -> NodeRank {
+        let is_member =
+            |task: &Task| members.iter().any(|member| member.task.service_id == task.service_id);
+        let on_node = self.view.tasks().on_node(node.id).map(|task| &**task);
+        let staying = on_node.filter(|task| task.is_active() && !is_member(task));
         let mut usage = NodeUsage::default();
         for task in staying.chain(self.planned.get(&node.id).into_iter().flatten()) {
             usage.add(&Load::of(task));
         }
-        let (tasks, mut is_full) = (usage.active, false);
+        let tasks = usage.active;
+
+        let mut is_full = false;
         for task in &group.tasks {
             is_full |= filter::check_capacity(&Requirements::of(task), node, &usage).is_some();
             usage.add(&Load::of(task));
         }
-        let misses = members.iter().map(|m| u32::from(m.constraints.misses(node)));
-        (!node.accepts_tasks(), is_full, misses.sum(), tasks)
+
+        let misses = members.iter().map(|member| u32::from(member.constraints.misses(node))).sum();
+        NodeRank { is_unavailable: !node.accepts_tasks(), is_full, misses, tasks }
     }
 }

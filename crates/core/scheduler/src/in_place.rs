@@ -3,26 +3,27 @@
 
 use types::ServiceSpec;
 
-/// Whether the replacement for a task of spec `had` should stay on the same node under spec `has`.
+/// Whether the replacement for a task of spec `old` should stay on the same node under spec `new`.
 /// Returns `false` if the update changes how nodes are chosen, or if volumes decide the node.
-pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
+pub fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let preferences = |spec: &ServiceSpec| {
         let placement = spec.task.placement.as_ref();
-        placement.map(|p| p.preferences.clone()).unwrap_or_default()
+        placement.map(|placement| placement.preferences.clone()).unwrap_or_default()
     };
-    let same_preferences = had.options.affinities == has.options.affinities
-        && had.options.strategy == has.options.strategy
-        && preferences(had) == preferences(has);
+    let same_preferences = old.options.affinities == new.options.affinities
+        && old.options.strategy == new.options.strategy
+        && preferences(old) == preferences(new);
+
     let mounts =
         |spec: &ServiceSpec| volume_claims::named_volumes(spec).cloned().collect::<Vec<_>>();
-    same_preferences && !volume_claims::has_claims(has) && mounts(had) == mounts(has)
+    same_preferences && !volume_claims::has_claims(new) && mounts(old) == mounts(new)
 }
 
-/// Whether an update from spec `had` to spec `has` pulls the new image before it stops the old
+/// Whether an update from spec `old` to spec `new` pulls the new image before it stops the old
 /// task. `level` is the cluster's feature level.
-pub fn pulls_first(level: u32, had: &ServiceSpec, has: &ServiceSpec) -> bool {
+pub fn pulls_first(level: u32, old: &ServiceSpec, new: &ServiceSpec) -> bool {
     fn image(spec: &ServiceSpec) -> Option<&str> {
         spec.task.container().map(|container| &*container.image)
     }
-    level >= types::level::STANDBY_TASKS && !has.mode.is_job() && image(had) != image(has)
+    level >= types::level::STANDBY_TASKS && !new.mode.is_job() && image(old) != image(new)
 }

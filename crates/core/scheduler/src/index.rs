@@ -1,6 +1,10 @@
 //! An index of nodes, their resource usage, and the number of tasks per service on each.
 //!
 //! Updates are incremental. The content is a function of the observed nodes and tasks.
+//!
+//! A change to a node is recorded in two ways. It makes the node *dirty*, so that the next plan
+//! retries the tasks that wait. It also goes into the *change log*, which each ranking reads at its
+//! own pace. See "Index" in `design/scheduling.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -53,7 +57,9 @@ pub(crate) struct NodeIndex {
     entries: Vec<Entry>,
     vacant: Vec<NodePos>,
     log: Log,
+    /// The number of each service's active tasks on each node.
     services: BTreeMap<ServiceKey, BTreeMap<NodePos, u32>>,
+    /// The nodes that report each image.
     holders: BTreeMap<String, Arc<BTreeSet<NodePos>>>,
     dirty: Vec<NodePos>,
 }
@@ -72,21 +78,20 @@ impl NodeIndex {
     /// Iterates over all entries by position, including vacant ones.
     pub(crate) fn entries(&self) -> impl ExactSizeIterator<Item = (NodePos, &Entry)> {
         let entries = self.entries.iter().enumerate();
-        entries.map(|(at, entry)| (position_at(at), entry))
+        entries.map(|(offset, entry)| (position_at(offset), entry))
     }
 
     /// Returns the positions that changed since `offset`, or `None` if the log was truncated.
     pub(crate) fn changed_since(&self, offset: u64) -> Option<Vec<NodePos>> {
-        let skip = offset.checked_sub(self.log.first)?;
-        let skip = usize::try_from(skip).ok()?;
+        let skip = usize::try_from(offset.checked_sub(self.log.first)?).ok()?;
         Some(self.log.positions.iter().skip(skip).copied().collect())
     }
 
     /// Counts the positions that [`Self::changed_since`] would return.
-    pub(crate) fn changes_since(&self, offset: u64) -> Option<usize> {
+    pub(crate) fn count_changes_since(&self, offset: u64) -> Option<usize> {
         debug_assert!(offset <= self.log.end(), "nobody has read ahead");
-        let reaches = offset >= self.log.first;
-        reaches.then(|| usize::try_from(self.log.end() - offset).unwrap_or(usize::MAX))
+        let is_retained = offset >= self.log.first;
+        is_retained.then(|| usize::try_from(self.log.end() - offset).unwrap_or(usize::MAX))
     }
 
     /// Marks the log as read, and returns the offset for the next read.
@@ -108,19 +113,20 @@ impl NodeIndex {
     /// Counts a service's active tasks on a node.
     pub(crate) fn service_tasks(&self, service: ServiceKey, pos: NodePos) -> u32 {
         let positions = self.services.get(&service);
-        positions.and_then(|p| p.get(&pos)).copied().unwrap_or(0)
+        positions.and_then(|counts| counts.get(&pos)).copied().unwrap_or(0)
     }
 
     /// Adds or replaces a node.
     pub(crate) fn set_node(&mut self, node: &Arc<Node>) -> NodePos {
-        let pos = self.position_for(node.id);
+        let pos = self.position_or_insert(node.id);
         let entry = &mut self.entries[pos as usize];
         let old = entry.node.replace(node.clone());
-        let described = |n: &Arc<Node>| n.description.as_ref().map(Arc::as_ptr);
+
+        let described = |node: &Arc<Node>| node.description.as_ref().map(Arc::as_ptr);
         if old.as_ref().and_then(described) != described(node) {
             self.set_images(pos, images::held(node).map(str::to_owned).collect());
         }
-        self.mark(pos);
+        self.mark_changed(pos);
         pos
     }
 
@@ -129,15 +135,15 @@ impl NodeIndex {
         let pos = self.position(id)?;
         self.entries[pos as usize].node = None;
         self.set_images(pos, Vec::new());
-        self.mark(pos);
-        self.release(pos);
+        self.mark_changed(pos);
+        self.release_if_unused(pos);
         Some(pos)
     }
 
     /// Adds a task, if it occupies a node.
     pub(crate) fn add_task(&mut self, task: &Task) {
         if let Some(node) = occupied(task) {
-            let pos = self.position_for(node);
+            let pos = self.position_or_insert(node);
             self.charge(pos, task.service_id, &Load::of(task));
         }
     }
@@ -150,7 +156,7 @@ impl NodeIndex {
         );
         if let Some(pos) = occupied(task).and_then(|node| self.position(node)) {
             self.discharge(pos, task.service_id, &Load::of(task));
-            self.release(pos);
+            self.release_if_unused(pos);
         }
     }
 
@@ -158,10 +164,11 @@ impl NodeIndex {
     pub(crate) fn charge(&mut self, pos: NodePos, service: ServiceKey, load: &Load) -> u32 {
         debug_assert!(!load.nominated, "room to come is set aside instead");
         self.entries[pos as usize].usage.add(load);
-        self.mark(pos);
+        self.mark_changed(pos);
         if !load.active {
             return self.service_tasks(service, pos);
         }
+
         let positions = self.services.entry(service).or_default();
         let count = positions.entry(pos).or_default();
         *count += 1;
@@ -171,9 +178,9 @@ impl NodeIndex {
     /// Reverts [`Self::charge`].
     pub(crate) fn discharge(&mut self, pos: NodePos, service: ServiceKey, load: &Load) {
         self.entries[pos as usize].usage.remove(load);
-        self.mark(pos);
+        self.mark_changed(pos);
         if load.active {
-            self.forget_one(service, pos);
+            self.decrement_service_tasks(service, pos);
         }
     }
 
@@ -192,7 +199,7 @@ impl NodeIndex {
 
     /// Marks a node dirty after a nomination was dropped, because pending tasks may now fit.
     pub(crate) fn reopen(&mut self, pos: NodePos) {
-        self.mark(pos);
+        self.mark_changed(pos);
     }
 
     /// Returns the positions that changed since the last call.
@@ -204,10 +211,11 @@ impl NodeIndex {
         dirty
     }
 
-    fn position_for(&mut self, id: NodeId) -> NodePos {
+    fn position_or_insert(&mut self, id: NodeId) -> NodePos {
         if let Some(pos) = self.position(id) {
             return pos;
         }
+
         let entry = Entry {
             id,
             node: None,
@@ -219,13 +227,13 @@ impl NodeIndex {
         let pos = match self.vacant.pop() {
             Some(pos) => {
                 // Keep `logged` and `dirty`: they describe the position, not the node.
-                let left = &mut self.entries[pos as usize];
+                let reused = &mut self.entries[pos as usize];
                 debug_assert!(
-                    left.node.is_none() && left.usage.held == 0,
+                    reused.node.is_none() && reused.usage.held == 0,
                     "nothing is at a vacant place"
                 );
-                left.id = entry.id;
-                left.usage = entry.usage;
+                reused.id = entry.id;
+                reused.usage = entry.usage;
                 pos
             }
             None => {
@@ -233,6 +241,7 @@ impl NodeIndex {
                 position_at(self.entries.len() - 1)
             }
         };
+
         self.positions.insert(id, pos);
         debug_assert_eq!(
             self.positions.len() + self.vacant.len(),
@@ -243,7 +252,7 @@ impl NodeIndex {
     }
 
     /// Frees a position that has neither a node nor a task.
-    fn release(&mut self, pos: NodePos) {
+    fn release_if_unused(&mut self, pos: NodePos) {
         let entry = &self.entries[pos as usize];
         if entry.node.is_none() && entry.usage.held == 0 {
             self.positions.remove(&entry.id);
@@ -262,17 +271,19 @@ impl NodeIndex {
                 self.holders.remove(&image);
             }
         }
+
         for image in &self.entries[pos as usize].images {
             let positions = self.holders.entry(image.clone()).or_default();
             Arc::make_mut(positions).insert(pos);
         }
     }
 
-    fn forget_one(&mut self, service: ServiceKey, pos: NodePos) {
+    fn decrement_service_tasks(&mut self, service: ServiceKey, pos: NodePos) {
         debug_assert!(
             self.service_tasks(service, pos) > 0,
             "an active task is counted for its service"
         );
+
         let Some(positions) = self.services.get_mut(&service) else {
             return;
         };
@@ -287,7 +298,7 @@ impl NodeIndex {
         }
     }
 
-    fn mark(&mut self, pos: NodePos) {
+    fn mark_changed(&mut self, pos: NodePos) {
         let entry = &mut self.entries[pos as usize];
         if !entry.dirty {
             entry.dirty = true;
@@ -302,6 +313,7 @@ impl NodeIndex {
         if entry.logged >= self.log.read {
             return;
         }
+
         entry.logged = self.log.end();
         self.log.positions.push_back(pos);
         if self.log.positions.len() > LOG_MIN.max(self.entries.len()) {
@@ -330,11 +342,11 @@ impl Default for Log {
     }
 }
 
-fn position_at(at: usize) -> NodePos {
-    NodePos::try_from(at).expect("nodes are far fewer than 2^32")
+fn position_at(offset: usize) -> NodePos {
+    NodePos::try_from(offset).expect("nodes are far fewer than 2^32")
 }
 
 /// Returns the node that a task occupies. Network attachments count for neither load nor affinity.
 pub(crate) fn occupied(task: &Task) -> Option<NodeId> {
-    task.node_id.filter(|_| task.is_active() && !task.is_attachment())
+    if task.is_active() && !task.is_attachment() { task.node_id } else { None }
 }

@@ -4,7 +4,8 @@
 //! and pending tasks, and [`Scheduler::plan`] returns assignments. [`simulate`] performs a dry run
 //! of a service spec, [`explain`] reports why a task fits or not, and [`rebalance`] proposes moves.
 //!
-//! This crate reads no clock, does no I/O, and never modifies the cluster state.
+//! This crate reads no clock, does no I/O, and never modifies the cluster state. See
+//! `design/scheduling.md`.
 //!
 //! # Terms
 //!

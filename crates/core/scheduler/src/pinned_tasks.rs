@@ -1,4 +1,7 @@
 //! Tracks pending tasks with named volumes, and the changes that can pin them to a different node.
+//!
+//! The scheduler caches the [`Review`] of each such task. A change to something that a review
+//! depends on makes it *stale*, and the next plan repeats it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,25 +40,30 @@ impl PinnedTasks {
 
     /// Applies a change to any object other than a task.
     pub(crate) fn observe(&mut self, change: &Change) {
+        if self.reviews.is_empty() {
+            return;
+        }
+
         match change {
-            _ if self.reviews.is_empty() => {}
             // No review knows of an image volume before it is claimed.
             Change::Claim(diff) if types::image_volume::parse(&diff.latest().volume).is_some() => {
                 self.is_all_stale = true;
             }
-            Change::Claim(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
+            Change::Claim(diff) => {
+                self.stale_volumes.insert(diff.latest().volume.clone());
+            }
             Change::Operation(diff) => {
                 let operation = diff.latest();
-                let moved = operation.as_move().into_iter().flat_map(|m| m.volumes());
-                let all = moved.chain([operation.volume.as_str()]);
-                self.stale_volumes.extend(all.map(str::to_owned));
+                let moved = operation.as_move().into_iter().flat_map(|transfer| transfer.volumes());
+                let volumes = moved.chain([operation.volume.as_str()]);
+                self.stale_volumes.extend(volumes.map(str::to_owned));
             }
             Change::Cluster(_) | Change::Inventory(_) | Change::Mirror(_) => {
                 self.is_all_stale = true;
             }
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
             Change::Service(diff) => {
-                let mut specs = diff.old.iter().chain(&diff.new).map(|s| &s.spec);
+                let mut specs = diff.old.iter().chain(&diff.new).map(|service| &service.spec);
                 self.is_all_stale |= specs.any(|spec| {
                     volume_claims::named_volumes(spec).next().is_some() || Role::of(spec).is_some()
                 });
@@ -72,14 +80,17 @@ impl PinnedTasks {
     }
 
     /// Applies the creation, update or removal of a task.
-    pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        match (old, new) {
-            (_, Some(task)) if waits(task) => _ = self.stale.insert(task.id),
-            (Some(task), _) if !self.is_empty() && waits(task) => {
-                self.stale.remove(&task.id);
-                self.forget(task.id);
-            }
-            _ => {}
+    pub(crate) fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        if let Some(task) = new
+            && awaits_review(task)
+        {
+            self.stale.insert(task.id);
+        } else if let Some(task) = old
+            && !self.is_empty()
+            && awaits_review(task)
+        {
+            self.stale.remove(&task.id);
+            self.forget(task.id);
         }
     }
 
@@ -113,9 +124,8 @@ impl PinnedTasks {
     /// Records the review of a task.
     pub(crate) fn put(&mut self, task: TaskId, review: Review) {
         self.forget(task);
-        self.by_node.extend(review.nodes.iter().map(|n| (*n, task)));
-        let volumes = review.volumes.iter();
-        self.by_volume.extend(volumes.map(|v| (v.clone(), task)));
+        self.by_node.extend(review.nodes.iter().map(|node| (*node, task)));
+        self.by_volume.extend(review.volumes.iter().map(|volume| (volume.clone(), task)));
         self.reviews.insert(task, review);
     }
 
@@ -135,7 +145,7 @@ impl PinnedTasks {
     }
 }
 
-fn waits(task: &Task) -> bool {
+fn awaits_review(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.desired_state < TaskState::Shutdown
         && volume_claims::needs_review(task)

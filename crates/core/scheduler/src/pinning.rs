@@ -14,16 +14,20 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
     let placement = task.spec().placement.as_ref();
     let is_allowed = |id: NodeId| {
         let node = view.nodes().get(id);
-        placement.is_none_or(|p| node.is_some_and(|n| constraint::check_all(&p.constraints, n)))
+        placement.is_none_or(|placement| {
+            node.is_some_and(|node| constraint::check_all(&placement.constraints, node))
+        })
     };
     let mut binding = volume_claims::binding(view, task, &is_allowed)?;
+
+    // Services that must share a node narrow the choice further.
     if let Some(group) = Group::undecided(view, task) {
         crate::groups::restrict(view, task, &group, &mut binding)?;
     } else if let Some(group) = Group::of_owner(view, task) {
         // A member that can run nowhere waits alone, and does not keep its owner from running.
         let mut narrowed = binding.clone();
         if crate::groups::restrict(view, task, &group, &mut narrowed).is_ok()
-            && narrowed.common.as_ref().is_none_or(|all| !all.is_empty())
+            && narrowed.common.as_ref().is_none_or(|nodes| !nodes.is_empty())
             && (view.pins_volumes() || is_within_reach(view, &narrowed))
         {
             binding = narrowed;
@@ -61,20 +65,23 @@ fn is_within_reach(view: &State, binding: &Binding) -> bool {
 }
 
 /// Formats the pending reason of a task whose volumes conflict.
-pub(crate) fn blocked(view: &State, conflict: &VolumeConflict) -> String {
+pub(crate) fn conflict_reason(view: &State, conflict: &VolumeConflict) -> String {
     format!("no suitable node ({})", conflict.describe(view))
 }
 
 /// Explains why a task waits for its volume's node. `failed` is `None` if that node was removed.
-pub(crate) fn unavailable(
+pub(crate) fn unavailable_reason(
     view: &State,
     required: &RequiredNodes,
     node: NodeId,
     failed: Option<Filter>,
 ) -> String {
-    let known = view.nodes().get(node);
-    let why = match (failed, known) {
-        _ if required.nodes.len() > 1 => ", none of which can run the task".to_owned(),
+    let location = required.describe(view);
+    if required.nodes.len() > 1 {
+        return format!("no suitable node ({location}, none of which can run the task)");
+    }
+
+    let why = match (failed, view.nodes().get(node)) {
         (None, _) | (_, None) => ", which was removed".to_owned(),
         (Some(Filter::Ready), Some(node)) => format!(", which is {}", node.status.state.name()),
         (Some(Filter::Availability), Some(node)) => {
@@ -82,5 +89,5 @@ pub(crate) fn unavailable(
         }
         (Some(other), _) => format!(": {}", other.reason(1)),
     };
-    format!("no suitable node ({}{why})", required.describe(view))
+    format!("no suitable node ({location}{why})")
 }

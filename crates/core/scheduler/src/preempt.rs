@@ -6,7 +6,7 @@
 //! nothing more.
 //!
 //! A victim must be [`preemptible`], have a lower priority than the preemptor, and not be the
-//! target of one of its affinities.
+//! target of one of its affinities. See "Priorities and preemption" in `design/scheduling.md`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub(crate) struct Preemption<'a> {
     pub(crate) view: &'a State,
     pub(crate) index: &'a NodeIndex,
     /// The task's requirements.
-    pub(crate) reqs: &'a Requirements,
+    pub(crate) requirements: &'a Requirements,
     pub(crate) affinities: &'a ResolvedAffinities,
     pub(crate) priority: u8,
     pub(crate) service: Option<ServiceId>,
@@ -67,53 +67,65 @@ pub(crate) struct Preemption<'a> {
     pub(crate) stopping: &'a BTreeSet<TaskId>,
 }
 
-/// The number of victims, their highest priority, the sum of their priorities, and the age of the
-/// oldest. Lower is better.
-type Cost = (usize, u8, u32, Reverse<Timestamp>);
+/// The harm that a preemption does. Lower is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    victims: usize,
+    highest_priority: u8,
+    priority_sum: u32,
+    /// When the oldest victim was created. Younger tasks are preferred as victims.
+    oldest: Reverse<Timestamp>,
+}
+
+/// A node on which preemption would make room.
+struct Choice {
+    cost: Cost,
+    nomination: Nomination,
+}
 
 impl Preemption<'_> {
     /// Returns the cheapest nomination among nodes that pass the node filters.
     pub(crate) fn find_best(&self, positions: &[NodePos]) -> Option<Nomination> {
         // Prefer any node that needs no new victims.
-        let freeing = positions.iter().filter(|pos| self.frees_enough(**pos));
-        let mut freeing = freeing.filter_map(|pos| self.evaluate(*pos));
-        if let Some((_, nomination)) = freeing.find(|(cost, _)| cost.0 == 0) {
-            return Some(nomination);
+        let without_victims = positions
+            .iter()
+            .filter(|pos| self.frees_enough(**pos))
+            .filter_map(|pos| self.evaluate(*pos))
+            .find(|choice| choice.cost.victims == 0);
+        if let Some(choice) = without_victims {
+            return Some(choice.nomination);
         }
-        let mut best: Option<(Cost, Nomination)> = None;
-        let mut choices = 0;
-        for pos in positions {
-            let Some((cost, nomination)) = self.evaluate(*pos) else {
-                continue;
-            };
-            choices += 1;
-            let done = cost.0 == 0 || choices == CHOICES_MAX;
-            if best.as_ref().is_none_or(|(b, _)| cost < *b) {
-                best = Some((cost, nomination));
+
+        let mut best: Option<Choice> = None;
+        for choice in positions.iter().filter_map(|pos| self.evaluate(*pos)).take(CHOICES_MAX) {
+            if choice.cost.victims == 0 {
+                return Some(choice.nomination);
             }
-            if done {
-                break;
+            if best.as_ref().is_none_or(|best| choice.cost < best.cost) {
+                best = Some(choice);
             }
         }
-        best.map(|(_, nomination)| nomination)
+        best.map(|choice| choice.nomination)
     }
 
     /// Whether the tasks that are already stopping will free enough CPU and memory.
     fn frees_enough(&self, pos: NodePos) -> bool {
         let entry = self.index.entry(pos);
         let stopping = entry.usage.stopping();
-        let node = entry.node.as_ref().filter(|_| stopping.tasks > 0);
-        node.is_some_and(|node| self.suffices(node, &entry.usage, stopping))
+        stopping.tasks > 0
+            && entry.node.as_ref().is_some_and(|node| self.suffices(node, &entry.usage, stopping))
     }
 
-    fn evaluate(&self, pos: NodePos) -> Option<(Cost, Nomination)> {
+    fn evaluate(&self, pos: NodePos) -> Option<Choice> {
         let entry = self.index.entry(pos);
         let node = entry.node.as_ref()?;
         if !self.may_help(node, &entry.usage) || !self.is_eligible(pos, entry.id) {
             return None;
         }
+
+        // Compute the usage once the tasks that are already stopping have ended.
         let mut usage = entry.usage.clone();
-        let mut lower: Vec<&Arc<Task>> = Vec::new();
+        let mut candidates: Vec<&Arc<Task>> = Vec::new();
         let mut relied_on = Vec::new();
         for task in self.view.tasks().on_node(entry.id) {
             if occupied(task).is_none() {
@@ -125,49 +137,55 @@ impl Preemption<'_> {
                 usage.remove(&Load::of(task));
                 relied_on.push(task.id);
             } else if self.may_preempt(task) {
-                lower.push(task);
+                candidates.push(task);
             }
         }
-        let priority = |t: &Task| priority(self.view, t);
-        lower.sort_by_key(|t| (priority(t), Reverse(t.meta.created_at), Reverse(t.id)));
-        let victims = self.victims(node, &mut usage, &lower)?;
+
+        // The lowest priority goes first, and then the youngest task.
+        let priority = |task: &Task| priority(self.view, task);
+        candidates
+            .sort_by_key(|task| (priority(task), Reverse(task.meta.created_at), Reverse(task.id)));
+        let victims = self.select_victims(node, &mut usage, &candidates)?;
         debug_assert!(
-            victims.iter().all(|t| priority(t) < Some(self.priority)),
+            victims.iter().all(|task| priority(task) < Some(self.priority)),
             "only tasks of lower priority give way"
         );
+
         let nomination = Nomination {
             group: self.group,
             pos,
             node: entry.id,
-            load: nominated_load(self.reqs, &usage, node),
-            victims: victims.iter().map(|t| t.id).collect(),
+            load: nominated_load(self.requirements, &usage, node),
+            victims: victims.iter().map(|task| task.id).collect(),
             relied_on,
         };
-        Some((cost(self.view, &victims), nomination))
+        Some(Choice { cost: cost(self.view, &victims), nomination })
     }
 
     /// Whether preempting all eligible tasks would free enough CPU and memory.
     fn may_help(&self, node: &Node, usage: &NodeUsage) -> bool {
-        let below = usage.below(self.priority);
-        below.tasks > 0 && self.suffices(node, usage, below)
+        let reclaimable = usage.reclaimable_by(self.priority);
+        reclaimable.tasks > 0 && self.suffices(node, usage, reclaimable)
     }
 
     /// Whether the node has enough CPU and memory for the task once `freed` has been released.
     fn suffices(&self, node: &Node, usage: &NodeUsage, freed: Share) -> bool {
-        let Some(described) = &node.description else {
+        let Some(description) = &node.description else {
             return true;
         };
-        let (reqs, has) = (self.reqs, &described.resources);
-        let fits = |reqs: i64, left: i64| reqs <= 0 || reqs <= left;
-        fits(reqs.nano_cpus, has.nano_cpus - usage.nano_cpus + freed.nano_cpus)
-            && fits(reqs.memory_bytes, has.memory_bytes - usage.memory_bytes + freed.memory_bytes)
+        let capacity = &description.resources;
+        let free_cpus = capacity.nano_cpus - usage.nano_cpus + freed.nano_cpus;
+        let free_memory = capacity.memory_bytes - usage.memory_bytes + freed.memory_bytes;
+
+        let fits = |needed: i64, free: i64| needed <= 0 || needed <= free;
+        fits(self.requirements.nano_cpus, free_cpus)
+            && fits(self.requirements.memory_bytes, free_memory)
     }
 
     /// Checks the replica limit, the failure penalty and affinities, which preemption cannot fix.
     fn is_eligible(&self, pos: NodePos, node: NodeId) -> bool {
-        let limit = self.reqs.max_replicas;
-        let here = u64::from(self.index.service_tasks(self.service, pos));
-        (limit == 0 || here < limit)
+        let replicas = self.index.service_tasks(self.service, pos);
+        self.requirements.allows_another_replica(replicas.into())
             && penalty(self.failed, node) == 0
             && self.affinities.hold(self.index, self.view, pos)
     }
@@ -178,18 +196,21 @@ impl Preemption<'_> {
     }
 
     /// Selects a minimal set of victims and removes them from `usage`. Returns `None` if even all
-    /// of `lower` are not enough.
-    fn victims<'t>(
+    /// of `candidates` are not enough.
+    fn select_victims<'t>(
         &self,
         node: &Node,
         usage: &mut NodeUsage,
-        lower: &[&'t Arc<Task>],
+        candidates: &[&'t Arc<Task>],
     ) -> Option<Vec<&'t Arc<Task>>> {
-        let fits = |usage: &NodeUsage| filter::check_capacity(self.reqs, node, usage).is_none();
+        let fits =
+            |usage: &NodeUsage| filter::check_capacity(self.requirements, node, usage).is_none();
         if fits(usage) {
             return Some(Vec::new());
         }
-        for task in lower {
+
+        // Prefer a single victim.
+        for task in candidates {
             let load = Load::of(task);
             usage.remove(&load);
             if fits(usage) {
@@ -197,10 +218,12 @@ impl Preemption<'_> {
             }
             usage.add(&load);
         }
-        let mut taken = Vec::new();
-        for task in lower {
+
+        // Otherwise, take candidates in order until the task fits.
+        let mut victims = Vec::new();
+        for task in candidates {
             usage.remove(&Load::of(task));
-            taken.push(*task);
+            victims.push(*task);
             if fits(usage) {
                 break;
             }
@@ -208,18 +231,19 @@ impl Preemption<'_> {
         if !fits(usage) {
             return None;
         }
+
         // Spare the victims that turn out to be unnecessary, highest priority first.
-        for at in (0..taken.len()).rev() {
-            let load = Load::of(taken[at]);
+        for index in (0..victims.len()).rev() {
+            let load = Load::of(victims[index]);
             usage.add(&load);
             if fits(usage) {
-                taken.remove(at);
+                victims.remove(index);
             } else {
                 usage.remove(&load);
             }
         }
         debug_assert!(fits(usage), "those that are spared were not needed");
-        Some(taken)
+        Some(victims)
     }
 }
 
@@ -227,19 +251,19 @@ impl Preemption<'_> {
 /// higher.
 fn priority(view: &State, task: &Task) -> Option<u8> {
     let service = task.service_id.and_then(|id| view.services().get(id));
-    let present = service.map_or(0, |s| s.spec.options.priority);
-    preemptible(task).map(|own| own.max(present))
+    let service_priority = service.map_or(0, |service| service.spec.options.priority);
+    preemptible(task).map(|task_priority| task_priority.max(service_priority))
 }
 
 fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {
-    let priorities = || victims.iter().filter_map(|t| priority(view, t));
-    let oldest = victims.iter().map(|t| t.meta.created_at).min();
-    (
-        victims.len(),
-        priorities().max().unwrap_or(0),
-        priorities().map(u32::from).sum(),
-        Reverse(oldest.unwrap_or_default()),
-    )
+    let priorities = || victims.iter().filter_map(|task| priority(view, task));
+    let oldest = victims.iter().map(|task| task.meta.created_at).min();
+    Cost {
+        victims: victims.len(),
+        highest_priority: priorities().max().unwrap_or(0),
+        priority_sum: priorities().map(u32::from).sum(),
+        oldest: Reverse(oldest.unwrap_or_default()),
+    }
 }
 
 impl Nomination {
@@ -250,7 +274,7 @@ impl Nomination {
 
     /// Whether a victim is still meant to run, because the step that stops it was dropped.
     pub(crate) fn is_broken(&self, view: &State) -> bool {
-        let wanted = |t: &Arc<Task>| t.is_runnable() && t.node_id == Some(self.node);
+        let wanted = |task: &Arc<Task>| task.is_runnable() && task.node_id == Some(self.node);
         let mut ending = self.victims.iter().chain(&self.relied_on);
         ending.any(|id| view.tasks().get(*id).is_some_and(wanted))
     }
@@ -260,19 +284,22 @@ impl Nomination {
         let victims = self.victims.iter().filter_map(|id| view.tasks().get(*id));
         let mut step = Step::default();
         step.guards.push(Guard::task(preemptor));
-        let node = view.nodes().get(self.node).map(|n| Guard::node(n));
+        let node = view.nodes().get(self.node).map(|node| Guard::node(node));
         // Stopping the victims is pointless if the node becomes unavailable first.
         step.guards.extend(node);
+
         for victim in victims {
             step.guards.push(Guard::task(victim));
-            let service = victim.service_id.and_then(|id| view.services().get(id));
             // Guard the victim's service, whose priority may be raised before the step is applied.
-            let service = service.map(|s| Guard::service(s));
-            let service = service.filter(|guard| !step.guards.contains(guard));
-            step.guards.extend(service);
+            if let Some(service) = victim.service_id.and_then(|id| view.services().get(id))
+                && !step.guards.contains(&Guard::service(service))
+            {
+                step.guards.push(Guard::service(service));
+            }
+
             let status = TaskStatus {
                 timestamp: now,
-                err: reason(view, victim, preemptor).into(),
+                err: victim_message(view, victim, preemptor).into(),
                 ..victim.status.clone()
             };
             step.actions.push(Action::Report { task: victim.id, status: Box::new(status) });
@@ -282,6 +309,7 @@ impl Nomination {
             });
             step.actions.push(Action::Desire { task: victim.id, state: TaskState::Shutdown });
         }
+
         (!step.actions.is_empty()).then_some(step)
     }
 }
@@ -292,19 +320,19 @@ pub(crate) fn preemptor_of<'s>(view: &'s State, victim: &Task) -> Option<&'s Arc
         return None;
     };
     let preemptor = view.tasks().get(preemptor)?;
-    let there = preemptor.node_id.is_none() || preemptor.node_id == victim.node_id;
-    let waits = preemptor.status.state == TaskState::Pending && there;
-    let ends = occupied(victim).is_some() && victim.desired_state > TaskState::Complete;
-    (waits && ends).then_some(preemptor)
+    let can_use_node = preemptor.node_id.is_none() || preemptor.node_id == victim.node_id;
+    let is_waiting = preemptor.status.state == TaskState::Pending && can_use_node;
+    let is_stopping = occupied(victim).is_some() && victim.desired_state > TaskState::Complete;
+    (is_waiting && is_stopping).then_some(preemptor)
 }
 
 /// Returns the load to reserve for a nominated task.
-pub(crate) fn nominated_load(reqs: &Requirements, usage: &NodeUsage, node: &Node) -> Load {
+pub(crate) fn nominated_load(requirements: &Requirements, usage: &NodeUsage, node: &Node) -> Load {
     Load {
-        nano_cpus: reqs.nano_cpus,
-        memory_bytes: reqs.memory_bytes,
-        generic: usage.claim(reqs, node),
-        ports: reqs.ports.clone(),
+        nano_cpus: requirements.nano_cpus,
+        memory_bytes: requirements.memory_bytes,
+        generic: usage.claim(requirements, node),
+        ports: requirements.ports.clone(),
         active: false,
         nominated: true,
         preemptible: None,
@@ -312,13 +340,13 @@ pub(crate) fn nominated_load(reqs: &Requirements, usage: &NodeUsage, node: &Node
 }
 
 /// Formats the status message of a victim.
-fn reason(view: &State, victim: &Task, preemptor: &Task) -> String {
-    let high = &preemptor.service_spec;
+fn victim_message(view: &State, victim: &Task, preemptor: &Task) -> String {
+    let spec = &preemptor.service_spec;
     format!(
         "{DISPLACED}task {} of service {} (priority {} over {})",
         preemptor.id,
-        high.annotations.name,
-        high.options.priority,
+        spec.annotations.name,
+        spec.options.priority,
         priority(view, victim).unwrap_or_default()
     )
 }

@@ -1,4 +1,8 @@
 //! The queue of pending tasks. The scheduler decides when to retry them.
+//!
+//! Tasks that need a node are queued in groups, and tasks whose node is fixed are queued by node. A
+//! plan tries only the groups that are *ready* and the nodes that are *unchecked*. The scheduler
+//! clears that mark when the tasks do not fit, and sets it again after a change that may help.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +29,7 @@ pub(crate) struct GroupKey {
 impl GroupKey {
     /// Returns the key under which the group's failures are counted.
     pub(crate) fn spec(self) -> SpecKey {
-        (self.service, self.spec_version)
+        SpecKey { service: self.service, version: self.spec_version }
     }
 
     /// Whether a task has the group's service and spec version.
@@ -91,7 +95,7 @@ pub(crate) struct Queue {
     pins: BTreeMap<TaskId, VolumePin>,
     /// The group of the last removed task. Tasks of a group are usually removed together, and a
     /// lookup is cheaper than computing their requirements again.
-    left: Option<GroupKey>,
+    last_removed_from: Option<GroupKey>,
 }
 
 impl Queue {
@@ -99,14 +103,17 @@ impl Queue {
         if task.status.state != TaskState::Pending {
             return None;
         }
-        Some(match task.node_id {
-            _ if task.desired_state >= TaskState::Shutdown => Wait::End,
-            Some(node) => Wait::Check(node),
-            None => match self.pins.get(&task.id) {
-                Some(VolumePin::Node(node)) => Wait::Check(*node),
-                Some(VolumePin::Blocked) => Wait::Operator,
-                None => Wait::Node,
-            },
+        if task.desired_state >= TaskState::Shutdown {
+            return Some(Wait::End);
+        }
+        if let Some(node) = task.node_id {
+            return Some(Wait::Check(node));
+        }
+
+        Some(match self.pins.get(&task.id) {
+            Some(VolumePin::Node(node)) => Wait::Check(*node),
+            Some(VolumePin::Blocked) => Wait::Operator,
+            None => Wait::Node,
         })
     }
 
@@ -125,30 +132,37 @@ impl Queue {
     }
 
     /// Applies the creation, update or removal of a task.
-    pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>, classes: &mut Classes) {
-        let was = old.and_then(|task| self.wait_of(task));
-        let is = new.and_then(|task| self.wait_of(task));
-        if was.is_none() && is.is_none() {
+    pub(crate) fn task_changed(
+        &mut self,
+        old: Option<&Task>,
+        new: Option<&Task>,
+        classes: &mut Classes,
+    ) {
+        let old_wait = old.and_then(|task| self.wait_of(task));
+        let new_wait = new.and_then(|task| self.wait_of(task));
+        if old_wait.is_none() && new_wait.is_none() {
             return;
         }
+
         if let (Some(old), Some(new)) = (old, new)
-            && was == is
+            && old_wait == new_wait
             && is_same_group(old, new)
         {
             // The scheduler's own status message needs no retry. Any other change does, because it
             // invalidates steps that guard the previous version.
             if old.status.err == new.status.err {
-                self.retry(new, is, classes);
+                self.retry(new, new_wait, classes);
             }
             return;
         }
-        if let (Some(task), Some(wait)) = (old, was) {
+
+        if let (Some(task), Some(wait)) = (old, old_wait) {
             self.remove(task, wait, classes);
-            if is.is_none() {
+            if new_wait.is_none() {
                 self.pins.remove(&task.id);
             }
         }
-        if let (Some(task), Some(wait)) = (new, is) {
+        if let (Some(task), Some(wait)) = (new, new_wait) {
             self.insert(task, wait, classes);
         }
     }
@@ -175,7 +189,7 @@ impl Queue {
     }
 
     /// Returns a ready group with the service and priority of `like`, and the given spec version.
-    pub(crate) fn ready_at(&self, version: u64, like: GroupKey) -> Option<GroupKey> {
+    pub(crate) fn ready_with_version(&self, version: u64, like: GroupKey) -> Option<GroupKey> {
         let first = GroupKey { spec_version: Some(version), class: 0, ..like };
         let last = GroupKey { class: ClassId::MAX, ..first };
         self.ready.range(first..=last).next().copied()
@@ -195,9 +209,8 @@ impl Queue {
     }
 
     /// Returns the first ready group that belongs to one of `classes`.
-    pub(crate) fn first_of(&self, classes: &BTreeSet<ClassId>) -> Option<GroupKey> {
-        let mut ready = self.ready.iter();
-        ready.find(|key| classes.contains(&key.class)).copied()
+    pub(crate) fn first_ready_in(&self, classes: &BTreeSet<ClassId>) -> Option<GroupKey> {
+        self.ready.iter().find(|key| classes.contains(&key.class)).copied()
     }
 
     /// Marks a group for a retry.
@@ -254,7 +267,7 @@ impl Queue {
     /// Returns all queued tasks.
     #[cfg(test)]
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
-        let grouped = self.groups.values().flat_map(|g| &g.tasks);
+        let grouped = self.groups.values().flat_map(|group| &group.tasks);
         let preassigned = self.preassigned.values().flatten();
         grouped.chain(preassigned).chain(&self.cancelled).chain(self.pins.keys()).copied().collect()
     }
@@ -303,24 +316,26 @@ impl Queue {
             }
             Wait::Check(node) => self.remove_preassigned(node, task.id),
             Wait::Node => {
-                if let Some(key) = self.left.filter(|key| key.is_of(task))
+                if let Some(key) = self.last_removed_from.filter(|key| key.is_of(task))
                     && self.remove_from_group(key, task.id, classes)
                 {
                     return;
                 }
+
                 let key = key_of(task, classes.id_of(task));
                 let was_queued = self.remove_from_group(key, task.id, classes);
                 debug_assert!(was_queued, "a task leaves the group that it entered");
-                self.left = Some(key);
+                self.last_removed_from = Some(key);
             }
         }
     }
 
     fn remove_preassigned(&mut self, node: NodeId, task: TaskId) {
         debug_assert!(
-            self.preassigned.get(&node).is_some_and(|all| all.contains(&task)),
+            self.preassigned.get(&node).is_some_and(|tasks| tasks.contains(&task)),
             "a task waits for the node that it was made for"
         );
+
         let Some(tasks) = self.preassigned.get_mut(&node) else {
             return;
         };
@@ -339,10 +354,13 @@ impl Queue {
         if !group.tasks.remove(&task) {
             return false;
         }
+
         if group.tasks.is_empty() {
             self.groups.remove(&key);
             self.ready.remove(&key);
-            if let Some(waiting) = classes.get_mut(key.class).and_then(|c| c.waiting.as_mut()) {
+            if let Some(waiting) =
+                classes.get_mut(key.class).and_then(|class| class.waiting.as_mut())
+            {
                 waiting.groups.remove(&key);
             }
         }

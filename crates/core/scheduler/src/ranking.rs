@@ -28,7 +28,7 @@ pub(crate) struct RankEntry {
     /// The number of soft constraints and soft affinities that the node does not satisfy.
     pub(crate) misses: u8,
     /// The score that the strategy gives the node. The `random` strategy has no scores, and uses
-    /// the first number to store the node's index in its list in `Ranking::lists`.
+    /// the field `score` to store the node's index in its list in `Ranking::lists`.
     pub(crate) order: Order,
     /// The position of the node in the [`NodeIndex`].
     pub(crate) pos: NodePos,
@@ -58,26 +58,24 @@ impl Ranking {
     ///
     /// `rank_entry` returns a node's sort key, or `None` if the node cannot take a task.
     pub(crate) fn refresh(
-        ranking: &mut Option<Self>,
+        previous: Option<Self>,
         strategy: Strategy,
         index: &mut NodeIndex,
         rank_entry: impl Fn(NodePos, &NodeIndex) -> Option<RankEntry>,
-    ) {
-        let known = ranking.as_mut().filter(|r| r.strategy == strategy);
-        let changed = known.and_then(|r| Some((index.changed_since(r.read)?, r)));
-        match changed {
-            Some((changed, ranking)) => {
-                for pos in changed {
-                    ranking.put(pos, rank_entry(pos, index));
-                }
-                ranking.read = index.read_changes();
+    ) -> Self {
+        if let Some(mut ranking) = previous
+            && ranking.strategy == strategy
+            && let Some(changed) = index.changed_since(ranking.read)
+        {
+            for pos in changed {
+                ranking.put(pos, rank_entry(pos, index));
             }
-            None => {
-                let found =
-                    (0..).zip(index.entries()).map(|(pos, _)| rank_entry(pos, index)).collect();
-                *ranking = Some(Self::new(strategy, found, index.read_changes()));
-            }
+            ranking.read = index.read_changes();
+            return ranking;
         }
+
+        let entries = index.entries().map(|(pos, _)| rank_entry(pos, index)).collect();
+        Self::new(strategy, entries, index.read_changes())
     }
 
     fn new(strategy: Strategy, entries: Vec<Option<RankEntry>>, read: u64) -> Self {
@@ -88,6 +86,7 @@ impl Ranking {
             lists: BTreeMap::new(),
             read,
         };
+
         if ranking.is_random() {
             for (pos, entry) in (0..).zip(entries) {
                 ranking.put(pos, entry);
@@ -101,7 +100,7 @@ impl Ranking {
 
     /// Iterates over the nodes of a branch, best first. Yields nothing for the `random` strategy.
     pub(crate) fn sorted(&self, leaf: LeafId) -> impl Iterator<Item = &RankEntry> {
-        let first = RankEntry { leaf, misses: 0, order: (0, 0), pos: 0 };
+        let first = RankEntry { leaf, misses: 0, order: Order::default(), pos: 0 };
         self.sorted.range(first..).take_while(move |entry| entry.leaf == leaf)
     }
 
@@ -120,17 +119,19 @@ impl Ranking {
             entry.is_none_or(|entry| entry.pos == pos),
             "a node is filed under its own place"
         );
-        let at = pos as usize;
-        if self.entries.len() <= at {
-            self.entries.resize(at + 1, None);
+
+        let offset = pos as usize;
+        if self.entries.len() <= offset {
+            self.entries.resize(offset + 1, None);
         }
         if self.is_random() {
             return self.put_in_list(pos, entry);
         }
-        if self.entries[at] == entry {
+
+        if self.entries[offset] == entry {
             return;
         }
-        if let Some(old) = std::mem::replace(&mut self.entries[at], entry) {
+        if let Some(old) = std::mem::replace(&mut self.entries[offset], entry) {
             let was_sorted = self.sorted.remove(&old);
             debug_assert!(was_sorted, "what is filed is in the order");
         }
@@ -143,36 +144,44 @@ impl Ranking {
         if old.map(list_of) == entry.map(list_of) {
             return;
         }
-        if let Some(list) = old.map(list_of)
-            && let Some(positions) = self.lists.get_mut(&list)
-        {
-            let at = old.map_or(0, |o| o.order.0);
-            let listed = positions.swap_remove(at as usize);
-            debug_assert_eq!(listed, pos, "a node knows its position in its list");
-            match positions.get(at as usize) {
-                // `swap_remove` moved the last node to this index.
-                Some(moved) => {
-                    if let Some(moved) = &mut self.entries[*moved as usize] {
-                        moved.order.0 = at;
-                    }
-                }
-                None if positions.is_empty() => _ = self.lists.remove(&list),
-                None => {}
-            }
+
+        if let Some(old) = old {
+            self.remove_from_list(old);
         }
         self.entries[pos as usize] = entry.map(|mut entry| {
             let positions = self.lists.entry(list_of(entry)).or_default();
-            entry.order.0 = u32::try_from(positions.len()).expect("places are 32 bits wide");
+            entry.order.score = u32::try_from(positions.len()).expect("places are 32 bits wide");
             positions.push(pos);
             entry
         });
     }
 
+    fn remove_from_list(&mut self, entry: RankEntry) {
+        let list = (entry.leaf, entry.misses);
+        let Some(positions) = self.lists.get_mut(&list) else {
+            return;
+        };
+
+        let list_index = entry.order.score;
+        let removed = positions.swap_remove(list_index as usize);
+        debug_assert_eq!(removed, entry.pos, "a node knows its position in its list");
+
+        // `swap_remove` moved the last node to this index.
+        if let Some(moved) = positions.get(list_index as usize)
+            && let Some(moved_entry) = &mut self.entries[*moved as usize]
+        {
+            moved_entry.order.score = list_index;
+        }
+        if positions.is_empty() {
+            self.lists.remove(&list);
+        }
+    }
+
     /// Returns the content in a comparable form.
     #[cfg(test)]
     pub(crate) fn content(&self) -> Content {
-        let lists = self.lists.iter();
-        let lists = lists.map(|(list, positions)| (*list, positions.iter().copied().collect()));
+        let lists =
+            self.lists.iter().map(|(list, positions)| (*list, positions.iter().copied().collect()));
         (self.sorted.iter().copied().collect(), lists.collect())
     }
 

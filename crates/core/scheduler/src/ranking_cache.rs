@@ -39,23 +39,32 @@ struct CachedRanking {
     used: u64,
 }
 
+/// How a group should find its nodes.
+pub(crate) enum CacheLookup {
+    /// The group has a ranking, which the caller must refresh.
+    Hit(Ranking),
+    /// The group has recurred soon enough, so the caller should build a ranking.
+    WorthBuilding,
+    /// The group is new, or too many nodes have changed since it was last scheduled.
+    ScanIsCheaper,
+}
+
 impl RankingCache {
-    /// Takes a group's ranking out of the cache. `Some(None)` asks the caller to build one. `None`
-    /// means that a full scan is cheaper: the group is new, or more than `changes_max` nodes
-    /// changed.
+    /// Takes a group's ranking out of the cache, unless more than `changes_max` nodes have changed.
     pub(crate) fn take(
         &mut self,
         key: GroupKey,
         index: &mut NodeIndex,
         changes_max: usize,
-    ) -> Option<Option<Ranking>> {
-        let group = self.remove(key);
-        let changes = group.as_ref().and_then(|g| index.changes_since(g.read));
-        if changes.is_some_and(|changes| changes <= changes_max) {
-            return group.map(|g| g.ranking);
+    ) -> CacheLookup {
+        if let Some(cached) = self.remove(key)
+            && index.count_changes_since(cached.read).is_some_and(|changes| changes <= changes_max)
+        {
+            return cached.ranking.map_or(CacheLookup::WorthBuilding, CacheLookup::Hit);
         }
+
         self.add(key, None, index);
-        None
+        CacheLookup::ScanIsCheaper
     }
 
     /// Stores a group's ranking.
@@ -65,9 +74,10 @@ impl RankingCache {
 
     /// Invalidates all groups of a class.
     pub(crate) fn forget(&mut self, class: ClassId) {
-        let groups = self.groups.keys().filter(|key| key.class == class);
-        let groups: Vec<GroupKey> = groups.copied().collect();
-        groups.into_iter().for_each(|key| _ = self.remove(key));
+        let keys: Vec<_> = self.groups.keys().copied().filter(|key| key.class == class).collect();
+        for key in keys {
+            self.remove(key);
+        }
     }
 
     fn add(&mut self, key: GroupKey, ranking: Option<Ranking>, index: &mut NodeIndex) {
@@ -77,6 +87,7 @@ impl RankingCache {
         let group = CachedRanking { ranking, read: index.read_changes(), used: self.uses };
         self.groups.insert(key, group);
         debug_assert_eq!(self.by_use.len(), self.groups.len(), "a group has one last use");
+
         // Evict the least recently used groups.
         let nodes = index.entries().len();
         while self.groups.len() > GROUPS_MAX || self.ranked * nodes > NODES_MAX {

@@ -6,6 +6,10 @@
 //! Each move lowers the sum of the squared task counts of its service (per branch, then per node),
 //! or else that of all tasks. Planning therefore terminates, and a second plan is empty. The
 //! orchestrator decides when to carry out the moves.
+//!
+//! `NodeLoads` projects the usage of all nodes as if the moves so far had happened. For one service
+//! at a time, `ServiceTasks` finds the best move in that projection, which is then updated. See
+//! "Rebalancing" in `design/orchestration.md`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +22,11 @@ use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
 use crate::affinities;
-use crate::failures::{Failures, Tally, penalty};
+use crate::failures::{Failures, SpecKey, Tally, penalty};
 use crate::filter;
 use crate::index::occupied;
 use crate::requirements::{Load, Requirements};
-use crate::spread::path;
+use crate::spread::branch_path;
 use crate::usage::NodeUsage;
 
 /// The scope of a rebalance.
@@ -56,48 +60,51 @@ pub struct Move {
 impl Move {
     /// Formats the cause: `node-3 runs 9 of 12 tasks of web, node-5, joined 2m ago, runs none`.
     pub fn reason(&self, view: &State, now: Timestamp) -> String {
-        let service = view.services().get(self.service);
-        let service = service.map_or("its service", |s| &s.spec.annotations.name);
-        let joined = view.nodes().get(self.to).map(|n| n.meta.created_at);
-        let joined = joined.and_then(|at| recent(now.since(at)));
-        let joined = joined.map_or_else(String::new, |ago| format!(", joined {ago} ago,"));
-        let (from, to) = (view.node_name(self.from), view.node_name(self.to));
+        let service = view
+            .services()
+            .get(self.service)
+            .map_or("its service", |service| &service.spec.annotations.name);
+        let source = view.node_name(self.from);
+        let mut target = view.node_name(self.to);
+        if let Some(node) = view.nodes().get(self.to)
+            && let Some(ago) = format_if_recent(now.since(node.meta.created_at))
+        {
+            target = format!("{target}, joined {ago} ago,");
+        }
+
         match &self.cause {
-            MoveCause::Service { from: n, to: m, all } => {
-                let m = none_or(*m);
-                format!("{from} runs {n} of {all} tasks of {service}, {to}{joined} runs {m}")
+            MoveCause::Service { from, to, all } => {
+                let to = count_or_none(*to);
+                format!("{source} runs {from} of {all} tasks of {service}, {target} runs {to}")
             }
-            MoveCause::SoftExpressions { from: n, to: m } => format!(
-                "{n} soft expressions of {service} do not hold on {from}, {m} on {to}{joined}"
+            MoveCause::SoftExpressions { from, to } => format!(
+                "{from} soft expressions of {service} do not hold on {source}, {to} on {target}"
             ),
-            MoveCause::Nodes { from: n, to: m } => {
-                let m = none_or(*m);
-                format!("{from} runs {n} tasks in all, {to}{joined} runs {m}")
+            MoveCause::Nodes { from, to } => {
+                let to = count_or_none(*to);
+                format!("{source} runs {from} tasks in all, {target} runs {to}")
             }
-            MoveCause::Branch { from: (old, n), to: (new, m) } => {
-                let m = none_or(*m);
+            MoveCause::Branch { from: (old_branch, from), to: (new_branch, to) } => {
+                let to = count_or_none(*to);
                 format!(
-                    "{n} tasks of {service} are spread to {old:?} (as {from}), \
-                     {m} to {new:?} (as {to}{joined})"
+                    "{from} tasks of {service} are spread to {old_branch:?} (as {source}), \
+                     {to} to {new_branch:?} (as {target})"
                 )
             }
         }
     }
 }
 
-fn none_or(count: u64) -> String {
-    match count {
-        0 => "none".to_owned(),
-        n => n.to_string(),
-    }
+fn count_or_none(count: u64) -> String {
+    if count == 0 { "none".to_owned() } else { count.to_string() }
 }
 
 /// Formats a duration in its largest unit, or returns `None` if it is a day or more.
-fn recent(span: Duration) -> Option<String> {
+fn format_if_recent(span: Duration) -> Option<String> {
     match span.as_secs() {
-        s @ 0..60 => Some(format!("{s}s")),
-        s @ 60..3_600 => Some(format!("{}m", s / 60)),
-        s @ 3_600..86_400 => Some(format!("{}h", s / 3_600)),
+        seconds @ 0..60 => Some(format!("{seconds}s")),
+        seconds @ 60..3_600 => Some(format!("{}m", seconds / 60)),
+        seconds @ 3_600..86_400 => Some(format!("{}h", seconds / 3_600)),
         _ => None,
     }
 }
@@ -174,28 +181,34 @@ pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> RebalancePlan {
 pub fn plan_with_failures(view: &State, scope: &Scope, failures: &Failures) -> RebalancePlan {
     let mut result = RebalancePlan::default();
     let mut services = Vec::new();
-    let in_scope = |s: &Service| scope.services.as_ref().is_none_or(|all| all.contains(&s.id));
-    let with_affinity = with_affinity(view);
-    for service in view.services().iter().filter(|s| in_scope(s)) {
-        let resolved = with_affinity.contains(&service.id).then_some(SkipReason::Affinity);
-        match skip(view, service).or(resolved) {
-            Some(skip) => result.skipped.push((service.id, skip)),
+    let in_scope =
+        |service: &Service| scope.services.as_ref().is_none_or(|ids| ids.contains(&service.id));
+    let with_affinity = services_with_affinity(view);
+    for service in view.services().iter().filter(|service| in_scope(service)) {
+        let affinity_reason = with_affinity.contains(&service.id).then_some(SkipReason::Affinity);
+        match skip_reason(view, service).or(affinity_reason) {
+            Some(reason) => result.skipped.push((service.id, reason)),
             None => services.push(service),
         }
     }
     if services.is_empty() {
         return result;
     }
+
     let mut node_loads = NodeLoads::new(view, failures);
-    services.iter().for_each(|s| node_loads.project(s));
+    for service in &services {
+        node_loads.project(service);
+    }
+
     let mut moves = Moves::default();
     result.more = node_loads.balance_all(&services, scope, &mut moves);
-    moves.list.retain(|m| m.from != m.to);
+    // A task that has moved back to its node stays there.
+    moves.list.retain(|task_move| task_move.from != task_move.to);
     result.moves = moves.list;
     result
 }
 
-fn skip(view: &State, service: &Service) -> Option<SkipReason> {
+fn skip_reason(view: &State, service: &Service) -> Option<SkipReason> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
         return Some(SkipReason::Mode);
     };
@@ -207,29 +220,29 @@ fn skip(view: &State, service: &Service) -> Option<SkipReason> {
     if types::shared_network::Role::of(&service.spec).is_some() {
         return Some(SkipReason::Affinity);
     }
-    let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
-    let own = service.spec.options.strategy;
-    let strategy = own.or_else(of_cluster).unwrap_or_default();
+
+    let cluster_strategy = || view.cluster().map(|cluster| cluster.spec.options.strategy);
+    let strategy = service.spec.options.strategy.or_else(cluster_strategy).unwrap_or_default();
     if strategy != Strategy::Spread {
         return Some(SkipReason::Strategy(strategy));
     }
-    let status = service.update_status.as_ref();
-    let updates = status.is_some_and(|s| !s.state.is_over());
-    updates.then_some(SkipReason::Update)
+
+    let is_updating = service.update_status.as_ref().is_some_and(|status| !status.state.is_over());
+    is_updating.then_some(SkipReason::Update)
 }
 
 /// Services with affinities to what runs on a node, and those that such affinities name.
-fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
+fn services_with_affinity(view: &State) -> BTreeSet<ServiceId> {
     let mut with_affinity = BTreeSet::new();
     for service in view.services().iter() {
-        let own = service.spec.options.affinities.iter();
-        let own = own.filter_map(|text| affinity::parse(text).ok());
-        for affinity in own.filter(|a| !a.is_static()) {
+        let parsed =
+            service.spec.options.affinities.iter().filter_map(|text| affinity::parse(text).ok());
+        for affinity in parsed.filter(|affinity| !affinity.is_static()) {
             with_affinity.insert(service.id);
-            with_affinity.extend(affinities::services(&affinity, view));
+            with_affinity.extend(affinities::matching_services(&affinity, view));
             if affinity.selects_tasks() {
-                let named = view.tasks().iter().filter(|t| affinity.matches_task(t));
-                with_affinity.extend(named.filter_map(|t| t.service_id));
+                let named = view.tasks().iter().filter(|task| affinity.matches_task(task));
+                with_affinity.extend(named.filter_map(|task| task.service_id));
             }
         }
     }
@@ -243,18 +256,37 @@ type NodePos = usize;
 struct NodeLoads<'a> {
     view: &'a State,
     failures: &'a Failures,
-    nodes: Vec<(&'a Arc<Node>, NodeUsage)>,
+    nodes: Vec<ProjectedNode<'a>>,
     positions: BTreeMap<NodeId, NodePos>,
     /// Tasks of each service on each node.
-    here: BTreeMap<ServiceId, BTreeMap<NodePos, u64>>,
-    /// The new node and load of each moved task.
-    moved: BTreeMap<TaskId, (NodePos, Load)>,
+    replicas: BTreeMap<ServiceId, BTreeMap<NodePos, u64>>,
+    moved: BTreeMap<TaskId, MovedTask>,
+}
+
+struct ProjectedNode<'a> {
+    node: &'a Node,
+    usage: NodeUsage,
+}
+
+/// The new node of a moved task, and its load there.
+struct MovedTask {
+    pos: NodePos,
+    load: Load,
+}
+
+/// The sort key of a node within its branch. Lower is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    misses: u64,
+    replicas: u64,
+    active_tasks: u64,
+    pos: NodePos,
 }
 
 /// The tasks of one service, and where they could be.
 struct ServiceTasks<'a> {
     service: ServiceId,
-    reqs: Requirements,
+    requirements: Requirements,
     /// The nodes that pass the node filters and have no failure penalty.
     fitting: Vec<NodePos>,
     /// The branch of each node.
@@ -269,7 +301,7 @@ struct ServiceTasks<'a> {
 
 /// The criteria by which two nodes are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Depth {
+enum Criteria {
     /// Only the criteria of the service: its tasks per branch and node, and its soft expressions.
     Service,
     /// The criteria of the service, then the total number of tasks on each node.
@@ -292,7 +324,9 @@ struct CandidateMove {
 #[derive(Default)]
 struct Moves {
     list: Vec<Move>,
+    /// The index of each task's move in `list`.
     positions: BTreeMap<TaskId, usize>,
+    /// The number of moves, including repeated moves of one task.
     made: usize,
 }
 
@@ -302,13 +336,13 @@ type Branches<'c> = BTreeMap<&'c [String], u64>;
 // === impl Moves ===
 
 impl Moves {
-    fn add(&mut self, done: Move) {
+    fn add(&mut self, task_move: Move) {
         self.made += 1;
-        match self.positions.get(&done.task) {
-            Some(at) => self.list[*at].to = done.to,
+        match self.positions.get(&task_move.task) {
+            Some(index) => self.list[*index].to = task_move.to,
             None => {
-                self.positions.insert(done.task, self.list.len());
-                self.list.push(done);
+                self.positions.insert(task_move.task, self.list.len());
+                self.list.push(task_move);
             }
         }
     }
@@ -318,71 +352,76 @@ impl Moves {
 
 impl<'a> NodeLoads<'a> {
     fn new(view: &'a State, failures: &'a Failures) -> Self {
-        let nodes = view.nodes().iter().map(|n| (n, NodeUsage::default()));
-        let mut nodes: Vec<(&Arc<Node>, NodeUsage)> = nodes.collect();
-        let ids = nodes.iter().enumerate();
-        let positions: BTreeMap<NodeId, NodePos> = ids.map(|(at, (n, _))| (n.id, at)).collect();
+        let mut nodes = Vec::new();
+        let mut positions = BTreeMap::new();
+        for node in view.nodes().iter() {
+            positions.insert(node.id, nodes.len());
+            nodes.push(ProjectedNode { node, usage: NodeUsage::default() });
+        }
+
         for task in view.tasks().iter() {
-            if let Some(at) = occupied(task).and_then(|id| positions.get(&id)) {
-                nodes[*at].1.add(&Load::of(task));
+            if let Some(pos) = occupied(task).and_then(|id| positions.get(&id)) {
+                nodes[*pos].usage.add(&Load::of(task));
             }
         }
-        Self { view, failures, nodes, positions, here: BTreeMap::new(), moved: BTreeMap::new() }
+        Self { view, failures, nodes, positions, replicas: BTreeMap::new(), moved: BTreeMap::new() }
     }
 
-    fn total(&self, at: NodePos) -> u64 {
-        u64::from(self.nodes[at].1.active)
+    fn active_tasks_on(&self, pos: NodePos) -> u64 {
+        u64::from(self.nodes[pos].usage.active)
     }
 
-    fn here(&self, service: ServiceId, at: NodePos) -> u64 {
-        let counts = self.here.get(&service);
-        counts.and_then(|c| c.get(&at)).copied().unwrap_or(0)
+    fn replicas_on(&self, service: ServiceId, pos: NodePos) -> u64 {
+        self.replicas.get(&service).and_then(|counts| counts.get(&pos)).copied().unwrap_or(0)
     }
 
     /// The runnable tasks of a service by slot, oldest first.
     fn slots(&self, service: ServiceId) -> BTreeMap<u64, Vec<&'a Arc<Task>>> {
         let mut slots: BTreeMap<u64, Vec<&Arc<Task>>> = BTreeMap::new();
         let tasks = self.view.tasks().of_service(service);
-        for task in tasks.filter(|t| t.is_runnable()) {
+        for task in tasks.filter(|task| task.is_runnable()) {
             slots.entry(task.slot).or_default().push(task);
         }
-        let sort = |tasks: &mut Vec<&Arc<Task>>| tasks.sort_by_key(|t| (t.meta.created_at, t.id));
-        slots.values_mut().for_each(sort);
+        for tasks in slots.values_mut() {
+            tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+        }
         slots
     }
 
     /// Projects a service's task counts: tasks that are being replaced are left out, and pending
     /// tasks count on the node that the scheduler will pick.
     fn project(&mut self, service: &'a Arc<Service>) {
-        let mut here: BTreeMap<NodePos, u64> = BTreeMap::new();
+        let mut replicas: BTreeMap<NodePos, u64> = BTreeMap::new();
         for tasks in self.slots(service.id).values() {
             let Some((newest, stopping)) = tasks.split_last() else {
                 continue;
             };
             for old in stopping {
-                self.retire(old);
+                self.deactivate(old);
             }
-            if let Some(at) = occupied(newest).and_then(|n| self.positions.get(&n)) {
-                *here.entry(*at).or_default() += 1;
+            if let Some(pos) = occupied(newest).and_then(|node| self.positions.get(&node)) {
+                *replicas.entry(*pos).or_default() += 1;
             }
         }
-        self.here.insert(service.id, here);
+        self.replicas.insert(service.id, replicas);
+
         let Some(mut service_tasks) = self.service_tasks(service) else {
             return;
         };
         for task in std::mem::take(&mut service_tasks.waiting) {
-            if let Some(at) = service_tasks.best_place(self) {
-                self.charge(&service_tasks, task, at);
+            if let Some(pos) = service_tasks.best_place(self) {
+                self.charge(&service_tasks, task, pos);
             }
         }
     }
 
     /// Removes a task from the active count, but keeps its reservations.
-    fn retire(&mut self, task: &Task) {
+    fn deactivate(&mut self, task: &Task) {
         let load = Load::of(task);
-        let at = occupied(task).and_then(|n| self.positions.get(&n)).copied();
-        if let Some(at) = at.filter(|_| load.active) {
-            let usage = &mut self.nodes[at].1;
+        if load.active
+            && let Some(pos) = occupied(task).and_then(|node| self.positions.get(&node))
+        {
+            let usage = &mut self.nodes[*pos].usage;
             usage.remove(&load);
             usage.add(&Load { active: false, ..load });
         }
@@ -393,15 +432,17 @@ impl<'a> NodeLoads<'a> {
         // A slot in which one task takes over from another is left alone.
         let settled = |tasks: Vec<&'a Arc<Task>>| {
             let newest = tasks.last().copied();
-            newest.filter(|t| tasks.len() == 1 || t.node_id.is_none())
+            newest.filter(|task| tasks.len() == 1 || task.node_id.is_none())
         };
         let slots = self.slots(service.id).into_values();
         let tasks: Vec<_> = slots.filter_map(settled).collect();
-        let next = Task { service_spec: service.spec.clone(), ..Task::clone(tasks.first()?) };
+
+        let replacement =
+            Task { service_spec: service.spec.clone(), ..Task::clone(tasks.first()?) };
         let version = Some(service.spec_version);
-        let failed = self.failures.of((Some(service.id), version));
-        let reqs = Requirements::of(&next);
-        Some(ServiceTasks::new(service.id, reqs, tasks, failed, self))
+        let failed = self.failures.of(SpecKey { service: Some(service.id), version });
+        let requirements = Requirements::of(&replacement);
+        Some(ServiceTasks::new(service.id, requirements, tasks, failed, self))
     }
 
     /// Balances the services in turn until nothing moves, since one move may enable another.
@@ -412,12 +453,17 @@ impl<'a> NodeLoads<'a> {
         scope: &Scope,
         moves: &mut Moves,
     ) -> bool {
+        let passes: &[Criteria] = if scope.overall {
+            &[Criteria::Service, Criteria::Nodes]
+        } else {
+            &[Criteria::Service]
+        };
+
         loop {
             let before = moves.made;
-            for depth in [Depth::Service, Depth::Nodes] {
-                let reqs = depth == Depth::Service || scope.overall;
-                for service in services.iter().filter(|_| reqs) {
-                    if self.balance(service, depth, scope.moves_max, moves) {
+            for criteria in passes {
+                for service in services {
+                    if self.balance(service, *criteria, scope.moves_max, moves) {
                         return true;
                     }
                 }
@@ -432,65 +478,70 @@ impl<'a> NodeLoads<'a> {
     fn balance(
         &mut self,
         service: &'a Arc<Service>,
-        depth: Depth,
+        criteria: Criteria,
         moves_max: usize,
         moves: &mut Moves,
     ) -> bool {
         let Some(mut service_tasks) = self.service_tasks(service) else {
             return false;
         };
-        while let Some(found) = service_tasks.best_move(depth, self) {
+
+        while let Some(candidate) = service_tasks.best_move(criteria, self) {
             if moves.list.len() >= moves_max {
                 return true;
             }
-            if let Some(done) = self.carry_out(&mut service_tasks, found) {
-                moves.add(done);
+            if let Some(task_move) = self.apply_move(&mut service_tasks, candidate) {
+                moves.add(task_move);
             }
         }
         false
     }
 
-    fn carry_out(
+    /// Moves one task in the projection.
+    fn apply_move(
         &mut self,
         service_tasks: &mut ServiceTasks<'a>,
-        found: CandidateMove,
+        candidate: CandidateMove,
     ) -> Option<Move> {
-        debug_assert_ne!(found.from, found.to, "a move leads elsewhere");
-        debug_assert!(service_tasks.has_capacity(found.to, self), "a move leads to room");
-        let cause = service_tasks.cause(found, self);
-        let tasks = service_tasks.movable.get_mut(&found.from)?;
+        debug_assert_ne!(candidate.from, candidate.to, "a move leads elsewhere");
+        debug_assert!(service_tasks.has_capacity(candidate.to, self), "a move leads to room");
+        let cause = service_tasks.cause(candidate, self);
+
+        let tasks = service_tasks.movable.get_mut(&candidate.from)?;
         let task = tasks.pop()?;
         if tasks.is_empty() {
-            service_tasks.movable.remove(&found.from);
+            service_tasks.movable.remove(&candidate.from);
         }
-        service_tasks.movable.entry(found.to).or_default().push(task);
-        let known = self.moved.remove(&task.id);
-        let load = known.map_or_else(|| Load::of(task), |(_, load)| load);
-        self.nodes[found.from].1.remove(&load);
-        let here = self.here.entry(service_tasks.service).or_default();
-        *here.entry(found.from).or_default() -= 1;
-        let load = self.charge(service_tasks, task, found.to);
-        self.moved.insert(task.id, (found.to, load));
+        service_tasks.movable.entry(candidate.to).or_default().push(task);
+
+        let old_load =
+            self.moved.remove(&task.id).map_or_else(|| Load::of(task), |moved| moved.load);
+        self.nodes[candidate.from].usage.remove(&old_load);
+        let replicas = self.replicas.entry(service_tasks.service).or_default();
+        *replicas.entry(candidate.from).or_default() -= 1;
+        let load = self.charge(service_tasks, task, candidate.to);
+        self.moved.insert(task.id, MovedTask { pos: candidate.to, load });
+
         Some(Move {
             task: task.id,
             service: service_tasks.service,
             slot: task.slot,
-            from: self.nodes[found.from].0.id,
-            to: self.nodes[found.to].0.id,
+            from: self.nodes[candidate.from].node.id,
+            to: self.nodes[candidate.to].node.id,
             cause,
         })
     }
 
-    fn charge(&mut self, service_tasks: &ServiceTasks<'_>, task: &Task, at: NodePos) -> Load {
-        let (node, usage) = &mut self.nodes[at];
+    fn charge(&mut self, service_tasks: &ServiceTasks<'_>, task: &Task, pos: NodePos) -> Load {
+        let ProjectedNode { node, usage } = &mut self.nodes[pos];
         let load = Load {
-            generic: usage.claim(&service_tasks.reqs, node),
+            generic: usage.claim(&service_tasks.requirements, node),
             active: true,
             ..Load::of(task)
         };
         usage.add(&load);
-        let here = self.here.entry(service_tasks.service).or_default();
-        *here.entry(at).or_default() += 1;
+        let replicas = self.replicas.entry(service_tasks.service).or_default();
+        *replicas.entry(pos).or_default() += 1;
         load
     }
 }
@@ -500,29 +551,34 @@ impl<'a> NodeLoads<'a> {
 impl<'a> ServiceTasks<'a> {
     fn new(
         service: ServiceId,
-        reqs: Requirements,
+        requirements: Requirements,
         tasks: Vec<&'a Arc<Task>>,
         failed: Option<&BTreeMap<NodeId, Tally>>,
         node_loads: &NodeLoads<'_>,
     ) -> Self {
-        let constraints = filter::parse_constraints(&reqs);
+        let constraints = filter::parse_constraints(&requirements);
         let fits = |node: &Node| {
-            let failed = penalty(failed, node.id);
-            failed == 0 && filter::check_node(&reqs, &constraints, node).is_none()
+            penalty(failed, node.id) == 0
+                && filter::check_node(&requirements, &constraints, node).is_none()
         };
-        let nodes = || node_loads.nodes.iter().enumerate();
-        let misses = nodes().map(|(_, (n, _))| u64::from(constraints.misses(n)));
-        let fitting = nodes().filter(|(_, (n, _))| fits(n)).map(|(at, _)| at);
+        let nodes = || node_loads.nodes.iter().map(|projected| projected.node);
+
         let mut service_tasks = Self {
             service,
-            fitting: fitting.collect(),
-            paths: nodes().map(|(_, (n, _))| path(&reqs.spread, n)).collect(),
-            misses: misses.collect(),
-            reqs,
+            fitting: nodes()
+                .enumerate()
+                .filter(|(_, node)| fits(node))
+                .map(|(pos, _)| pos)
+                .collect(),
+            paths: nodes().map(|node| branch_path(&requirements.spread, node)).collect(),
+            misses: nodes().map(|node| u64::from(constraints.misses(node))).collect(),
+            requirements,
             movable: BTreeMap::new(),
             waiting: Vec::new(),
         };
-        tasks.into_iter().for_each(|t| service_tasks.add_task(t, node_loads));
+        for task in tasks {
+            service_tasks.add_task(task, node_loads);
+        }
         service_tasks
     }
 
@@ -530,23 +586,26 @@ impl<'a> ServiceTasks<'a> {
         let Some(id) = task.node_id else {
             return self.waiting.push(task);
         };
-        let settled =
+
+        let is_running =
             task.status.state == TaskState::Running && task.desired_state == TaskState::Running;
-        let present = node_loads.positions.get(&id).copied().filter(|_| settled);
-        let serves = |at: &NodePos| node_loads.nodes[*at].0.accepts_tasks();
-        if let Some(at) = present.filter(serves) {
-            let at = node_loads.moved.get(&task.id).map_or(at, |(at, _)| *at);
-            self.movable.entry(at).or_default().push(task);
+        if is_running
+            && let Some(&actual) = node_loads.positions.get(&id)
+            && node_loads.nodes[actual].node.accepts_tasks()
+        {
+            let pos = node_loads.moved.get(&task.id).map_or(actual, |moved| moved.pos);
+            self.movable.entry(pos).or_default().push(task);
         }
     }
 
     fn branches(&self, node_loads: &NodeLoads<'_>) -> Branches<'_> {
         let mut branches = Branches::new();
-        if self.reqs.spread.is_empty() {
+        if self.requirements.spread.is_empty() {
             return branches;
         }
-        for (at, tasks) in node_loads.here.get(&self.service).into_iter().flatten() {
-            let path = &self.paths[*at];
+
+        for (pos, tasks) in node_loads.replicas.get(&self.service).into_iter().flatten() {
+            let path = &self.paths[*pos];
             for depth in 1..=path.len() {
                 *branches.entry(&path[..depth]).or_default() += tasks;
             }
@@ -555,55 +614,61 @@ impl<'a> ServiceTasks<'a> {
     }
 
     /// Counts the service's tasks in each branch that contains a node, outermost branch first.
-    fn levels(&self, branches: &Branches<'_>, at: NodePos) -> Vec<u64> {
-        let path = &self.paths[at];
+    fn branch_counts(&self, branches: &Branches<'_>, pos: NodePos) -> Vec<u64> {
+        let path = &self.paths[pos];
         let tasks = |depth| branches.get(&path[..depth]).copied().unwrap_or(0);
         (1..=path.len()).map(tasks).collect()
     }
 
-    fn has_capacity(&self, at: NodePos, node_loads: &NodeLoads<'_>) -> bool {
-        let (node, usage) = &node_loads.nodes[at];
-        let limit = self.reqs.max_replicas;
-        (limit == 0 || node_loads.here(self.service, at) < limit)
-            && filter::check_capacity(&self.reqs, node, usage).is_none()
+    fn has_capacity(&self, pos: NodePos, node_loads: &NodeLoads<'_>) -> bool {
+        let ProjectedNode { node, usage } = &node_loads.nodes[pos];
+        let limit = self.requirements.max_replicas;
+        (limit == 0 || node_loads.replicas_on(self.service, pos) < limit)
+            && filter::check_capacity(&self.requirements, node, usage).is_none()
     }
 
     /// Where the scheduler would put a task now.
     fn best_place(&self, node_loads: &NodeLoads<'_>) -> Option<NodePos> {
         let branches = self.branches(node_loads);
-        let available = self.fitting.iter().filter(|at| self.has_capacity(**at, node_loads));
-        let rank = |at: &&NodePos| (self.levels(&branches, **at), self.count(**at, node_loads));
-        available.min_by_key(rank).copied()
+        let available = self.fitting.iter().filter(|pos| self.has_capacity(**pos, node_loads));
+        available
+            .copied()
+            .min_by_key(|pos| (self.branch_counts(&branches, *pos), self.rank(*pos, node_loads)))
     }
 
-    /// Returns the sort key of a node within its branch.
-    fn count(&self, at: NodePos, node_loads: &NodeLoads<'_>) -> (u64, u64, u64, NodePos) {
-        let here = node_loads.here(self.service, at);
-        (self.misses[at], here, node_loads.total(at), at)
+    fn rank(&self, pos: NodePos, node_loads: &NodeLoads<'_>) -> NodeRank {
+        NodeRank {
+            misses: self.misses[pos],
+            replicas: node_loads.replicas_on(self.service, pos),
+            active_tasks: node_loads.active_tasks_on(pos),
+            pos,
+        }
     }
 
     /// Returns the move that reduces the imbalance most, if any.
-    fn best_move(&self, depth: Depth, node_loads: &NodeLoads<'_>) -> Option<CandidateMove> {
+    fn best_move(&self, criteria: Criteria, node_loads: &NodeLoads<'_>) -> Option<CandidateMove> {
+        // In each branch, only the worst node can be the source, and only the best the target.
         let mut sources: BTreeMap<&[String], NodePos> = BTreeMap::new();
-        for at in self.movable.keys() {
-            let worst = sources.entry(&self.paths[*at]).or_insert(*at);
-            *worst = std::cmp::max_by_key(*worst, *at, |at| self.count(*at, node_loads));
+        for pos in self.movable.keys() {
+            let worst = sources.entry(&self.paths[*pos]).or_insert(*pos);
+            *worst = std::cmp::max_by_key(*worst, *pos, |pos| self.rank(*pos, node_loads));
         }
         if sources.is_empty() {
             return None;
         }
+
         let mut targets: BTreeMap<&[String], NodePos> = BTreeMap::new();
-        for at in self.fitting.iter().filter(|at| self.has_capacity(**at, node_loads)) {
-            let best = targets.entry(&self.paths[*at]).or_insert(*at);
-            *best = std::cmp::min_by_key(*best, *at, |at| self.count(*at, node_loads));
+        for pos in self.fitting.iter().filter(|pos| self.has_capacity(**pos, node_loads)) {
+            let best = targets.entry(&self.paths[*pos]).or_insert(*pos);
+            *best = std::cmp::min_by_key(*best, *pos, |pos| self.rank(*pos, node_loads));
         }
+
         let branches = self.branches(node_loads);
-        let found = sources.into_values().filter_map(|from| {
-            let to = targets.values();
-            let to = to.min_by_key(|to| self.branch_order(from, **to, &branches))?;
-            self.compare(from, *to, depth, &branches, node_loads)
+        let moves = sources.into_values().filter_map(|from| {
+            let to = targets.values().min_by_key(|to| self.branch_order(from, **to, &branches))?;
+            self.compare(from, *to, criteria, &branches, node_loads)
         });
-        found.min_by_key(|f| (f.level, f.gain, f.from))
+        moves.min_by_key(|candidate| (candidate.level, candidate.gain, candidate.from))
     }
 
     /// Returns the key by which the scheduler would sort the branch of `to` when it replaces a task
@@ -614,11 +679,17 @@ impl<'a> ServiceTasks<'a> {
         to: NodePos,
         branches: &Branches<'_>,
     ) -> Vec<(u64, &str)> {
-        let (from, path) = (&self.paths[from], &self.paths[to]);
-        let shared = from.iter().zip(path).take_while(|(a, b)| a == b).count();
-        let tasks = self.levels(branches, to).into_iter().enumerate();
-        let without = tasks.map(|(depth, n)| n - u64::from(depth < shared));
-        without.zip(path.iter().map(String::as_str)).collect()
+        // The task that is replaced no longer counts in the branches that contain both nodes.
+        let mut counts = self.branch_counts(branches, to);
+        for count in &mut counts[..self.shared_depth(from, to)] {
+            *count -= 1;
+        }
+        counts.into_iter().zip(self.paths[to].iter().map(String::as_str)).collect()
+    }
+
+    /// Counts the branches that contain both nodes.
+    fn shared_depth(&self, from: NodePos, to: NodePos) -> usize {
+        self.paths[from].iter().zip(&self.paths[to]).take_while(|(old, new)| old == new).count()
     }
 
     /// Returns the move from `from` to `to`, if it is an improvement.
@@ -626,60 +697,67 @@ impl<'a> ServiceTasks<'a> {
         &self,
         from: NodePos,
         to: NodePos,
-        depth: Depth,
+        criteria: Criteria,
         branches: &Branches<'_>,
         node_loads: &NodeLoads<'_>,
     ) -> Option<CandidateMove> {
         if from == to {
             return None;
         }
-        let (old, new) = (&self.paths[from], &self.paths[to]);
-        let shared = old.iter().zip(new).take_while(|(a, b)| a == b).count();
+
         // Names break ties between branches, so the task may return to its old branch.
-        let back = shared < old.len() && old[shared] < new[shared];
-        let levels = |at| self.levels(branches, at).into_iter().skip(shared);
-        let mut pairs: Vec<(u64, u64)> = levels(from).zip(levels(to)).collect();
+        let shared = self.shared_depth(from, to);
+        let source_wins_tie = self.paths[from].get(shared) < self.paths[to].get(shared);
+
+        // List the counts of the source and the target for each criterion, most important first.
+        let unshared = |pos| self.branch_counts(branches, pos).into_iter().skip(shared);
+        let mut counts: Vec<(u64, u64)> = unshared(from).zip(unshared(to)).collect();
         let service = self.service;
         // The loop below subtracts the moving task from each count of the source node. Unsatisfied
         // soft expressions do not drop when the task leaves, so add 1 to compensate.
-        pairs.push((self.misses[from] + 1, self.misses[to]));
-        pairs.push((node_loads.here(service, from), node_loads.here(service, to)));
-        if depth == Depth::Nodes {
-            pairs.push((node_loads.total(from), node_loads.total(to)));
+        counts.push((self.misses[from] + 1, self.misses[to]));
+        counts.push((node_loads.replicas_on(service, from), node_loads.replicas_on(service, to)));
+        if criteria == Criteria::Nodes {
+            counts.push((node_loads.active_tasks_on(from), node_loads.active_tasks_on(to)));
         }
-        for (at, (with, there)) in pairs.into_iter().enumerate() {
-            let without = with.saturating_sub(1);
-            if there != without {
-                let gain = Reverse(without.checked_sub(there)?);
-                let level = shared + at;
+
+        for (level, (source, target)) in (shared..).zip(counts) {
+            let source_without_task = source.saturating_sub(1);
+            if target < source_without_task {
+                let gain = Reverse(source_without_task - target);
                 return Some(CandidateMove { level, gain, from, to });
             }
-            if back {
+            if target > source_without_task || source_wins_tie {
                 return None;
             }
         }
         None
     }
 
-    fn cause(&self, found: CandidateMove, node_loads: &NodeLoads<'_>) -> MoveCause {
-        let CandidateMove { level, from, to, .. } = found;
-        let depth = self.reqs.spread.len();
-        if level < depth {
+    fn cause(&self, candidate: CandidateMove, node_loads: &NodeLoads<'_>) -> MoveCause {
+        let CandidateMove { level, from, to, .. } = candidate;
+        let preferences = self.requirements.spread.len();
+
+        if level < preferences {
             let branches = self.branches(node_loads);
-            let side =
-                |at: NodePos| (self.paths[at][level].clone(), self.levels(&branches, at)[level]);
+            let side = |pos: NodePos| {
+                (self.paths[pos][level].clone(), self.branch_counts(&branches, pos)[level])
+            };
             MoveCause::Branch { from: side(from), to: side(to) }
-        } else if level == depth {
+        } else if level == preferences {
             MoveCause::SoftExpressions { from: self.misses[from], to: self.misses[to] }
-        } else if level == depth + 1 {
-            let counts = node_loads.here.get(&self.service);
+        } else if level == preferences + 1 {
+            let counts = node_loads.replicas.get(&self.service);
             MoveCause::Service {
-                from: node_loads.here(self.service, from),
-                to: node_loads.here(self.service, to),
+                from: node_loads.replicas_on(self.service, from),
+                to: node_loads.replicas_on(self.service, to),
                 all: counts.into_iter().flat_map(BTreeMap::values).sum(),
             }
         } else {
-            MoveCause::Nodes { from: node_loads.total(from), to: node_loads.total(to) }
+            MoveCause::Nodes {
+                from: node_loads.active_tasks_on(from),
+                to: node_loads.active_tasks_on(to),
+            }
         }
     }
 }

@@ -16,7 +16,11 @@ use types::{dual_stack, port_scope, shared_network};
 use crate::spread::spread_keys;
 
 /// A port of a node.
-pub(crate) type HostPort = (u32, Protocol);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HostPort {
+    pub(crate) number: u32,
+    pub(crate) protocol: Protocol,
+}
 
 /// Everything about a task that affects its placement. Equal requirements fit on the same nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,45 +71,57 @@ impl Requirements {
         let options = &task.service_spec.options;
         let mut ports = declared_ports(task).iter();
         let is_in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
-        let mut all = Self {
+        let mut required = Self {
             affinities: options.affinities.clone(),
             strategy: options.strategy,
-            plugins: plugins(task, is_in_mesh),
+            plugins: required_plugins(task, is_in_mesh),
             is_in_mesh,
             ports: host_ports(task),
             cluster_volumes: mounts_cluster_volume(task),
             ..Self::default()
         };
+
         let owner = shared_network::joined(&task.service_spec);
-        all.affinities.extend(owner.map(|owner| format!("service=={owner}")));
+        required.affinities.extend(owner.map(|owner| format!("service=={owner}")));
+
         if let Some(reserved) = task.spec().reservations() {
-            all.nano_cpus = reserved.nano_cpus;
-            all.memory_bytes = reserved.memory_bytes;
-            let generic = reserved.generic.iter().filter(|one| one.units() > 0);
-            all.generic = generic.map(|one| (one.kind().to_owned(), one.units())).collect();
-            all.generic.sort_by(|(a, _), (b, _)| a.cmp(b));
+            required.nano_cpus = reserved.nano_cpus;
+            required.memory_bytes = reserved.memory_bytes;
+            let generic = reserved.generic.iter().filter(|resource| resource.units() > 0);
+            required.generic =
+                generic.map(|resource| (resource.kind().to_owned(), resource.units())).collect();
+            required.generic.sort_by(|(a, _), (b, _)| a.cmp(b));
         }
+
         if let Some(placement) = &task.spec().placement {
-            all.constraints.clone_from(&placement.constraints);
-            all.max_replicas = placement.max_replicas;
-            all.spread = spread_keys(&placement.preferences);
-            all.platforms = placement
+            required.constraints.clone_from(&placement.constraints);
+            required.max_replicas = placement.max_replicas;
+            required.spread = spread_keys(&placement.preferences);
+            required.platforms = placement
                 .platforms
                 .iter()
-                .map(|p| (p.os.to_lowercase(), normalize_arch(&p.architecture)))
+                .map(|platform| {
+                    (platform.os.to_lowercase(), normalize_arch(&platform.architecture))
+                })
                 .collect();
         }
+
         match RunOptions::of(task.spec()) {
             Ok(None) => {}
             Ok(Some(options)) => {
-                all.run = Some(Box::new(RunRequirements::from(&options)));
+                required.run = Some(Box::new(RunRequirements::from(&options)));
                 if let Some(platform) = options.platform {
-                    all.platforms = platform.nodes();
+                    required.platforms = platform.nodes();
                 }
             }
-            Err(invalid) => all.run = Some(Box::new(RunRequirements::from(&invalid))),
+            Err(invalid) => required.run = Some(Box::new(RunRequirements::from(&invalid))),
         }
-        all
+        required
+    }
+
+    /// Whether a node with this many active tasks of the service may get another.
+    pub(crate) fn allows_another_replica(&self, replicas: u64) -> bool {
+        self.max_replicas == 0 || replicas < self.max_replicas
     }
 
     /// Returns the GPUs that the task requests.
@@ -152,8 +168,8 @@ impl Load {
     pub(crate) fn of(task: &Task) -> Self {
         let reserved = task.spec().reservations();
         Self {
-            nano_cpus: reserved.map_or(0, |r| r.nano_cpus),
-            memory_bytes: reserved.map_or(0, |r| r.memory_bytes),
+            nano_cpus: reserved.map_or(0, |resources| resources.nano_cpus),
+            memory_bytes: reserved.map_or(0, |resources| resources.memory_bytes),
             generic: task.assigned_generic_resources.clone(),
             ports: host_ports(task),
             active: task.desired_state <= TaskState::Complete,
@@ -171,27 +187,28 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();
     let schedule = spec.options.schedule.as_ref();
-    let moves = task.service_id.is_some()
-        && schedule.is_none_or(|s| s.concurrency != Concurrency::Allow)
+    let can_move = task.service_id.is_some()
+        && schedule.is_none_or(|runs| runs.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
         && !volume_claims::follows_data(spec)
         && shared_network::Role::of(spec).is_none()
-        && policy.is_none_or(|p| p.condition != RestartCondition::None)
+        && policy.is_none_or(|restart| restart.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
-    moves.then_some(spec.options.priority)
+    can_move.then_some(spec.options.priority)
 }
 
 /// Ports the task publishes on its node under a fixed number.
 pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
-    let allocated = task.endpoint.as_ref().map(|e| e.ports.as_slice());
+    let allocated = task.endpoint.as_ref().map(|endpoint| endpoint.ports.as_slice());
     let ports = allocated.unwrap_or_else(|| declared_ports(task));
     if ports.is_empty() {
         return Vec::new();
     }
+
     let mut ports: Vec<HostPort> = ports
         .iter()
-        .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
-        .map(|p| (p.published_port, p.protocol))
+        .filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
+        .map(|port| HostPort { number: port.published_port, protocol: port.protocol })
         .collect();
     ports.sort_unstable();
     ports.dedup();
@@ -203,20 +220,20 @@ fn declared_ports(task: &Task) -> &[PortConfig] {
     endpoint.map_or(&[], |endpoint| &endpoint.ports)
 }
 
-fn plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
-    let mut all = Vec::new();
+fn required_plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
+    let mut required = Vec::new();
     let mut add = |kind, name: &str| {
         let name = name.to_owned();
-        all.push(Plugin { kind, name });
+        required.push(Plugin { kind, name });
     };
-    container_plugins(task, &mut add);
-    network_plugins(task, is_in_mesh, &mut add);
-    all.sort_unstable();
-    all.dedup();
-    all
+    add_container_plugins(task, &mut add);
+    add_network_plugins(task, is_in_mesh, &mut add);
+    required.sort_unstable();
+    required.dedup();
+    required
 }
 
-fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
+fn add_container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
     if task.is_standalone() {
         add(standalone::PLUGIN_KIND, standalone::KIND);
     }
@@ -226,6 +243,7 @@ fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
     {
         add("Log", &driver.name);
     }
+
     let Some(container) = task.spec().container() else {
         return;
     };
@@ -235,8 +253,9 @@ fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
     if image::is_stored(&container.image) {
         add(image::PLUGIN_KIND, image::PLUGIN_NAME);
     }
+
     for mount in &container.mounts {
-        if let Some(driver) = mount.volume.as_ref().and_then(|v| v.driver.as_ref())
+        if let Some(driver) = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref())
             && mount.kind == MountKind::Volume
             && !matches!(driver.name.as_str(), "" | "local")
         {
@@ -251,7 +270,7 @@ fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
     }
 }
 
-fn network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static str, &str)) {
+fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static str, &str)) {
     let spec = &task.service_spec;
     // A standalone container gets its addresses when it starts.
     let attaches = !spec.task.networks.is_empty() && task.is_standalone();
@@ -266,13 +285,16 @@ fn network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static 
             add("Network", types::data_path::PLUGIN);
         }
     }
+
     let mut attachments = spec.attachments().iter();
-    if attachments.any(|a| a.driver_attachment_opts.contains_key(SYSCTLS_OPTION)) {
+    if attachments.any(|attachment| attachment.driver_attachment_opts.contains_key(SYSCTLS_OPTION))
+    {
         add("Network", SYSCTLS_PLUGIN);
     }
     if declared_ports(task).iter().any(PortConfig::is_scoped) {
         add("Network", port_scope::PLUGIN);
     }
+
     if !spec.options.routes.is_empty() {
         add(ingress::PLUGIN_KIND, ingress::PLUGIN_NAME);
     }
@@ -283,5 +305,7 @@ fn network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static 
 
 fn mounts_cluster_volume(task: &Task) -> bool {
     let container = task.spec().container();
-    container.is_some_and(|c| c.mounts.iter().any(|m| m.kind == MountKind::Cluster))
+    container.is_some_and(|container| {
+        container.mounts.iter().any(|mount| mount.kind == MountKind::Cluster)
+    })
 }

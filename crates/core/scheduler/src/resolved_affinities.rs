@@ -15,7 +15,7 @@ use crate::index::{NodeIndex, NodePos};
 /// Affinities to what runs on a node.
 #[derive(Debug, Default)]
 pub(crate) struct ResolvedAffinities {
-    all: Vec<ResolvedAffinity>,
+    affinities: Vec<ResolvedAffinity>,
 }
 
 #[derive(Debug)]
@@ -28,89 +28,92 @@ struct ResolvedAffinity {
 impl ResolvedAffinities {
     /// Collects all affinities except those to images.
     pub(crate) fn of(affinities: Option<&Vec<Affinity>>) -> Self {
-        let dynamic = affinities.into_iter().flatten().filter(|a| !a.is_static());
+        let dynamic = affinities.into_iter().flatten().filter(|affinity| !affinity.is_static());
         let resolved = |affinity: &Affinity| ResolvedAffinity {
             affinity: affinity.clone(),
             services: BTreeSet::new(),
         };
-        Self { all: dynamic.map(resolved).collect() }
+        Self { affinities: dynamic.map(resolved).collect() }
     }
 
     /// Looks up the matching services.
     pub(crate) fn resolve(&mut self, view: &State) {
-        for resolved in &mut self.all {
-            resolved.services = affinities::services(&resolved.affinity, view);
+        for resolved in &mut self.affinities {
+            resolved.services = affinities::matching_services(&resolved.affinity, view);
         }
     }
 
     /// Applies a service change, and returns whether the set of matching services changed.
-    pub(crate) fn follow(&mut self, id: ServiceId, new: Option<&Service>) -> bool {
-        let mut moved = false;
-        for resolved in &mut self.all {
-            moved |= match new.filter(|s| resolved.affinity.matches_service(s)) {
-                Some(_) => resolved.services.insert(id),
-                None => resolved.services.remove(&id),
-            };
+    pub(crate) fn service_changed(&mut self, id: ServiceId, new: Option<&Service>) -> bool {
+        let mut has_changed = false;
+        for resolved in &mut self.affinities {
+            let matches = new.is_some_and(|service| resolved.affinity.matches_service(service));
+            has_changed |=
+                if matches { resolved.services.insert(id) } else { resolved.services.remove(&id) };
         }
-        moved
+        has_changed
     }
 
     /// Whether there are no affinities.
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.affinities.is_empty()
     }
 
     /// Returns the matching services, or `None` if an affinity selects individual tasks. Nodes that
     /// run none of these services all evaluate the same.
     pub(crate) fn services(&self) -> Option<impl Iterator<Item = ServiceId>> {
-        let single = self.all.iter().any(|b| b.affinity.selects_tasks());
-        let services = self.all.iter().flat_map(|b| b.services.iter().copied());
-        (!single).then_some(services)
+        if self.affinities.iter().any(|resolved| resolved.affinity.selects_tasks()) {
+            return None;
+        }
+        Some(self.affinities.iter().flat_map(|resolved| resolved.services.iter().copied()))
     }
 
     /// Whether a hard `==` affinity excludes all nodes without a match.
     pub(crate) fn requires_match(&self) -> bool {
-        let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.any(|b| b.affinity.is_positive())
+        self.hard().any(|resolved| resolved.affinity.is_positive())
     }
 
     /// Whether a hard affinity selects individual tasks. It cannot see the current plan's
     /// assignments, so such tasks are scheduled one per plan.
     pub(crate) fn is_serial(&self) -> bool {
-        let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.any(|b| b.affinity.selects_tasks())
+        self.hard().any(|resolved| resolved.affinity.selects_tasks())
     }
 
     /// Whether `task` is the target of an `==` affinity.
     pub(crate) fn attracts(&self, task: &Task) -> bool {
-        let service = |resolved: &ResolvedAffinity| {
-            task.service_id.is_some_and(|s| resolved.services.contains(&s))
-        };
-        let mut wanted = self.all.iter().filter(|b| b.affinity.is_positive());
-        wanted.any(|b| service(b) || (b.affinity.selects_tasks() && b.affinity.matches_task(task)))
+        self.affinities
+            .iter()
+            .any(|resolved| resolved.affinity.is_positive() && resolved.matches(task))
     }
 
     /// Whether a node satisfies all hard affinities.
     pub(crate) fn hold(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
-        let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.all(|b| b.holds(index, view, pos))
+        self.hard().all(|resolved| resolved.holds(index, view, pos))
     }
 
     /// Counts the soft affinities that a node does not satisfy.
     pub(crate) fn misses(&self, index: &NodeIndex, view: &State, pos: NodePos) -> u32 {
-        let soft = self.all.iter().filter(|b| b.affinity.is_soft());
-        let missed = soft.filter(|b| !b.holds(index, view, pos));
+        let soft = self.affinities.iter().filter(|resolved| resolved.affinity.is_soft());
+        let missed = soft.filter(|resolved| !resolved.holds(index, view, pos));
         u32::try_from(missed.count()).unwrap_or(u32::MAX)
+    }
+
+    fn hard(&self) -> impl Iterator<Item = &ResolvedAffinity> {
+        self.affinities.iter().filter(|resolved| !resolved.affinity.is_soft())
     }
 }
 
 impl ResolvedAffinity {
+    fn matches(&self, task: &Task) -> bool {
+        task.service_id.is_some_and(|service| self.services.contains(&service))
+            || (self.affinity.selects_tasks() && self.affinity.matches_task(task))
+    }
+
     fn holds(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
         let found = if self.affinity.selects_tasks() {
-            affinities::finds_task(&self.affinity, view, index.entry(pos).id, None)
+            affinities::has_matching_task(&self.affinity, view, index.entry(pos).id, None)
         } else {
-            let mut services = self.services.iter();
-            services.any(|id| index.service_tasks(Some(*id), pos) > 0)
+            self.services.iter().any(|id| index.service_tasks(Some(*id), pos) > 0)
         };
         self.affinity.holds(found)
     }

@@ -2,6 +2,11 @@
 //!
 //! The index reflects only observed changes. While a plan is built, its assignments are charged to
 //! the index temporarily, and they are reverted at the end.
+//!
+//! [`Scheduler::plan`] first marks the tasks for a retry that the latest changes may help. It then
+//! places the tasks whose node is fixed (`preassigned` and `pinned`), and last the groups, highest
+//! priority first. Tasks that fit nowhere try to preempt others, and get a pending reason. Their
+//! group is then *parked*, and costs nothing until a change wakes it. See `design/scheduling.md`.
 
 mod pinned;
 mod preassigned;
@@ -53,11 +58,18 @@ pub struct Scheduler {
     nominations: BTreeMap<TaskId, Nomination>,
     /// Whether pending tasks have already tried to preempt: preemption was enabled during the last
     /// plan, and no priority was lowered since.
-    preempts: bool,
+    has_tried_preemption: bool,
     /// When to retry each spec whose preemption a failure penalty may have prevented.
     penalized: BTreeMap<SpecKey, Timestamp>,
     /// The last group tried. The next plan resumes after it, so that no group starves.
     cursor: Option<GroupKey>,
+}
+
+/// The load of a task that the current plan has assigned.
+struct Charge {
+    pos: NodePos,
+    service: ServiceKey,
+    load: Load,
 }
 
 /// The state of one call to [`Scheduler::plan`].
@@ -68,9 +80,9 @@ struct Cycle<'a> {
     /// Steps the plan may still take.
     budget: usize,
     /// Whether work remains for the next plan.
-    full: bool,
+    has_more_work: bool,
     /// The loads that this plan has charged, which are reverted at its end.
-    placed: Vec<(NodePos, ServiceKey, Load)>,
+    placed: Vec<Charge>,
     /// The classes that fit on no node, with their pending reason.
     exhausted: BTreeMap<ClassId, Arc<str>>,
     /// Classes whose groups are placed one task at a time.
@@ -100,10 +112,11 @@ impl Scheduler {
             failures: Failures::default(),
             waiting: BTreeSet::new(),
             nominations: BTreeMap::new(),
-            preempts: false,
+            has_tried_preemption: false,
             penalized: BTreeMap::new(),
             cursor: None,
         };
+
         for node in view.nodes().iter() {
             scheduler.index.set_node(node);
         }
@@ -120,25 +133,11 @@ impl Scheduler {
         if let Change::Task(diff) = change {
             return self.task_changed(diff.old.as_deref(), diff.new.as_deref());
         }
+
         self.pins.observe(change);
         match change {
             Change::Node(diff) => self.node_changed(diff),
-            Change::Service(diff) => {
-                let id = diff.latest().id;
-                let priority = |s: &Arc<Service>| s.spec.options.priority;
-                let (old, new) = (diff.old.as_ref(), diff.new.as_ref());
-                self.preempts &= new.map(priority) >= old.map(priority);
-                if old.map(named_by) != new.map(named_by) {
-                    self.queue.set_all_unchecked();
-                }
-                for class in self.classes.service_changed(id, diff.new.as_deref()) {
-                    self.ranking_cache.forget(class);
-                    let class = self.classes.get_mut(class);
-                    let waiting = class.and_then(|c| c.waiting.as_ref());
-                    let groups = waiting.iter().flat_map(|w| &w.groups);
-                    groups.for_each(|key| self.queue.set_ready(*key));
-                }
-            }
+            Change::Service(diff) => self.service_changed(diff),
             _ => {}
         }
     }
@@ -155,36 +154,43 @@ impl Scheduler {
             now,
             plan: Plan::default(),
             budget: STEPS_MAX,
-            full: false,
+            has_more_work: false,
             placed: Vec::new(),
             exhausted: BTreeMap::new(),
             serial: BTreeSet::new(),
             tried: BTreeSet::new(),
-            options: view.cluster().map(|c| c.spec.options).unwrap_or_default(),
+            options: view.cluster().map(|cluster| cluster.spec.options).unwrap_or_default(),
             preempted: BTreeSet::new(),
             preemptions: 0,
             claimed: BTreeSet::new(),
             entropy,
         };
+
         self.retry_penalized(now);
         self.reserve_nominations(&mut cycle);
-        self.wake(&mut cycle);
+        self.wake_for_changed_nodes(&mut cycle);
         self.review_pins(&mut cycle);
+
         self.end_cancelled(&mut cycle);
         self.place_serial(&mut cycle);
         self.place_preassigned(&mut cycle);
         self.place_groups(&mut cycle);
         debug_assert!(cycle.plan.steps.len() <= STEPS_MAX, "plans are bounded");
-        for (pos, service, load) in &cycle.placed {
-            self.index.discharge(*pos, *service, load);
+
+        // Restore the index. The assignments return as changes if their steps are applied.
+        for charge in &cycle.placed {
+            self.index.discharge(charge.pos, charge.service, &charge.load);
         }
         for nomination in self.nominations.values() {
             self.index.unreserve(nomination.pos, &nomination.load);
         }
-        if cycle.full {
+
+        if cycle.has_more_work {
             cycle.plan.wake(now);
         }
-        self.penalized.values().for_each(|at| cycle.plan.wake(*at));
+        for expiry in self.penalized.values() {
+            cycle.plan.wake(*expiry);
+        }
         cycle.plan
     }
 
@@ -214,17 +220,44 @@ impl Scheduler {
                 self.index.add_task(new);
             }
         }
-        self.failures.follow(old, new);
-        self.pins.follow(old, new);
-        self.queue.follow(old, new, &mut self.classes);
+
+        self.failures.task_changed(old, new);
+        self.pins.task_changed(old, new);
+        self.queue.task_changed(old, new, &mut self.classes);
+    }
+
+    fn service_changed(&mut self, diff: &Diff<Service>) {
+        let old = diff.old.as_ref();
+        let new = diff.new.as_ref();
+
+        let priority = |service: &Arc<Service>| service.spec.options.priority;
+        if new.map(priority) < old.map(priority) {
+            self.has_tried_preemption = false;
+        }
+
+        if old.map(affinity_targets) != new.map(affinity_targets) {
+            self.queue.set_all_unchecked();
+        }
+        for class in self.classes.service_changed(diff.latest().id, diff.new.as_deref()) {
+            self.ranking_cache.forget(class);
+            self.retry_class(class);
+        }
+    }
+
+    /// Marks the parked groups of a class for a retry.
+    fn retry_class(&mut self, id: ClassId) {
+        let waiting = self.classes.get_mut(id).and_then(|class| class.waiting.as_ref());
+        for key in waiting.iter().flat_map(|waiting| &waiting.groups) {
+            self.queue.set_ready(*key);
+        }
     }
 
     fn node_changed(&mut self, diff: &Diff<Node>) {
         let pos = match &diff.new {
             Some(node) => Some(self.index.set_node(node)),
             None => {
-                // Mark the node's tasks for a retry now. `wake` finds changed nodes by position,
-                // and another node may reuse this position before the next plan.
+                // Mark the node's tasks for a retry now. The next plan finds changed nodes by
+                // position, and another node may reuse this position before then.
                 self.queue.set_unchecked(diff.latest().id);
                 self.pins.node_changed(diff.latest().id);
                 self.index.remove_node(diff.latest().id)
@@ -236,7 +269,7 @@ impl Scheduler {
     }
 
     /// Marks the tasks that changed nodes may affect for a retry.
-    fn wake(&mut self, cycle: &mut Cycle) {
+    fn wake_for_changed_nodes(&mut self, cycle: &mut Cycle) {
         let dirty = self.index.take_dirty();
         for pos in &dirty {
             let node = self.index.entry(*pos).id;
@@ -250,41 +283,49 @@ impl Scheduler {
         }
     }
 
-    /// Like [`Self::wake`], for one class. Returns whether it has unschedulable groups.
+    /// Like [`Self::wake_for_changed_nodes`], for one class. Returns whether it has unschedulable
+    /// groups.
     fn wake_class(&mut self, id: ClassId, dirty: &[NodePos], cycle: &mut Cycle) -> bool {
         let Some(class) = self.classes.get_mut(id) else {
             return false;
         };
-        let Some(mut waiting) = class.waiting.take().filter(|w| !w.groups.is_empty()) else {
+        let Some(mut waiting) = class.waiting.take().filter(|waiting| !waiting.groups.is_empty())
+        else {
             return false;
         };
+
         let mut fitting = Vec::new();
         for pos in dirty {
             let verdict = class.verdict(*pos, &self.index, cycle.view);
-            waiting.stale |= waiting.note(*pos, verdict);
+            waiting.stale |= waiting.record_verdict(*pos, verdict);
             if verdict == Verdict::Fits {
                 fitting.push(*pos);
             }
         }
-        let text_at = waiting.reported_at.plus(REASON_INTERVAL);
-        let refresh = waiting.stale && text_at <= cycle.now;
-        if waiting.stale && !refresh {
-            cycle.plan.wake(text_at);
+
+        // A retry also rewrites the pending reason.
+        let refresh_at = waiting.reported_at.plus(REASON_INTERVAL);
+        let must_refresh = waiting.stale && refresh_at <= cycle.now;
+        if waiting.stale && !must_refresh {
+            cycle.plan.wake(refresh_at);
         }
-        let limit = class.reqs.max_replicas;
+
+        let limit = class.requirements.max_replicas;
         let may_preempt = |key: &GroupKey| {
-            let urgent = cycle.options.preemption && key.priority.0 > 0;
-            urgent && dirty.iter().any(|pos| class.fits(*pos))
+            let has_priority = cycle.options.preemption && key.priority.0 > 0;
+            has_priority && dirty.iter().any(|pos| class.fits(*pos))
         };
+
         for key in &waiting.groups {
-            let below = |pos: &NodePos| {
+            let is_below_limit = |pos: &NodePos| {
                 limit == 0 || u64::from(self.index.service_tasks(key.service, *pos)) < limit
             };
-            if refresh || fitting.iter().any(below) || may_preempt(key) {
+            if must_refresh || fitting.iter().any(is_below_limit) || may_preempt(key) {
                 self.queue.set_ready(*key);
             }
         }
-        if refresh {
+
+        if must_refresh {
             waiting.stale = false;
             waiting.reported_at = cycle.now;
         }
@@ -298,9 +339,10 @@ impl Scheduler {
             let Some(task) = cycle.pending(id) else {
                 continue;
             };
-            if !cycle.take() {
+            if !cycle.take_step() {
                 return;
             }
+
             let status = TaskStatus {
                 timestamp: cycle.now,
                 state: TaskState::Shutdown,
@@ -314,67 +356,83 @@ impl Scheduler {
     /// Places one task that has a hard affinity to individual tasks. It must come first, because
     /// such affinities read the cluster state and cannot see this plan's assignments.
     fn place_serial(&mut self, cycle: &mut Cycle) {
-        let serial = self.classes.serial();
+        let serial = self.classes.serial_classes();
         if serial.is_empty() {
             return;
         }
-        if let Some(key) = self.queue.first_of(&serial) {
+        if let Some(key) = self.queue.first_ready_in(&serial) {
             self.place_group(key, 1, cycle);
-            cycle.full |= self.queue.first_of(&serial).is_some();
+            cycle.has_more_work |= self.queue.first_ready_in(&serial).is_some();
         }
         cycle.serial = serial;
     }
 
     /// Places all groups, highest priority first.
     fn place_groups(&mut self, cycle: &mut Cycle) {
-        let mut priority = self.queue.next_priority(None);
-        while let Some(level) = priority {
-            if !self.place_level(level, cycle) {
-                cycle.full = true;
+        let mut next = self.queue.next_priority(None);
+        while let Some(priority) = next {
+            if !self.place_priority(priority, cycle) {
+                cycle.has_more_work = true;
                 return;
             }
-            priority = self.queue.next_priority(Some(level));
+            next = self.queue.next_priority(Some(priority));
         }
         self.cursor = None;
     }
 
     /// Places the groups of one priority, starting after the cursor. Returns whether all were
     /// tried.
-    fn place_level(&mut self, level: Priority, cycle: &mut Cycle) -> bool {
-        let start = self.cursor.filter(|key| key.priority == level);
+    fn place_priority(&mut self, priority: Priority, cycle: &mut Cycle) -> bool {
+        let start = self.cursor.filter(|key| key.priority == priority);
         self.cursor = start;
-        let mut wrapped = start.is_none();
-        loop {
-            let next = self.queue.next_ready(level, self.cursor);
-            let Some(key) = next.filter(|key| !wrapped || start.is_none_or(|s| *key <= s)) else {
-                if wrapped {
-                    return true;
-                }
-                wrapped = true;
-                self.cursor = None;
-                continue;
-            };
+        if !self.place_after_cursor(priority, None, cycle) {
+            return false;
+        }
+        if start.is_none() {
+            return true;
+        }
+
+        // Wrap around to the groups that the cursor had already passed.
+        self.cursor = None;
+        self.place_after_cursor(priority, start, cycle)
+    }
+
+    /// Places the groups of one priority from the cursor up to `last`, or to the end. Returns
+    /// whether all were tried.
+    fn place_after_cursor(
+        &mut self,
+        priority: Priority,
+        last: Option<GroupKey>,
+        cycle: &mut Cycle,
+    ) -> bool {
+        while let Some(key) = self.queue.next_ready(priority, self.cursor)
+            && last.is_none_or(|last| key <= last)
+        {
             if cycle.budget == 0 {
                 return false;
             }
+
             self.cursor = Some(key);
             if !cycle.serial.contains(&key.class) && cycle.tried.insert(key) {
                 self.place_current_spec(key, cycle);
                 self.place_group(key, cycle.budget, cycle);
             }
         }
+        true
     }
 
     /// Places the tasks of a service's current spec before its outdated ones, so that the capacity
     /// that an update frees goes to the replacements.
     fn place_current_spec(&mut self, key: GroupKey, cycle: &mut Cycle) {
-        let service = key.service.and_then(|id| cycle.view.services().get(id));
-        let version = service.map(|s| s.spec_version);
-        let Some(version) = version.filter(|version| Some(*version) != key.spec_version) else {
+        let Some(service) = key.service.and_then(|id| cycle.view.services().get(id)) else {
             return;
         };
-        let current = self.queue.ready_at(version, key);
-        if let Some(current) = current.filter(|p| !cycle.serial.contains(&p.class))
+        if key.spec_version == Some(service.spec_version) {
+            return;
+        }
+
+        if let Some(current) = self.queue.ready_with_version(service.spec_version, key)
+            && !cycle.serial.contains(&current.class)
             && cycle.tried.insert(current)
         {
             self.place_group(current, cycle.budget, cycle);
@@ -387,49 +445,50 @@ impl Scheduler {
             return;
         };
         let tasks: Vec<TaskId> = group.tasks.iter().copied().take(limit).collect();
-        let more = group.tasks.len() > tasks.len();
+        let exceeds_limit = group.tasks.len() > tasks.len();
+
         let nominated = self.take_nominations(&tasks);
-        let done = self.place_tasks(key, &tasks, cycle);
-        let kept = self.keep_nominations(key, &tasks[done..], nominated, cycle);
-        if done == tasks.len() {
-            cycle.full |= more;
+        let placed = self.place_tasks(key, &tasks, cycle);
+        let kept_nominations = self.keep_nominations(key, &tasks[placed..], nominated, cycle);
+        if placed == tasks.len() {
+            cycle.has_more_work |= exceeds_limit;
             return;
         }
-        if !kept {
+        if !kept_nominations {
             // A nomination was released, so its capacity may be free now. Let higher-priority
             // groups try first in the next plan.
             return;
         }
-        if self.try_preempt(key, &tasks[done..], cycle) {
-            self.defer(key, done, cycle);
+
+        if self.try_preempt(key, &tasks[placed..], cycle) {
+            self.park_group(key, placed, cycle);
         }
     }
 
     /// Drops obsolete nominations, and reserves capacity for the others.
     fn reserve_nominations(&mut self, cycle: &mut Cycle) {
-        let preempts = cycle.options.preemption;
-        if preempts && !self.preempts {
+        let is_enabled = cycle.options.preemption;
+        if is_enabled && !self.has_tried_preemption {
             // Preemption may now help any pending task.
-            for id in &self.waiting {
-                let class = self.classes.get_mut(*id);
-                let waiting = class.and_then(|c| c.waiting.as_ref());
-                let groups = waiting.iter().flat_map(|w| &w.groups);
-                groups.for_each(|key| self.queue.set_ready(*key));
+            for class in self.waiting.clone() {
+                self.retry_class(class);
             }
             self.queue.set_all_unchecked();
         }
-        self.preempts = preempts;
+        self.has_tried_preemption = is_enabled;
+
         let index = &mut self.index;
         self.nominations.retain(|id, nomination| {
             let entry = index.entry(nomination.pos);
-            let there = entry.id == nomination.node && entry.node.is_some();
-            let waits = cycle.pending(*id).is_some_and(|t| nomination.is_for(t));
-            let holds = preempts && there && waits;
-            if there && !holds {
+            let node_exists = entry.id == nomination.node && entry.node.is_some();
+            let is_pending = cycle.pending(*id).is_some_and(|task| nomination.is_for(task));
+            let is_valid = is_enabled && node_exists && is_pending;
+            if node_exists && !is_valid {
                 index.reopen(nomination.pos);
             }
-            holds
+            is_valid
         });
+
         for nomination in self.nominations.values() {
             self.index.reserve(nomination.pos, &nomination.load);
             if nomination.is_broken(cycle.view) {
@@ -466,27 +525,29 @@ impl Scheduler {
         cycle: &mut Cycle,
     ) -> bool {
         debug_assert!(tasks.is_sorted(), "they are searched by halves");
-        let mut kept = true;
+        let mut all_kept = true;
         // The search was skipped if another group of this class found no node.
-        let untried = cycle.exhausted.contains_key(&key.class);
+        let search_was_skipped = cycle.exhausted.contains_key(&key.class);
+
         for (id, nomination) in nominated {
             let pos = nomination.pos;
-            let class = self.classes.get_mut(key.class);
-            let fits = class.is_some_and(|c| {
-                let is_there = || c.verdict(pos, &self.index, cycle.view) == Verdict::Fits;
-                c.fits(pos) && !(untried && is_there())
+            let needs_node = self.classes.get_mut(key.class).is_some_and(|class| {
+                let has_room_now = || class.verdict(pos, &self.index, cycle.view) == Verdict::Fits;
+                class.fits(pos) && !(search_was_skipped && has_room_now())
             });
-            let holds = fits && self.is_freeing(&nomination, cycle);
-            let waits = tasks.binary_search(&id).is_ok();
-            if holds && waits {
+            let is_valid = needs_node && self.is_freeing(&nomination, cycle);
+            let is_pending = tasks.binary_search(&id).is_ok();
+
+            if is_valid && is_pending {
                 self.nominate(id, nomination);
             } else {
                 self.index.reopen(nomination.pos);
-                kept &= !waits;
+                all_kept &= !is_pending;
             }
         }
-        cycle.full |= !kept;
-        kept
+
+        cycle.has_more_work |= !all_kept;
+        all_kept
     }
 
     /// Whether a nomination is still waiting for tasks to stop.
@@ -505,6 +566,7 @@ impl Scheduler {
         if !cycle.options.preemption || key.priority.0 == 0 || key.service.is_none() {
             return true;
         }
+
         for id in tasks {
             if self.nominations.contains_key(id) {
                 continue;
@@ -512,12 +574,13 @@ impl Scheduler {
             let Some(task) = cycle.pending(*id) else {
                 continue;
             };
+
             if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
-                cycle.full = true;
+                cycle.has_more_work = true;
                 return false;
             }
             cycle.preemptions += 1;
-            let Some(nomination) = self.preemption(key, cycle) else {
+            let Some(nomination) = self.find_nomination(key, cycle) else {
                 self.retry_after_penalty(key.spec());
                 return true;
             };
@@ -529,19 +592,20 @@ impl Scheduler {
     /// Sets a timer to retry a spec when its first failure penalty expires. The penalty prevents
     /// preemption on a node, and its expiry causes no change event that would trigger a retry.
     fn retry_after_penalty(&mut self, spec: SpecKey) {
-        let at = self.failures.penalty_expiry(spec);
-        self.penalized.extend(at.map(|at| (spec, at)));
+        if let Some(expiry) = self.failures.penalty_expiry(spec) {
+            self.penalized.insert(spec, expiry);
+        }
     }
 
     /// Retries the specs whose failure penalty has expired.
     fn retry_penalized(&mut self, now: Timestamp) {
         let queue = &mut self.queue;
-        self.penalized.retain(|spec, at| {
-            let holds = *at > now;
-            if !holds {
+        self.penalized.retain(|spec, expiry| {
+            let is_penalized = *expiry > now;
+            if !is_penalized {
                 queue.retry_spec(*spec);
             }
-            holds
+            is_penalized
         });
     }
 
@@ -559,12 +623,12 @@ impl Scheduler {
         self.nominate(task.id, nomination);
     }
 
-    fn preemption(&mut self, key: GroupKey, cycle: &Cycle) -> Option<Nomination> {
-        let class = self.classes.known(key.class, &self.index, cycle.view)?;
+    fn find_nomination(&mut self, key: GroupKey, cycle: &Cycle) -> Option<Nomination> {
+        let class = self.classes.get_evaluated(key.class, &self.index, cycle.view)?;
         let preemption = Preemption {
             view: cycle.view,
             index: &self.index,
-            reqs: &class.reqs,
+            requirements: &class.requirements,
             affinities: &class.affinities,
             priority: key.priority.0,
             service: key.service,
@@ -580,91 +644,103 @@ impl Scheduler {
         if cycle.exhausted.contains_key(&key.class) {
             return 0;
         }
-        let Some(class) = self.classes.known(key.class, &self.index, cycle.view) else {
+        let Some(class) = self.classes.get_evaluated(key.class, &self.index, cycle.view) else {
             return 0;
         };
+
         let mut search = Search {
             view: cycle.view,
             key,
             failed: self.failures.of(key.spec()),
-            strategy: class.reqs.strategy.unwrap_or(cycle.options.strategy),
+            strategy: class.requirements.strategy.unwrap_or(cycle.options.strategy),
             class,
             ranking_cache: &mut self.ranking_cache,
             seed: seed_of(tasks.first()),
-            holders: holders(key, tasks.first(), &self.index, cycle.view),
+            holders: image_holders(key, tasks.first(), &self.index, cycle.view),
         };
-        let mut tree = search.tree(&mut self.index, tasks.len());
-        for (done, id) in tasks.iter().enumerate() {
+        let mut tree = search.build_tree(&mut self.index, tasks.len());
+
+        for (placed, id) in tasks.iter().enumerate() {
             let Some(task) = cycle.pending(*id) else {
                 continue;
             };
-            let mut taken = None;
-            let found = tree.next(&mut |candidate| {
+
+            let mut charged = None;
+            let found = tree.assign_next(&mut |candidate| {
                 let (rank, load) = search.place(&mut self.index, candidate)?;
-                taken = Some(load);
+                charged = Some(load);
                 Some(rank)
             });
-            let (Some(pos), Some(load)) = (found, taken) else {
-                return done;
+            let (Some(pos), Some(load)) = (found, charged) else {
+                return placed;
             };
+
             if let Some(node) = &self.index.entry(pos).node {
                 cycle.assign(task, node, load.generic.clone());
             }
             cycle.budget -= 1;
-            cycle.placed.push((pos, key.service, load));
+            cycle.placed.push(Charge { pos, service: key.service, load });
         }
         tasks.len()
     }
 
-    /// Writes the pending reason to a group's tasks after the first `done`, and parks the group.
-    fn defer(&mut self, key: GroupKey, done: usize, cycle: &mut Cycle) {
-        let text = self.reason(key, cycle);
+    /// Writes the pending reason to a group's tasks after the first `placed`, and parks the group.
+    fn park_group(&mut self, key: GroupKey, placed: usize, cycle: &mut Cycle) {
+        let text = self.mark_unschedulable(key, cycle);
         let Some(group) = self.queue.group_mut(key) else {
             return;
         };
+
+        // `group.reason` saves the walk over the tasks if all of them already show this reason.
         let nominations = &self.nominations;
-        let mut rest = group.tasks.iter().skip(done);
-        let nominated = !nominations.is_empty() && rest.any(|id| nominations.contains_key(id));
-        if nominated || group.reason.as_ref() != Some(&text) {
-            let mut alike = done == 0;
-            for id in group.tasks.iter().skip(done) {
-                let nominated = nominations.contains_key(id);
-                alike &= !nominated;
-                let text = if nominated { AWAITING_VICTIMS } else { &text };
-                if cycle.pending(*id).is_some_and(|task| !cycle.report_pending(task, text)) {
+        let mut rest = group.tasks.iter().skip(placed);
+        let any_nominated = !nominations.is_empty() && rest.any(|id| nominations.contains_key(id));
+        if any_nominated || group.reason.as_ref() != Some(&text) {
+            let mut all_have_reason = placed == 0;
+            for id in group.tasks.iter().skip(placed) {
+                let is_nominated = nominations.contains_key(id);
+                all_have_reason &= !is_nominated;
+                let text = if is_nominated { AWAITING_VICTIMS } else { &text };
+                if let Some(task) = cycle.pending(*id)
+                    && !cycle.report_pending(task, text)
+                {
                     return;
                 }
             }
-            group.reason = alike.then_some(text);
+            group.reason = all_have_reason.then_some(text);
         }
+
         self.queue.set_waiting(key);
     }
 
     /// Registers a group as unschedulable, and returns its pending reason.
-    fn reason(&mut self, key: GroupKey, cycle: &mut Cycle) -> Arc<str> {
-        let Some(class) = self.classes.known(key.class, &self.index, cycle.view) else {
+    fn mark_unschedulable(&mut self, key: GroupKey, cycle: &mut Cycle) -> Arc<str> {
+        let Some(class) = self.classes.get_evaluated(key.class, &self.index, cycle.view) else {
             return Arc::from("");
         };
         if let Some(text) = cycle.exhausted.get(&key.class) {
             class.waiting.get_or_insert_default().groups.insert(key);
             return text.clone();
         }
+
         let verdicts = class.verdicts(&self.index, cycle.view);
         let waiting = class.waiting.get_or_insert_default();
         waiting.groups.insert(key);
-        let before = waiting.counts();
+        let old_counts = waiting.counts();
         waiting.verdicts = verdicts;
         let counts = waiting.counts();
+
         // Other groups of the class may still show an older reason.
-        waiting.stale = waiting.groups.len() > 1 && (waiting.stale || counts != before);
+        waiting.stale = waiting.groups.len() > 1 && (waiting.stale || counts != old_counts);
         if waiting.stale {
             cycle.plan.wake(waiting.reported_at.plus(REASON_INTERVAL).max(cycle.now));
         } else {
             waiting.reported_at = cycle.now;
         }
+
         let text: Arc<str> = counts.text().into();
         // With a replica limit, another service of this class may still fit.
-        if class.reqs.max_replicas == 0 {
+        if class.requirements.max_replicas == 0 {
             cycle.exhausted.insert(key.class, text.clone());
         }
         self.waiting.insert(key.class);
@@ -680,9 +756,9 @@ impl<'a> Cycle<'a> {
     }
 
     /// Takes one step of the budget, if there is one left.
-    fn take(&mut self) -> bool {
+    fn take_step(&mut self) -> bool {
         if self.budget == 0 {
-            self.full = true;
+            self.has_more_work = true;
             return false;
         }
         self.budget -= 1;
@@ -696,12 +772,12 @@ impl<'a> Cycle<'a> {
             task.node_id.is_none_or(|id| id == node.id),
             "a task that was made for a node goes there"
         );
+
         let guards = [Guard::task(task), Guard::node(node)];
         let assign = Action::Assign { task: task.id, node: node.id, generic, volumes: Vec::new() };
         if !volume_claims::needs_review(task) {
-            let (guards, actions) = (guards.into(), [assign].into());
-            self.plan.push(Step { guards, actions });
-        } else if let Some(mut step) = self.claims(task, node.id) {
+            self.plan.push(Step { guards: guards.into(), actions: [assign].into() });
+        } else if let Some(mut step) = self.claim_step(task, node.id) {
             step.guards.extend(guards);
             step.actions.push(assign);
             self.plan.push(step);
@@ -713,7 +789,7 @@ impl<'a> Cycle<'a> {
         if *task.status.err == *text {
             return true;
         }
-        if !self.take() {
+        if !self.take_step() {
             return false;
         }
 
@@ -745,7 +821,7 @@ impl<'a> Cycle<'a> {
 
 /// Returns the nodes that report a group's image, if any. Tasks without a service get `None`,
 /// because their group may mix images.
-fn holders(
+fn image_holders(
     key: GroupKey,
     first: Option<&TaskId>,
     index: &NodeIndex,
@@ -758,10 +834,9 @@ fn holders(
 }
 
 /// Returns the parts of a service that affinities can match.
-fn named_by(service: &Arc<Service>) -> (&Annotations, &[Mount]) {
+fn affinity_targets(service: &Arc<Service>) -> (&Annotations, &[Mount]) {
     let spec = &service.spec;
-    let container = spec.task.container();
-    let mounts = container.map_or(&[][..], |c| &c.mounts);
+    let mounts = spec.task.container().map_or(&[][..], |container| &container.mounts);
     (&spec.annotations, mounts)
 }
 
@@ -774,6 +849,7 @@ fn has_same_load(old: Option<&Task>, new: Option<&Task>) -> bool {
     let (Some(old), Some(new)) = (old, new) else {
         return false;
     };
+
     let wanted = |task: &Task| task.desired_state <= TaskState::Complete;
     occupied(old) == occupied(new)
         && wanted(old) == wanted(new)

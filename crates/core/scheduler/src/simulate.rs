@@ -2,7 +2,7 @@
 //!
 //! The real scheduler runs on a temporary copy of the cluster state. The caller validates the spec
 //! and checks its published ports. Each call indexes all tasks, so do not call it from a control
-//! loop.
+//! loop. See "Dry runs" in `design/scheduling.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,15 +102,19 @@ pub fn simulate_until(
     let mut dry_run = DryRun::new(view, now, is_canceled);
     // Tasks that are already pending go first.
     dry_run.settle();
-    let known = view.services().by_name(&spec.annotations.name).next();
-    let service = dry_run.declare(known, spec);
+
+    let existing = view.services().by_name(&spec.annotations.name).next();
+    let service = dry_run.store_spec(existing, spec);
     let difference = Difference::of(&dry_run.state, &service);
-    difference.surplus.iter().for_each(|id| dry_run.stop(*id));
-    let outcomes = dry_run.replace(&service, &difference.wanted);
+    for task in &difference.surplus {
+        dry_run.stop(*task);
+    }
+    let outcomes = dry_run.roll_out(&service, &difference.wanted);
+
     let mut ended: BTreeSet<TaskId> = difference.surplus.iter().copied().collect();
-    ended.extend(difference.wanted.iter().filter_map(|w| w.replaces));
+    ended.extend(difference.wanted.iter().filter_map(|planned| planned.replaces));
     (!is_canceled()).then(|| Simulation {
-        service: known.map(|s| s.id),
+        service: existing.map(|stored| stored.id),
         kept: difference.kept,
         surplus: difference.surplus.len(),
         outcomes,
@@ -135,7 +139,7 @@ impl<'a> DryRun<'a> {
     }
 
     /// Stores the spec as a service that is new or updated.
-    fn declare(&mut self, known: Option<&Arc<Service>>, spec: &ServiceSpec) -> Arc<Service> {
+    fn store_spec(&mut self, existing: Option<&Arc<Service>>, spec: &ServiceSpec) -> Arc<Service> {
         let endpoint = spec.endpoint.clone().map(|declared| {
             Arc::new(Endpoint {
                 ports: declared.ports.clone(),
@@ -143,7 +147,7 @@ impl<'a> DryRun<'a> {
                 virtual_ips: Vec::new(),
             })
         });
-        let service = match known {
+        let service = match existing {
             Some(old) => Service {
                 previous_spec: Some(old.spec.clone()),
                 previous_spec_version: Some(old.spec_version),
@@ -157,73 +161,93 @@ impl<'a> DryRun<'a> {
                 ..Service::new(ServiceId::random(&mut self.entropy), spec.clone())
             },
         };
+
         let service = Arc::new(service);
         let object = cluster_state::Object::Service(service.clone());
-        self.act(vec![match known {
-            Some(_) => Action::Update(object),
-            None => Action::Create(object),
-        }]);
+        let action =
+            if existing.is_some() { Action::Update(object) } else { Action::Create(object) };
+        self.apply_actions(vec![action]);
         service
     }
 
     /// Creates the tasks in batches, as a rolling update would.
-    fn replace(&mut self, service: &Service, wanted: &[PlannedTask]) -> Vec<SimulatedTask> {
+    fn roll_out(&mut self, service: &Service, wanted: &[PlannedTask]) -> Vec<SimulatedTask> {
         let (fresh, successors): (Vec<PlannedTask>, Vec<PlannedTask>) =
-            wanted.iter().partition(|w| w.replaces.is_none());
+            wanted.iter().partition(|planned| planned.replaces.is_none());
+
         let policy = service.spec.update.unwrap_or_default();
-        let all = successors.len().max(1);
-        let parallelism = usize::try_from(policy.parallelism).unwrap_or(all);
-        let parallelism = if parallelism == 0 { all } else { parallelism.min(all) };
-        let round = parallelism.max(all.div_ceil(ROUNDS_MAX));
-        let first = policy.order == UpdateOrder::StartFirst;
-        let mut outcomes = self.round(service, &fresh, first);
-        for some in successors.chunks(round) {
-            outcomes.extend(self.round(service, some, first));
+        let total = successors.len().max(1);
+        let parallelism = match usize::try_from(policy.parallelism) {
+            Ok(0) | Err(_) => total,
+            Ok(limit) => limit.min(total),
+        };
+        let batch_size = parallelism.max(total.div_ceil(ROUNDS_MAX));
+        let start_first = policy.order == UpdateOrder::StartFirst;
+
+        let mut outcomes = self.run_batch(service, &fresh, start_first);
+        for batch in successors.chunks(batch_size) {
+            outcomes.extend(self.run_batch(service, batch, start_first));
         }
-        outcomes.sort_by_key(|o| (o.slot, o.preassigned));
+        outcomes.sort_by_key(|outcome| (outcome.slot, outcome.preassigned));
         outcomes
     }
 
-    fn round(
+    /// Creates and places one batch of tasks, and stops the tasks that they replace.
+    fn run_batch(
         &mut self,
         service: &Service,
         wanted: &[PlannedTask],
         start_first: bool,
     ) -> Vec<SimulatedTask> {
-        let old: Vec<TaskId> = wanted.iter().filter_map(|w| w.replaces).collect();
-        let home = |w: &PlannedTask| self.home(service, w.replaces?).filter(|_| !start_first);
-        let homes: Vec<Option<NodeId>> = wanted.iter().map(home).collect();
+        let mut homes = vec![None; wanted.len()];
         if !start_first {
-            old.iter().for_each(|id| self.stop(*id));
+            homes = wanted
+                .iter()
+                .map(|planned| self.in_place_node(service, planned.replaces?))
+                .collect();
+            for old in wanted.iter().filter_map(|planned| planned.replaces) {
+                self.stop(old);
+            }
         }
-        let create = |(w, home): (&PlannedTask, _)| self.create_on(service, *w, home);
-        let created: Vec<TaskId> = wanted.iter().zip(homes).map(create).collect();
+        let created: Vec<TaskId> = wanted
+            .iter()
+            .zip(homes)
+            .map(|(planned, home)| self.create_on(service, *planned, home))
+            .collect();
+
         loop {
             self.settle();
+            let outcomes: Vec<SimulatedTask> = created
+                .iter()
+                .zip(wanted)
+                .map(|(id, planned)| self.outcome(*id, *planned))
+                .collect();
+
             // An old task stops only once its replacement is assigned. That may free the capacity
             // that another replacement needs.
-            let pairs = created.iter().zip(wanted);
-            let outcomes: Vec<SimulatedTask> = pairs.map(|(id, w)| self.outcome(*id, *w)).collect();
-            let placed = outcomes.iter().filter(|o| o.node.is_some());
-            let replaced = placed.filter_map(|o| o.replaces);
-            let gone: Vec<TaskId> =
-                replaced.filter(|id| self.state.tasks().get(*id).is_some()).collect();
-            if gone.is_empty() || (self.is_canceled)() {
+            let replaced: Vec<TaskId> = outcomes
+                .iter()
+                .filter(|outcome| outcome.node.is_some())
+                .filter_map(|outcome| outcome.replaces)
+                .filter(|id| self.state.tasks().get(*id).is_some())
+                .collect();
+            if replaced.is_empty() || (self.is_canceled)() {
                 return outcomes;
             }
-            gone.into_iter().for_each(|id| self.stop(id));
+            for old in replaced {
+                self.stop(old);
+            }
         }
     }
 
     /// The node on which the successor of a task is tried first.
-    fn home(&self, service: &Service, old: TaskId) -> Option<NodeId> {
+    fn in_place_node(&self, service: &Service, old: TaskId) -> Option<NodeId> {
         let old = self.state.tasks().get(old)?;
-        let (had, has) = (&old.service_spec, &service.spec);
         let stays = old.status.state == TaskState::Running
-            && in_place::pulls_first(self.state.feature_level(), had, has)
-            && in_place::keeps_node(had, has);
+            && in_place::pulls_first(self.state.feature_level(), &old.service_spec, &service.spec)
+            && in_place::keeps_node(&old.service_spec, &service.spec);
         let node = self.state.nodes().get(old.node_id?)?;
-        (stays && is_eligible(node, &has.task)).then_some(node.id)
+        (stays && is_eligible(node, &service.spec.task)).then_some(node.id)
     }
 
     /// Creates a task on `home` if it fits there, and otherwise on any node.
@@ -234,10 +258,10 @@ impl<'a> DryRun<'a> {
         home: Option<NodeId>,
     ) -> TaskId {
         if home.is_some() && wanted.node.is_none() {
-            let there = PlannedTask { node: home, ..wanted };
-            let task = self.create(service, there);
+            let preassigned = PlannedTask { node: home, ..wanted };
+            let task = self.create(service, preassigned);
             self.settle();
-            if self.outcome(task, there).node.is_some() {
+            if self.outcome(task, preassigned).node.is_some() {
                 return task;
             }
             self.stop(task);
@@ -247,14 +271,13 @@ impl<'a> DryRun<'a> {
 
     fn outcome(&self, id: TaskId, wanted: PlannedTask) -> SimulatedTask {
         let task = self.state.tasks().get(id);
-        let placed = task.filter(|t| t.status.state == TaskState::Assigned);
-        let err = |t: &Arc<Task>| t.status.err.to_string();
+        let placed = task.filter(|task| task.status.state == TaskState::Assigned);
         SimulatedTask {
             slot: wanted.slot,
             preassigned: wanted.node,
             replaces: wanted.replaces,
-            node: placed.and_then(|t| t.node_id),
-            reason: task.map(err).unwrap_or_default(),
+            node: placed.and_then(|task| task.node_id),
+            reason: task.map(|task| task.status.err.to_string()).unwrap_or_default(),
         }
     }
 
@@ -262,6 +285,7 @@ impl<'a> DryRun<'a> {
         let next = self.last.get().wrapping_add(1);
         let task = TaskId::from_u128(next).unwrap_or(TaskId::MIN);
         self.last = task;
+
         let new = NewTask {
             id: task,
             service: service.id,
@@ -271,14 +295,14 @@ impl<'a> DryRun<'a> {
             desired_state: TaskState::Running,
             job_iteration: None,
         };
-        self.act(vec![Action::NewTask(new), Action::Allocate { task }]);
+        self.apply_actions(vec![Action::NewTask(new), Action::Allocate { task }]);
         task
     }
 
     /// Removes a task, which frees its reservations.
     fn stop(&mut self, task: TaskId) {
         if self.state.tasks().get(task).is_some() {
-            self.act(vec![Action::Remove(Key::Task(task))]);
+            self.apply_actions(vec![Action::Remove(Key::Task(task))]);
         }
     }
 
@@ -293,7 +317,7 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    fn act(&mut self, actions: Vec<Action>) {
+    fn apply_actions(&mut self, actions: Vec<Action>) {
         self.apply(vec![cluster_state::Step::together(actions)]);
     }
 
@@ -302,24 +326,30 @@ impl<'a> DryRun<'a> {
         if (self.is_canceled)() {
             return;
         }
+
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
             // A leader would also drop a step that fails.
             let _ = draft.add(step);
         }
+
         let (_, commit, state) = draft.finish();
         self.state = state;
-        commit.changes.iter().for_each(|c| self.scheduler.observe(c));
+        for change in &commit.changes {
+            self.scheduler.observe(change);
+        }
     }
 
     /// Returns the tasks that the dry run preempted.
     fn displaced(&self, view: &State, ended: &BTreeSet<TaskId>) -> Vec<TaskId> {
-        let wanted = |t: &Task| t.desired_state <= TaskState::Complete;
-        let tasks = view.tasks().iter().filter(|t| wanted(t));
-        tasks
-            .filter(|t| !ended.contains(&t.id))
-            .filter(|t| self.state.tasks().get(t.id).is_some_and(|now| !wanted(now)))
-            .map(|t| t.id)
+        let wanted = |task: &Task| task.desired_state <= TaskState::Complete;
+        view.tasks()
+            .iter()
+            .filter(|task| wanted(task) && !ended.contains(&task.id))
+            .filter(|task| {
+                self.state.tasks().get(task.id).is_some_and(|simulated| !wanted(simulated))
+            })
+            .map(|task| task.id)
             .collect()
     }
 }
@@ -328,12 +358,15 @@ impl<'a> DryRun<'a> {
 
 impl Difference {
     fn of(state: &State, service: &Service) -> Self {
+        if service.spec.options.stopped.is_some() {
+            return Self::by_number(state, service, 1, 0);
+        }
+
         match service.spec.mode {
-            _ if service.spec.options.stopped.is_some() => Self::by_number(state, service, 1, 0),
             ServiceMode::Replicated { replicas } => Self::by_number(state, service, 1, replicas),
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-                let some = max_concurrent.min(total_completions);
-                Self::by_number(state, service, 0, some)
+                let concurrent = max_concurrent.min(total_completions);
+                Self::by_number(state, service, 0, concurrent)
             }
             ServiceMode::Global | ServiceMode::GlobalJob => Self::by_node(state, service),
         }
@@ -343,52 +376,54 @@ impl Difference {
     fn by_number(state: &State, service: &Service, first: u64, count: u64) -> Self {
         let mut slots: BTreeMap<u64, &Arc<Task>> = BTreeMap::new();
         let live = state.tasks().of_service(service.id);
-        for task in live.filter(|t| t.is_runnable()) {
+        for task in live.filter(|task| task.is_runnable()) {
             slots.insert(task.slot, task);
         }
+
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let mut found = Self::default();
-        for (at, (slot, task)) in slots.iter().enumerate() {
-            if at >= count {
-                found.surplus.push(task.id);
+        let mut difference = Self::default();
+        for (index, (slot, task)) in slots.iter().enumerate() {
+            if index >= count {
+                difference.surplus.push(task.id);
             } else {
-                found.keep_or_replace(state, service, *slot, None, task);
+                difference.keep_or_replace(state, service, *slot, None, task);
             }
         }
+
         let missing = count.saturating_sub(slots.len());
-        found.left_off = missing.saturating_sub(NEW_TASKS_MAX);
-        let missing = missing - found.left_off;
+        difference.left_off = missing.saturating_sub(NEW_TASKS_MAX);
+        let predicted = missing.min(NEW_TASKS_MAX);
         let free = (first..).filter(|slot| !slots.contains_key(slot));
-        found.wanted.extend(free.take(missing).map(|slot| PlannedTask {
+        difference.wanted.extend(free.take(predicted).map(|slot| PlannedTask {
             slot,
             node: None,
             replaces: None,
         }));
-        found
+        difference
     }
 
     /// One slot per node that fits.
     fn by_node(state: &State, service: &Service) -> Self {
         let mut slots: BTreeMap<NodeId, &Arc<Task>> = BTreeMap::new();
         let live = state.tasks().of_service(service.id);
-        for task in live.filter(|t| t.is_runnable()) {
+        for task in live.filter(|task| task.is_runnable()) {
             slots.extend(task.node_id.map(|node| (node, task)));
         }
-        let mut found = Self::default();
+
+        let mut difference = Self::default();
         for node in state.nodes().iter() {
-            let old = slots.remove(&node.id);
-            match old {
+            match slots.remove(&node.id) {
                 Some(task) if is_eligible(node, &service.spec.task) => {
-                    found.keep_or_replace(state, service, 0, Some(node.id), task);
+                    difference.keep_or_replace(state, service, 0, Some(node.id), task);
                 }
-                Some(task) => found.surplus.push(task.id),
-                None if is_eligible(node, &service.spec.task) => {
-                    found.wanted.push(PlannedTask { slot: 0, node: Some(node.id), replaces: None })
-                }
+                Some(task) => difference.surplus.push(task.id),
+                None if is_eligible(node, &service.spec.task) => difference
+                    .wanted
+                    .push(PlannedTask { slot: 0, node: Some(node.id), replaces: None }),
                 None => {}
             }
         }
-        found
+        difference
     }
 
     fn keep_or_replace(
@@ -413,30 +448,39 @@ fn is_eligible(node: &Node, spec: &TaskSpec) -> bool {
     node.status.state != NodeState::Down
         && node.spec.availability == Availability::Active
         && node.spec.membership == Membership::Accepted
-        && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
+        && placement.is_none_or(|placement| constraint::check_all(&placement.constraints, node))
 }
 
 /// Whether a task needs no replacement: its spec differs at most in a placement that its node
 /// satisfies, and that node is neither down nor drained.
 fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let old = &task.service_spec;
-    let endpoint = |s: &ServiceSpec| s.endpoint.clone().unwrap_or_default();
-    let same = !new.mode.is_job()
+    let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
+    let runs_the_same = !new.mode.is_job()
         && endpoint(old) == endpoint(new)
         && old.networks == new.networks
         && without_placement(&old.task) == without_placement(&new.task);
-    let node = task.node_id.and_then(|id| state.nodes().get(id));
-    match node {
-        Some(node) => {
-            let serves = node.status.state != NodeState::Down
-                && node.spec.availability != Availability::Drain;
-            let placement = new.task.placement.as_ref();
-            let moved = old.task.placement != new.task.placement;
-            let allowed = || placement.is_none_or(|p| constraint::check_all(&p.constraints, node));
-            same && serves && (!moved || allowed())
-        }
-        None => same && task.node_id.is_none() && old.task.placement == new.task.placement,
+    if !runs_the_same {
+        return false;
     }
+
+    let has_same_placement = old.task.placement == new.task.placement;
+    let Some(node_id) = task.node_id else {
+        return has_same_placement;
+    };
+    let Some(node) = state.nodes().get(node_id) else {
+        return false;
+    };
+    if node.status.state == NodeState::Down || node.spec.availability == Availability::Drain {
+        return false;
+    }
+
+    has_same_placement
+        || new
+            .task
+            .placement
+            .as_ref()
+            .is_none_or(|placement| constraint::check_all(&placement.constraints, node))
 }
 
 /// Clears the fields that can change without replacing a task.

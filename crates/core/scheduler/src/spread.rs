@@ -1,6 +1,8 @@
 //! Picks the best candidate for each task, by placement preference and then by rank.
 //!
-//! The caller checks a node's capacity each time that node is picked.
+//! The candidates form a [`Tree`] with one level for each preference. A task descends into the
+//! branch with the fewest tasks of its service, and takes the best node in the leaf. The caller
+//! checks a node's capacity each time that node is picked. See "Ranking" in `design/scheduling.md`.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -27,25 +29,37 @@ pub(crate) struct Rank {
 }
 
 /// A strategy's score and its tie-breaker. Lower is better.
-pub(crate) type Order = (u32, u32);
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Order {
+    pub(crate) score: u32,
+    pub(crate) tie_breaker: u32,
+}
 
-/// Scores a node. `spread` compares task counts as SwarmKit does, and `binpack` compares
-/// `NodeUsage::weight` as classic Swarm does.
-pub(crate) fn order(
-    strategy: Strategy,
-    (service_tasks, tasks): (u32, u32),
-    weight: impl FnOnce() -> u32,
-    draw: impl FnOnce() -> u32,
-) -> Order {
-    match strategy {
-        Strategy::Spread => (service_tasks, tasks),
-        Strategy::Binpack => (u32::MAX - weight(), u32::MAX - tasks),
-        Strategy::Random => (draw(), 0),
+impl Order {
+    /// Scores a node. `spread` compares task counts as SwarmKit does, and `binpack` compares
+    /// `NodeUsage::weight` as classic Swarm does.
+    pub(crate) fn new(
+        strategy: Strategy,
+        service_tasks: u32,
+        tasks: u32,
+        weight: impl FnOnce() -> u32,
+        draw: impl FnOnce() -> u32,
+    ) -> Self {
+        match strategy {
+            Strategy::Spread => Self { score: service_tasks, tie_breaker: tasks },
+            Strategy::Binpack => Self { score: u32::MAX - weight(), tie_breaker: u32::MAX - tasks },
+            Strategy::Random => Self { score: draw(), tie_breaker: 0 },
+        }
     }
 }
 
 /// A candidate packed into an integer with the same ordering, which makes the heap's comparisons
 /// cheap. Failures and misses saturate.
+///
+/// ```text
+/// field       failures | misses | score | tie breaker | pulls | position
+/// lowest bit       113 |     97 |    65 |          33 |    32 |        0
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Packed(u128);
 
@@ -54,13 +68,17 @@ impl Packed {
     const FAILURES_MAX: u32 = (1 << 15) - 1;
     const MISSES_MAX: u32 = (1 << 16) - 1;
 
-    fn of((rank, pos): Candidate) -> Self {
-        let high =
-            (rank.failures.min(Self::FAILURES_MAX) << 16) | rank.misses.min(Self::MISSES_MAX);
-        let (first, second) = rank.order;
-        let word = (u128::from(high) << 32) | u128::from(first);
-        let word = (((word << 32) | u128::from(second)) << 1) | u128::from(rank.pulls);
-        Self((word << 32) | u128::from(pos))
+    fn of(candidate: Candidate) -> Self {
+        let Candidate { rank, pos } = candidate;
+        let part = |value: u32, shift: u32| u128::from(value) << shift;
+        Self(
+            part(rank.failures.min(Self::FAILURES_MAX), 113)
+                | part(rank.misses.min(Self::MISSES_MAX), 97)
+                | part(rank.order.score, 65)
+                | part(rank.order.tie_breaker, 33)
+                | part(rank.pulls.into(), 32)
+                | part(pos, 0),
+        )
     }
 
     fn candidate(self) -> Candidate {
@@ -71,15 +89,19 @@ impl Packed {
         let rank = Rank {
             failures: part(113, 15),
             misses: part(97, 16),
-            order: (part(65, 32), part(33, 32)),
+            order: Order { score: part(65, 32), tie_breaker: part(33, 32) },
             pulls: part(32, 1) == 1,
         };
-        (rank, part(0, 32))
+        Candidate { rank, pos: part(0, 32) }
     }
 }
 
 /// A node that can take a task. The position breaks ties, so plans are deterministic.
-pub(crate) type Candidate = (Rank, NodePos);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Candidate {
+    pub(crate) rank: Rank,
+    pub(crate) pos: NodePos,
+}
 
 /// The label keys that a placement spreads over. As in SwarmKit, anything but a label of the node
 /// or of its engine is ignored.
@@ -91,7 +113,7 @@ pub(crate) fn spread_keys(preferences: &[PlacementPreference]) -> Vec<Key> {
 }
 
 /// The branch a node belongs to: its value of each key, empty where it has none.
-pub(crate) fn path(keys: &[Key], node: &Node) -> Vec<String> {
+pub(crate) fn branch_path(keys: &[Key], node: &Node) -> Vec<String> {
     keys.iter().map(|key| key.read(node).into_owned()).collect()
 }
 
@@ -109,8 +131,14 @@ pub(crate) struct Tree {
     root: usize,
 }
 
-/// The number of tasks in a branch, and the branch's index.
-type Child = (u64, usize);
+/// A branch as its parent lists it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Child {
+    /// The number of the service's tasks in the branch.
+    tasks: u64,
+    /// Its index in `Tree::branches`.
+    index: usize,
+}
 
 #[derive(Debug)]
 enum Branch {
@@ -123,34 +151,37 @@ enum Branch {
 impl Tree {
     /// Builds a tree with a single leaf, for a service without placement preferences.
     pub(crate) fn flat(candidates: Vec<Candidate>) -> Self {
-        Self { branches: vec![leaf(candidates)], root: 0 }
+        Self { branches: vec![leaf_branch(candidates)], root: 0 }
     }
 
     /// A tree of leaves, all of whose paths have `depth` values.
     pub(crate) fn new(leaves: BTreeMap<Vec<String>, Leaf>, depth: usize) -> Self {
         let mut branches = Vec::new();
         let mut level: BTreeMap<Vec<String>, Child> = BTreeMap::new();
-        for (path, found) in leaves {
+        for (path, leaf) in leaves {
             debug_assert_eq!(path.len(), depth, "one value for each preference");
-            level.insert(path, (found.tasks, branches.len()));
-            branches.push(leaf(found.candidates));
+            level.insert(path, Child { tasks: leaf.tasks, index: branches.len() });
+            branches.push(leaf_branch(leaf.candidates));
         }
+
+        // Build the forks from the leaves up, by shortening the paths one value at a time.
         for depth in (0..depth).rev() {
-            let mut above: BTreeMap<Vec<String>, BTreeSet<Child>> = BTreeMap::new();
-            for (path, (tasks, branch)) in level {
-                let parent = above.entry(path[..depth].to_vec()).or_default();
-                parent.insert((tasks, branch));
+            let mut parents: BTreeMap<Vec<String>, BTreeSet<Child>> = BTreeMap::new();
+            for (path, child) in level {
+                parents.entry(path[..depth].to_vec()).or_default().insert(child);
             }
+
             level = BTreeMap::new();
-            for (path, children) in above {
-                let tasks = children.iter().map(|(tasks, _)| tasks).sum();
-                level.insert(path, (tasks, branches.len()));
+            for (path, children) in parents {
+                let tasks = children.iter().map(|child| child.tasks).sum();
+                level.insert(path, Child { tasks, index: branches.len() });
                 branches.push(Branch::Fork(children));
             }
         }
+
         debug_assert!(level.len() <= 1, "a tree has one root");
         match level.first_key_value() {
-            Some((_, (_, root))) => Self { root: *root, branches },
+            Some((_, root)) => Self { root: root.index, branches },
             None => Self::flat(Vec::new()),
         }
     }
@@ -159,7 +190,7 @@ impl Tree {
     ///
     /// `assign` charges the task to a candidate. It returns the new rank, or `None` if the node is
     /// full.
-    pub(crate) fn next(
+    pub(crate) fn assign_next(
         &mut self,
         assign: &mut impl FnMut(Candidate) -> Option<Rank>,
     ) -> Option<NodePos> {
@@ -168,17 +199,19 @@ impl Tree {
 
     fn descend(
         &mut self,
-        at: usize,
+        index: usize,
         assign: &mut impl FnMut(Candidate) -> Option<Rank>,
     ) -> Option<NodePos> {
         loop {
-            let (tasks, child) = match &mut self.branches[at] {
-                Branch::Leaf(heap) => return best(heap, assign),
+            let child = match &mut self.branches[index] {
+                Branch::Leaf(heap) => return assign_to_best(heap, assign),
                 Branch::Fork(children) => children.pop_first()?,
             };
-            if let Some(found) = self.descend(child, assign) {
-                if let Branch::Fork(children) = &mut self.branches[at] {
-                    children.insert((tasks + 1, child));
+
+            // A child is put back only if it took the task. Otherwise it is full.
+            if let Some(found) = self.descend(child.index, assign) {
+                if let Branch::Fork(children) = &mut self.branches[index] {
+                    children.insert(Child { tasks: child.tasks + 1, ..child });
                 }
                 return Some(found);
             }
@@ -186,7 +219,7 @@ impl Tree {
     }
 }
 
-fn leaf(candidates: Vec<Candidate>) -> Branch {
+fn leaf_branch(candidates: Vec<Candidate>) -> Branch {
     Branch::Leaf(
         candidates
             .into_iter()
@@ -196,7 +229,7 @@ fn leaf(candidates: Vec<Candidate>) -> Branch {
     )
 }
 
-fn best(
+fn assign_to_best(
     heap: &mut BinaryHeap<Reverse<Packed>>,
     assign: &mut impl FnMut(Candidate) -> Option<Rank>,
 ) -> Option<NodePos> {
@@ -204,13 +237,11 @@ fn best(
         // Updating the top in place restores the heap once instead of twice.
         let mut top = heap.peek_mut()?;
         let candidate = top.0.candidate();
-        match assign(candidate) {
-            Some(rank) => {
-                *top = Reverse(Packed::of((rank, candidate.1)));
-                return Some(candidate.1);
-            }
-            None => _ = PeekMut::pop(top),
+        if let Some(rank) = assign(candidate) {
+            *top = Reverse(Packed::of(Candidate { rank, ..candidate }));
+            return Some(candidate.pos);
         }
+        PeekMut::pop(top);
     }
 }
 
@@ -225,9 +256,9 @@ mod tests {
         let small = (0u32..6, 0u32..6);
         (small, edge(), edge(), any::<bool>(), edge()).prop_map(
             |((failures, misses), first, second, pulls, pos)| {
-                let order = (first, second);
+                let order = Order { score: first, tie_breaker: second };
                 let rank = Rank { failures, misses, order, pulls };
-                (rank, pos)
+                Candidate { rank, pos }
             },
         )
     }
@@ -246,8 +277,8 @@ mod tests {
     #[test]
     fn saturated_failure_count_ranks_last() {
         let with = |failures| {
-            let rank = Rank { failures, misses: 0, order: (0, 0), pulls: false };
-            Packed::of((rank, 0))
+            let rank = Rank { failures, misses: 0, order: Order::default(), pulls: false };
+            Packed::of(Candidate { rank, pos: 0 })
         };
         assert!(with(100_000) > with(6) && with(100_000) >= with(40_000));
     }

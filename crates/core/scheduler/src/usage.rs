@@ -21,9 +21,12 @@ pub(crate) struct NodeUsage {
     /// The reservations of tasks that are stopping.
     stopping: Share,
     /// The reservations of preemptible tasks, in ascending order of priority.
-    preemptible: Vec<(u8, Share)>,
+    preemptible: Vec<PriorityShare>,
+    /// The reserved amount of each kind of counted resource.
     discrete: BTreeMap<String, i64>,
+    /// The number of tasks that hold each named unit, by kind and name.
     named: BTreeMap<(String, String), u32>,
+    /// The number of tasks that hold each port.
     ports: BTreeMap<HostPort, u32>,
 }
 
@@ -38,6 +41,13 @@ pub(crate) struct Share {
     pub(crate) memory_bytes: i64,
 }
 
+/// The reservations of the preemptible tasks of one priority.
+#[derive(Debug, Clone, PartialEq)]
+struct PriorityShare {
+    priority: u8,
+    share: Share,
+}
+
 impl NodeUsage {
     /// Adds the load of a task.
     pub(crate) fn add(&mut self, load: &Load) {
@@ -49,6 +59,7 @@ impl NodeUsage {
             share.nano_cpus += load.nano_cpus;
             share.memory_bytes += load.memory_bytes;
         }
+
         self.nano_cpus += load.nano_cpus;
         self.memory_bytes += load.memory_bytes;
         for resource in &load.generic {
@@ -77,7 +88,8 @@ impl NodeUsage {
             share.nano_cpus -= load.nano_cpus;
             share.memory_bytes -= load.memory_bytes;
         }
-        self.preemptible.retain(|(_, share)| share.tasks > 0);
+        self.preemptible.retain(|entry| entry.share.tasks > 0);
+
         self.nano_cpus -= load.nano_cpus;
         self.memory_bytes -= load.memory_bytes;
         for resource in &load.generic {
@@ -98,6 +110,7 @@ impl NodeUsage {
         for port in &load.ports {
             decrement(&mut self.ports, port);
         }
+
         debug_assert!(
             self.active + self.stopping.tasks <= self.held,
             "a task is active or leaving, not both"
@@ -116,13 +129,16 @@ impl NodeUsage {
         if !load.active {
             return Some(&mut self.stopping);
         }
+
         let priority = load.preemptible?;
-        let at = self.preemptible.binary_search_by_key(&priority, |(p, _)| *p);
-        let at = at.unwrap_or_else(|before| {
-            self.preemptible.insert(before, (priority, Share::default()));
-            before
-        });
-        Some(&mut self.preemptible[at].1)
+        let index = match self.preemptible.binary_search_by_key(&priority, |entry| entry.priority) {
+            Ok(index) => index,
+            Err(index) => {
+                self.preemptible.insert(index, PriorityShare { priority, share: Share::default() });
+                index
+            }
+        };
+        Some(&mut self.preemptible[index].share)
     }
 
     /// Returns the reservations of tasks that are stopping.
@@ -131,13 +147,14 @@ impl NodeUsage {
     }
 
     /// Returns the reservations of tasks that are stopping or that `priority` can preempt.
-    pub(crate) fn below(&self, priority: u8) -> Share {
+    pub(crate) fn reclaimable_by(&self, priority: u8) -> Share {
         debug_assert!(
-            self.preemptible.is_sorted_by(|a, b| a.0 < b.0),
+            self.preemptible.is_sorted_by(|a, b| a.priority < b.priority),
             "one share for each priority, the lowest first"
         );
-        let lower = self.preemptible.iter().take_while(|(p, _)| *p < priority);
-        lower.fold(self.stopping, |sum, (_, share)| Share {
+
+        let lower = self.preemptible.iter().take_while(|entry| entry.priority < priority);
+        lower.map(|entry| entry.share).fold(self.stopping, |sum, share| Share {
             tasks: sum.tasks + share.tasks,
             nano_cpus: sum.nano_cpus + share.nano_cpus,
             memory_bytes: sum.memory_bytes + share.memory_bytes,
@@ -146,18 +163,20 @@ impl NodeUsage {
 
     /// Returns classic Swarm's binpack score: percent of CPU plus percent of memory, including the
     /// new task. A resource that the task does not reserve counts as 100.
-    pub(crate) fn weight(&self, reqs: &Requirements, node: &Node) -> u32 {
+    pub(crate) fn weight(&self, requirements: &Requirements, node: &Node) -> u32 {
         let nothing = Resources::default();
-        let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
-        let score = |reqs: i64, used: i64, has: i64| -> u32 {
-            if reqs <= 0 || has <= 0 {
+        let capacity =
+            node.description.as_ref().map_or(&nothing, |description| &description.resources);
+        let score = |needed: i64, used: i64, total: i64| -> u32 {
+            if needed <= 0 || total <= 0 {
                 return 100;
             }
-            let percent = (i128::from(used) + i128::from(reqs)) * 100 / i128::from(has);
+            let percent = (i128::from(used) + i128::from(needed)) * 100 / i128::from(total);
             u32::try_from(percent.clamp(0, 100)).unwrap_or(100)
         };
-        score(reqs.nano_cpus, self.nano_cpus, has.nano_cpus)
-            + score(reqs.memory_bytes, self.memory_bytes, has.memory_bytes)
+
+        score(requirements.nano_cpus, self.nano_cpus, capacity.nano_cpus)
+            + score(requirements.memory_bytes, self.memory_bytes, capacity.memory_bytes)
     }
 
     /// Whether a port of the node is taken.
@@ -166,55 +185,67 @@ impl NodeUsage {
     }
 
     /// Returns the first resource that is insufficient for the task.
-    pub(crate) fn shortage<'a>(&self, reqs: &'a Requirements, node: &Node) -> Option<Shortage<'a>> {
-        if reqs.nano_cpus <= 0 && reqs.memory_bytes <= 0 && !reqs.takes_units() {
+    pub(crate) fn shortage<'a>(
+        &self,
+        requirements: &'a Requirements,
+        node: &Node,
+    ) -> Option<Shortage<'a>> {
+        if requirements.nano_cpus <= 0
+            && requirements.memory_bytes <= 0
+            && !requirements.takes_units()
+        {
             return None;
         }
+
         let nothing = Resources::default();
-        let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
-        let lack = |resource, wanted, free| Shortage { resource, wanted, free };
-        let cpus_free = has.nano_cpus - self.nano_cpus;
-        if reqs.nano_cpus > 0 && reqs.nano_cpus > cpus_free {
-            return Some(lack("cpu", reqs.nano_cpus, cpus_free));
+        let capacity =
+            node.description.as_ref().map_or(&nothing, |description| &description.resources);
+        let shortage = |resource, wanted, free| Shortage { resource, wanted, free };
+
+        let cpus_free = capacity.nano_cpus - self.nano_cpus;
+        if requirements.nano_cpus > 0 && requirements.nano_cpus > cpus_free {
+            return Some(shortage("cpu", requirements.nano_cpus, cpus_free));
         }
-        let memory_free = has.memory_bytes - self.memory_bytes;
-        if reqs.memory_bytes > 0 && reqs.memory_bytes > memory_free {
-            return Some(lack("memory", reqs.memory_bytes, memory_free));
+        let memory_free = capacity.memory_bytes - self.memory_bytes;
+        if requirements.memory_bytes > 0 && requirements.memory_bytes > memory_free {
+            return Some(shortage("memory", requirements.memory_bytes, memory_free));
         }
-        if let Some(gpus) = reqs.gpus() {
-            let wanted = gpus.wanted(&has.generic);
-            let free = self.free_gpus(gpus, &has.generic).count();
+
+        if let Some(gpus) = requirements.gpus() {
+            let wanted = gpus.wanted(&capacity.generic);
+            let free = self.free_gpus(gpus, &capacity.generic).count();
             if free < wanted {
                 let units = |count| i64::try_from(count).unwrap_or(i64::MAX);
-                return Some(lack(GPU_KIND, units(wanted), units(free)));
+                return Some(shortage(GPU_KIND, units(wanted), units(free)));
             }
         }
-        reqs.generic.iter().find_map(|(kind, wanted)| {
-            let free = self.generic_free(kind, &has.generic);
-            (free < *wanted).then(|| lack(kind, *wanted, free))
+        requirements.generic.iter().find_map(|(kind, wanted)| {
+            let free = self.generic_free(kind, &capacity.generic);
+            (free < *wanted).then(|| shortage(kind, *wanted, free))
         })
     }
 
     /// Picks the generic resources for a task: named units in the node's order, or else a count.
     /// The caller must have checked [`NodeUsage::shortage`].
-    pub(crate) fn claim(&self, reqs: &Requirements, node: &Node) -> Vec<GenericResource> {
-        if !reqs.takes_units() {
+    pub(crate) fn claim(&self, requirements: &Requirements, node: &Node) -> Vec<GenericResource> {
+        if !requirements.takes_units() {
             return Vec::new();
         }
-        let Some(described) = &node.description else {
+        let Some(description) = &node.description else {
             return Vec::new();
         };
-        let has = &described.resources.generic;
+
+        let capacity = &description.resources.generic;
         let mut claimed = Vec::new();
-        if let Some(gpus) = reqs.gpus() {
-            claimed.extend(self.free_gpus(gpus, has).take(gpus.wanted(has)).cloned());
+        if let Some(gpus) = requirements.gpus() {
+            claimed.extend(self.free_gpus(gpus, capacity).take(gpus.wanted(capacity)).cloned());
         }
-        for (kind, wanted) in &reqs.generic {
-            if has.iter().any(|r| is_named(r, kind)) {
+        for (kind, wanted) in &requirements.generic {
+            if capacity.iter().any(|resource| is_named(resource, kind)) {
                 let count = usize::try_from(*wanted).unwrap_or(usize::MAX);
                 // As in SwarmKit, reservations of one kind share their named units.
-                let shared = claimed.iter().filter(|r| is_named(r, kind)).count();
-                let units = self.free_units(kind, has).take(count).skip(shared);
+                let shared = claimed.iter().filter(|resource| is_named(resource, kind)).count();
+                let units = self.free_units(kind, capacity).take(count).skip(shared);
                 claimed.extend(units.cloned());
             } else {
                 claimed.push(GenericResource::Discrete { kind: kind.clone(), value: *wanted });
@@ -223,14 +254,17 @@ impl NodeUsage {
         claimed
     }
 
-    fn generic_free(&self, kind: &str, has: &[GenericResource]) -> i64 {
-        if has.iter().any(|r| is_named(r, kind)) {
-            return i64::try_from(self.free_units(kind, has).count()).unwrap_or(i64::MAX);
+    fn generic_free(&self, kind: &str, capacity: &[GenericResource]) -> i64 {
+        if capacity.iter().any(|resource| is_named(resource, kind)) {
+            return i64::try_from(self.free_units(kind, capacity).count()).unwrap_or(i64::MAX);
         }
-        let total: i64 = has
+
+        let total: i64 = capacity
             .iter()
-            .map(|r| match r {
-                GenericResource::Discrete { kind: k, value } if k == kind => *value,
+            .map(|resource| match resource {
+                GenericResource::Discrete { kind: offered_kind, value } if offered_kind == kind => {
+                    *value
+                }
                 _ => 0,
             })
             .sum();
@@ -240,19 +274,19 @@ impl NodeUsage {
     fn free_gpus<'a>(
         &'a self,
         gpus: &'a Gpus,
-        has: &'a [GenericResource],
+        capacity: &'a [GenericResource],
     ) -> impl Iterator<Item = &'a GenericResource> {
-        self.free_units(GPU_KIND, has).filter(|gpu| gpus.includes(gpu))
+        self.free_units(GPU_KIND, capacity).filter(|gpu| gpus.includes(gpu))
     }
 
     fn free_units<'a>(
         &'a self,
         kind: &'a str,
-        has: &'a [GenericResource],
+        capacity: &'a [GenericResource],
     ) -> impl Iterator<Item = &'a GenericResource> {
-        has.iter().filter(move |r| match r {
-            GenericResource::Named { kind: k, value } if k == kind => {
-                !self.named.contains_key(&(k.clone(), value.clone()))
+        capacity.iter().filter(move |resource| match resource {
+            GenericResource::Named { kind: offered_kind, value } if offered_kind == kind => {
+                !self.named.contains_key(&(offered_kind.clone(), value.clone()))
             }
             _ => false,
         })

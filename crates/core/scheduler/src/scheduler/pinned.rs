@@ -1,5 +1,6 @@
 //! Schedules tasks with named volumes. Each is first pinned to the node that has its data, blocked,
-//! or left to the ranking. A pinned task is then treated like a preassigned one.
+//! or left to the ranking. A pinned task is then treated like a preassigned one. See
+//! `design/volumes.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use volume_claims::{Binding, Group};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
-use crate::failures::{penalty, spec_key};
+use crate::failures::{SpecKey, penalty};
 use crate::filter::{Counts, Filter};
 use crate::pinned_tasks::Review;
 use crate::pinning;
@@ -20,12 +21,22 @@ use crate::queue::VolumePin;
 /// How many tasks of each service this plan has spread over the nodes that have their volume.
 type Turns = BTreeMap<Option<ServiceId>, usize>;
 
+/// The sort key of a node that a task's volumes allow. Lower is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    failures: u32,
+    service_tasks: u32,
+    active_tasks: u32,
+    node: NodeId,
+}
+
 impl Scheduler {
     /// Reviews the tasks for which a claim, a node or their service has changed.
     pub(super) fn review_pins(&mut self, cycle: &mut Cycle) {
         if self.pins.is_empty() {
             return;
         }
+
         let mut turns = Turns::new();
         for id in self.pins.take_stale() {
             if let Some(task) = cycle.pending(id) {
@@ -36,6 +47,7 @@ impl Scheduler {
         }
     }
 
+    /// Decides how a task's volumes restrict it, and records what that decision depends on.
     fn review(
         &mut self,
         task: &Arc<Task>,
@@ -44,28 +56,31 @@ impl Scheduler {
     ) -> (Option<VolumePin>, Review) {
         let volumes = volume_claims::uses(cycle.view, task).into_iter();
         let mut review =
-            Review { volumes: volumes.map(|one| one.volume).collect(), ..Review::default() };
+            Review { volumes: volumes.map(|used| used.volume).collect(), ..Review::default() };
+
         let group = Group::undecided(cycle.view, task);
         if let Some(group) = group.or_else(|| Group::of_owner(cycle.view, task)) {
-            // The first claim of the group decides, and until then every node may.
+            // The group's first claim decides. Until then, a change to any node can matter.
             let volumes = group.claims.into_iter().map(|(volume, _)| volume);
             review.volumes.extend(volumes);
-            review.nodes.extend(cycle.view.nodes().iter().map(|n| n.id));
+            review.nodes.extend(cycle.view.nodes().iter().map(|node| node.id));
         }
+
         match pinning::binding(cycle.view, task) {
             Ok(binding) => {
-                let node = self.choose(task, &binding, turns, cycle);
+                let node = self.choose_pinned_node(task, &binding, turns, cycle);
                 review.nodes.extend(binding.preferred);
                 let required = binding.required.iter();
-                review.nodes.extend(required.flat_map(|r| &r.nodes));
+                review.nodes.extend(required.flat_map(|required| &required.nodes));
                 review.required = binding.required;
                 (node.map(VolumePin::Node), review)
             }
             Err(conflict) => {
-                if !cycle.report_pending(task, &pinning::blocked(cycle.view, &conflict)) {
+                if !cycle.report_pending(task, &pinning::conflict_reason(cycle.view, &conflict)) {
                     self.pins.set_stale(task.id);
                 }
-                let holders = review.volumes.iter().map(|v| volume_claims::holders(cycle.view, v));
+                let holders =
+                    review.volumes.iter().map(|volume| volume_claims::holders(cycle.view, volume));
                 review.nodes.extend(holders.flatten());
                 (Some(VolumePin::Blocked), review)
             }
@@ -73,7 +88,7 @@ impl Scheduler {
     }
 
     /// Returns the node to pin a task to, or `None` to leave it to the ranking.
-    fn choose(
+    fn choose_pinned_node(
         &self,
         task: &Arc<Task>,
         binding: &Binding,
@@ -83,8 +98,10 @@ impl Scheduler {
         if *binding == Binding::default() {
             return None;
         }
+
         let mut pending = PendingTask::new(task);
         pending.affinities.resolve(cycle.view);
+
         let required = binding.required.as_ref().map(|required| &required.nodes);
         let allowed = required.or(binding.common.as_ref());
         let is_allowed = |node: &NodeId| allowed.is_none_or(|nodes| nodes.contains(node));
@@ -102,9 +119,10 @@ impl Scheduler {
         let Some(known) = &entry.node else {
             return false;
         };
-        if penalty(self.failures.of(spec_key(pending.task)), node) > 0 {
+        if penalty(self.failures.of(SpecKey::of(pending.task)), node) > 0 {
             return false;
         }
+
         match self.failed_filter(pending, pos, cycle) {
             None => true,
             // A new leader has not heard from the node yet.
@@ -124,28 +142,35 @@ impl Scheduler {
         turns: &mut Turns,
         cycle: &Cycle,
     ) -> Option<NodeId> {
-        if nodes.len() > 1 && cycle.view.nodes().iter().all(|n| nodes.contains(&n.id)) {
+        if nodes.len() > 1 && cycle.view.nodes().iter().all(|node| nodes.contains(&node.id)) {
             return None;
         }
+
         let service = pending.task.service_id;
         let ranked = |node: &NodeId| {
             let pos = self.index.position(*node)?;
             let entry = self.index.entry(pos);
             let fits = entry.node.is_some() && self.failed_filter(pending, pos, cycle).is_none();
-            let failures = penalty(self.failures.of(spec_key(pending.task)), *node);
-            let tasks = self.index.service_tasks(service, pos);
-            fits.then_some((failures, tasks, entry.usage.active, *node))
+            let failures = penalty(self.failures.of(SpecKey::of(pending.task)), *node);
+            let service_tasks = self.index.service_tasks(service, pos);
+            fits.then_some(NodeRank {
+                failures,
+                service_tasks,
+                active_tasks: entry.usage.active,
+                node: *node,
+            })
         };
         let mut fitting: Vec<_> = nodes.iter().filter_map(ranked).collect();
         fitting.sort_unstable();
+
         let turn = turns.entry(service).or_default();
-        let chosen = turn.checked_rem(fitting.len()).map(|at| fitting[at].3);
+        let chosen = turn.checked_rem(fitting.len()).map(|index| fitting[index].node);
         *turn += 1;
         chosen.or(nodes.first().copied())
     }
 
     /// Why a task cannot run on its node. `failed` is `None` if the node was removed.
-    pub(super) fn refusal(
+    pub(super) fn pending_reason(
         &self,
         task: &Task,
         node: NodeId,
@@ -153,7 +178,7 @@ impl Scheduler {
         cycle: &Cycle,
     ) -> String {
         match (self.pins.required(task.id), failed) {
-            (Some(required), _) => pinning::unavailable(cycle.view, required, node, failed),
+            (Some(required), _) => pinning::unavailable_reason(cycle.view, required, node, failed),
             (None, None) => format!("no suitable node (node {node} does not exist)"),
             (None, Some(failed)) => {
                 let mut counts = Counts::default();
@@ -168,30 +193,32 @@ impl Cycle<'_> {
     /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
     /// changes a claim of the task or its group; the next plan then reviews the task again.
     /// Also returns `None`, and reports why, if the task's data is on another node.
-    pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
-        let all = volume_claims::uses(self.view, task);
-        if all.is_empty() {
+    pub(super) fn claim_step(&mut self, task: &Task, node: NodeId) -> Option<Step> {
+        let volumes = volume_claims::uses(self.view, task);
+        if volumes.is_empty() {
             return Some(self.without_claims());
         }
 
         // Reviews are cached, and a task that was made for a node ignores them. This check reads
         // only the state, so that neither can start a task without its data.
-        if let Some(missing) = pinning::missing_on(self.view, &all, node) {
+        if let Some(missing) = pinning::missing_on(self.view, &volumes, node) {
             debug_assert!(task.node_id.is_some(), "the review of a pinned task is up to date");
             self.set_reason(task, &format!("no suitable node ({})", missing.describe(self.view)));
             return None;
         }
 
-        let keys = || all.iter().filter_map(|one| Some((one.volume.clone(), one.slot?)));
+        let claim_keys =
+            || volumes.iter().filter_map(|used| Some((used.volume.clone(), used.slot?)));
         let group = Group::undecided(self.view, task).into_iter();
-        let mut decisive = keys().chain(group.flat_map(|group| group.claims));
+        let mut decisive = claim_keys().chain(group.flat_map(|group| group.claims));
         if decisive.any(|key| self.claimed.contains(&key)) {
-            self.full = true;
+            self.has_more_work = true;
             return None;
         }
-        let step = volume_claims::claim_step(self.view, task, &all, node, self.entropy);
+
+        let step = volume_claims::claim_step(self.view, task, &volumes, node, self.entropy);
         if !step.actions.is_empty() {
-            self.claimed.extend(keys());
+            self.claimed.extend(claim_keys());
         }
         Some(step)
     }

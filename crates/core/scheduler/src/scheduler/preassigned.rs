@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use types::{Node, NodeId, NodeState, SlotKey, Task, TaskState};
 
-use super::{Cycle, Scheduler};
+use super::{Charge, Cycle, Scheduler};
+use crate::failures::SpecKey;
 use crate::filter::{self, Constraints, Filter};
 use crate::index::NodePos;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
@@ -21,7 +22,7 @@ use crate::usage::NodeUsage;
 /// A pending task with its parsed requirements.
 pub(super) struct PendingTask<'a> {
     pub(super) task: &'a Arc<Task>,
-    reqs: Requirements,
+    requirements: Requirements,
     constraints: Constraints,
     pub(super) affinities: ResolvedAffinities,
 }
@@ -42,17 +43,19 @@ impl Scheduler {
         let nodes: Vec<NodeId> = self.queue.unchecked().take(cycle.budget + 1).collect();
         for node in nodes {
             if cycle.budget == 0 {
-                cycle.full = true;
+                cycle.has_more_work = true;
                 return;
             }
-            let tasks = self.queue.preassigned(node).filter_map(|id| cycle.pending(id));
-            let mut tasks: Vec<_> = tasks.collect();
+
+            let mut tasks: Vec<_> =
+                self.queue.preassigned(node).filter_map(|id| cycle.pending(id)).collect();
             tasks.sort_by_key(|task| Reverse(task.service_spec.options.priority));
-            let mut settled = true;
+
+            let mut is_settled = true;
             for task in tasks {
-                settled &= self.check_one(task, node, cycle);
+                is_settled &= self.try_assign(task, node, cycle);
             }
-            if settled {
+            if is_settled {
                 self.queue.set_checked(node);
             }
         }
@@ -60,15 +63,18 @@ impl Scheduler {
 
     /// Assigns a task to its node, or reports why it does not fit. Returns `true` if no retry is
     /// needed until the node changes.
-    fn check_one(&mut self, task: &Arc<Task>, node: NodeId, cycle: &mut Cycle) -> bool {
-        let pos = self.index.position(node);
-        let Some(pos) = pos.filter(|p| self.index.entry(*p).node.is_some()) else {
-            let text = self.refusal(task, node, None, cycle);
+    fn try_assign(&mut self, task: &Arc<Task>, node: NodeId, cycle: &mut Cycle) -> bool {
+        let Some(pos) =
+            self.index.position(node).filter(|pos| self.index.entry(*pos).node.is_some())
+        else {
+            let text = self.pending_reason(task, node, None, cycle);
             return cycle.report_pending(task, &text);
         };
+
         let mut pending = PendingTask::new(task);
+        // An affinity to individual tasks cannot see the assignments of this plan.
         if pending.affinities.is_serial() && !cycle.placed.is_empty() {
-            cycle.full = true;
+            cycle.has_more_work = true;
             return false;
         }
         if self.awaits_earlier_standby(&pending, pos, cycle) {
@@ -76,32 +82,38 @@ impl Scheduler {
             // fit, and stop the predecessor.
             return true;
         }
+
         pending.affinities.resolve(cycle.view);
         let nominated = self.take_nominations(&[task.id]).remove(&task.id);
         let Some(failed) = self.failed_filter(&pending, pos, cycle) else {
             self.assign_to(&pending, pos, cycle);
+            // The step may be dropped, so the node stays marked.
             return false;
         };
+
         let is_standby = cycle.view.predecessor(task).is_some();
-        let state = self.index.entry(pos).node.as_ref().map(|n| n.status.state);
+        let state = self.index.entry(pos).node.as_ref().map(|node| node.status.state);
         if is_standby && state == Some(NodeState::Unknown) {
             // A new leader has not heard from the node yet. As above, write no pending reason.
             return true;
         }
-        let capacity = match failed {
+
+        let preemption = match failed {
             Filter::Resources | Filter::HostPorts if !is_standby => {
                 self.try_preempt_on(&pending, pos, nominated, cycle)
             }
             _ => {
-                nominated.iter().for_each(|p| self.index.reopen(p.pos));
+                if let Some(nomination) = nominated {
+                    self.index.reopen(nomination.pos);
+                }
                 PreemptionResult::Denied
             }
         };
-        match capacity {
+        match preemption {
             PreemptionResult::Nominated => cycle.report_pending(task, AWAITING_VICTIMS),
             PreemptionResult::Unknown => false,
             PreemptionResult::Denied => {
-                let text = self.refusal(task, node, Some(failed), cycle);
+                let text = self.pending_reason(task, node, Some(failed), cycle);
                 cycle.report_pending(task, &text)
             }
         }
@@ -110,22 +122,25 @@ impl Scheduler {
     /// Whether a standby needs capacity that the standby of an earlier update still holds. A
     /// predecessor shares its ports and reservations with one task at a time.
     fn awaits_earlier_standby(&self, pending: &PendingTask, pos: NodePos, cycle: &Cycle) -> bool {
-        let (task, entry) = (pending.task, self.index.entry(pos));
+        let task = pending.task;
+        let entry = self.index.entry(pos);
         let (Some(node), Some(service)) = (&entry.node, task.service_id) else {
             return false;
         };
         let Some(old) = predecessor_on(node, task, cycle) else {
             return false;
         };
+
         let is_stopping = |other: &&Arc<Task>| {
             SlotKey::of(other) == SlotKey::of(task)
                 && other.is_active()
                 && other.desired_state >= TaskState::Shutdown
         };
-        let here = cycle.view.tasks().of_service_on_node(service, node.id);
-        let capacity = || without(&entry.usage, Some(old));
-        here.iter().any(is_stopping)
-            && filter::check_capacity(&pending.reqs, node, &capacity()).is_some()
+        if !cycle.view.tasks().of_service_on_node(service, node.id).iter().any(is_stopping) {
+            return false;
+        }
+        filter::check_capacity(&pending.requirements, node, &usage_without(&entry.usage, Some(old)))
+            .is_some()
     }
 
     /// Returns the first filter that rejects the node.
@@ -137,49 +152,63 @@ impl Scheduler {
     ) -> Option<Filter> {
         let entry = self.index.entry(pos);
         let node = entry.node.as_ref()?;
-        let reqs = &pending.reqs;
-        let here = u64::from(self.index.service_tasks(pending.task.service_id, pos));
+        let requirements = &pending.requirements;
+        if let Some(failed) = filter::check_node(requirements, &pending.constraints, node) {
+            return Some(failed);
+        }
+
         // A standby replaces its predecessor, so only its additional requirements are checked.
-        let old = predecessor_on(node, pending.task, cycle);
-        let had = old.map(Requirements::of);
-        let is_new = |same: fn(&Requirements, &Requirements) -> bool| {
-            had.as_ref().is_none_or(|had| !same(reqs, had))
-        };
-        let bound = || {
-            is_new(|reqs, had| reqs.affinities == had.affinities)
-                && !pending.affinities.hold(&self.index, cycle.view, pos)
-        };
-        let capacity = || filter::check_capacity(reqs, node, &without(&entry.usage, old));
-        let reached = || {
-            is_new(|reqs, had| reqs.max_replicas == had.max_replicas)
-                && reqs.max_replicas > 0
-                && here.saturating_sub(old.is_some().into()) >= reqs.max_replicas
-        };
-        filter::check_node(reqs, &pending.constraints, node)
-            .or_else(|| bound().then_some(Filter::Affinity))
-            .or_else(|| is_new(Requirements::fits_in).then(capacity).flatten())
-            .or_else(|| reached().then_some(Filter::MaxReplicas))
+        let predecessor = predecessor_on(node, pending.task, cycle);
+        let granted = predecessor.map(Requirements::of);
+
+        let has_new_affinities =
+            granted.as_ref().is_none_or(|old| requirements.affinities != old.affinities);
+        if has_new_affinities && !pending.affinities.hold(&self.index, cycle.view, pos) {
+            return Some(Filter::Affinity);
+        }
+
+        let needs_more = granted.as_ref().is_none_or(|old| !requirements.fits_in(old));
+        if needs_more {
+            let usage = usage_without(&entry.usage, predecessor);
+            if let Some(failed) = filter::check_capacity(requirements, node, &usage) {
+                return Some(failed);
+            }
+        }
+
+        let has_new_limit =
+            granted.as_ref().is_none_or(|old| requirements.max_replicas != old.max_replicas);
+        let replicas = u64::from(self.index.service_tasks(pending.task.service_id, pos));
+        let other_replicas = replicas.saturating_sub(predecessor.is_some().into());
+        if has_new_limit && !requirements.allows_another_replica(other_replicas) {
+            return Some(Filter::MaxReplicas);
+        }
+        None
     }
 
     fn assign_to(&mut self, pending: &PendingTask, pos: NodePos, cycle: &mut Cycle) {
-        let (task, reqs) = (pending.task, &pending.reqs);
+        let PendingTask { task, requirements, .. } = pending;
         let entry = self.index.entry(pos);
-        let Some(node) = entry.node.as_ref().filter(|_| cycle.take()) else {
+        let Some(node) = &entry.node else {
             return;
         };
+        if !cycle.take_step() {
+            return;
+        }
+
         let old = predecessor_on(node, task, cycle);
         let load = Load {
-            nano_cpus: reqs.nano_cpus,
-            memory_bytes: reqs.memory_bytes,
-            generic: without(&entry.usage, old).claim(reqs, node),
-            ports: reqs.ports.clone(),
+            nano_cpus: requirements.nano_cpus,
+            memory_bytes: requirements.memory_bytes,
+            generic: usage_without(&entry.usage, old).claim(requirements, node),
+            ports: requirements.ports.clone(),
             active: true,
             nominated: false,
             preemptible: preemptible(task),
         };
+
         cycle.assign(task, node, load.generic.clone());
         self.index.charge(pos, task.service_id, &load);
-        cycle.placed.push((pos, task.service_id, load));
+        cycle.placed.push(Charge { pos, service: task.service_id, load });
     }
 
     /// Keeps the task's nomination if it is still valid, and otherwise tries to preempt on the
@@ -199,23 +228,25 @@ impl Scheduler {
             }
             self.index.reopen(pos);
         }
+
         let priority = task.service_spec.options.priority;
         if !cycle.options.preemption || priority == 0 || task.service_id.is_none() {
             return PreemptionResult::Denied;
         }
         if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
-            cycle.full = true;
+            cycle.has_more_work = true;
             return PreemptionResult::Unknown;
         }
+
         let preemption = Preemption {
             view: cycle.view,
             index: &self.index,
-            reqs: &pending.reqs,
+            requirements: &pending.requirements,
             affinities: &pending.affinities,
             priority,
             service: task.service_id,
             group: None,
-            failed: self.failures.of((task.service_id, task.spec_version)),
+            failed: self.failures.of(SpecKey::of(task)),
             stopping: &cycle.preempted,
         };
         match preemption.find_best(&[pos]) {
@@ -226,7 +257,7 @@ impl Scheduler {
                 PreemptionResult::Nominated
             }
             None => {
-                self.retry_after_penalty((task.service_id, task.spec_version));
+                self.retry_after_penalty(SpecKey::of(task));
                 PreemptionResult::Denied
             }
         }
@@ -240,7 +271,7 @@ fn predecessor_on<'a>(node: &Node, task: &Task, cycle: &Cycle<'a>) -> Option<&'a
 }
 
 /// Returns a node's usage without one of its tasks.
-fn without<'a>(usage: &'a NodeUsage, task: Option<&Task>) -> Cow<'a, NodeUsage> {
+fn usage_without<'a>(usage: &'a NodeUsage, task: Option<&Task>) -> Cow<'a, NodeUsage> {
     let mut usage = Cow::Borrowed(usage);
     if let Some(task) = task {
         usage.to_mut().remove(&Load::of(task));
@@ -250,9 +281,9 @@ fn without<'a>(usage: &'a NodeUsage, task: Option<&Task>) -> Cow<'a, NodeUsage> 
 
 impl<'a> PendingTask<'a> {
     pub(super) fn new(task: &'a Arc<Task>) -> Self {
-        let reqs = Requirements::of(task);
-        let constraints = filter::parse_constraints(&reqs);
+        let requirements = Requirements::of(task);
+        let constraints = filter::parse_constraints(&requirements);
         let affinities = ResolvedAffinities::of(constraints.affinities.as_ref());
-        Self { task, reqs, constraints, affinities }
+        Self { task, requirements, constraints, affinities }
     }
 }
