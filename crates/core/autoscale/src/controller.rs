@@ -87,12 +87,14 @@ impl Controller {
         if !is_entry(state, node) {
             return false;
         }
+
         self.traffic.record(state, node, now, report);
         for (task, outcomes) in &report.tasks {
             if let Some(task) = state.tasks().get(*task) {
                 self.record_task(state, task, now, *outcomes);
             }
         }
+
         let mut is_urgent = false;
         let active = report.routes.iter().filter(|route| route.is_active);
         let services = active.filter_map(|route| state.services().get(route.service));
@@ -144,27 +146,31 @@ impl Controller {
         cpu: &dyn Fn(&Task) -> Option<u64>,
     ) -> Vec<ServiceChange> {
         let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
-        self.scalers.retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
-        self.error_rates.retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
+        self.scalers
+            .retain(|id, _| options(id).is_some_and(|settings| settings.autoscale.is_some()));
+        self.error_rates
+            .retain(|id, _| options(id).is_some_and(|settings| settings.error_margin > 0));
+
         let is_complete = self.traffic.is_complete(state, now);
-        let mut orders = Vec::new();
+        let mut changes = Vec::new();
         for service in state.services().iter().filter(|service| is_watched(service)) {
             let rollback = self.error_rates.get_mut(&service.id).and_then(|rates| {
                 rates.set_update(update_of(service));
                 rates.rollback_reason(service.spec.options.error_margin)
             });
             let scale = service.spec.options.autoscale.and_then(|policy| {
-                let mut sample = sample(state, (service, &policy), now, cpu)?;
+                let mut sample = sample(state, service, &policy, now, cpu)?;
                 sample.load.requests = self.traffic.open(service.id, now);
                 if policy.needs_routes() && !is_complete {
                     sample.hold = Some("the requests of some entry nodes are unknown");
                 }
                 self.scaler(service.id, now).decide(&policy, sample, now)
             });
+
             let change = rollback.map(ChangeKind::RollBack).or(scale.map(ChangeKind::Scale));
-            orders.extend(change.map(|change| ServiceChange { service: service.clone(), change }));
+            changes.extend(change.map(|change| ServiceChange { service: service.clone(), change }));
         }
-        orders
+        changes
     }
 
     /// Records that a change was committed.
@@ -189,7 +195,8 @@ impl Controller {
 /// Samples the replica count and the CPU usage of a service.
 fn sample(
     state: &State,
-    (service, policy): (&Service, &Autoscale),
+    service: &Service,
+    policy: &Autoscale,
     now: Timestamp,
     cpu: &dyn Fn(&Task) -> Option<u64>,
 ) -> Option<Sample> {
@@ -199,17 +206,25 @@ fn sample(
     if service.spec.options.stopped.is_some() {
         return None;
     }
-    let (mut load, mut hold) = (Load::default(), None);
-    let tasks = policy.milli_cpus.iter().flat_map(|_| state.tasks().of_service(service.id));
-    for task in tasks.filter(|task| task.is_runnable() && task.status.state == TaskState::Running) {
-        let is_warm = now.since(task.status.applied_at) >= WARM_UP.min(policy.cooldown);
-        match cpu(task).filter(|_| is_warm) {
-            Some(nanos) => load.cpu = load.cpu.saturating_add(nanos / 1_000_000),
-            None => hold = Some("the CPU use of some tasks is unknown"),
+
+    let mut load = Load::default();
+    let mut hold = None;
+    if policy.milli_cpus.is_some() {
+        let running = state
+            .tasks()
+            .of_service(service.id)
+            .filter(|task| task.is_runnable() && task.status.state == TaskState::Running);
+        for task in running {
+            let is_warm = now.since(task.status.applied_at) >= WARM_UP.min(policy.cooldown);
+            match cpu(task) {
+                Some(nanos) if is_warm => load.cpu = load.cpu.saturating_add(nanos / 1_000_000),
+                _ => hold = Some("the CPU use of some tasks is unknown"),
+            }
         }
     }
+
     // Do not scale down during an update: that could remove all canaries, or all working tasks.
-    if service.update_status.as_ref().is_some_and(|s| !s.state.is_over()) {
+    if service.update_status.as_ref().is_some_and(|status| !status.state.is_over()) {
         hold = Some("an update has not finished");
     }
     Some(Sample { replicas, load, hold })

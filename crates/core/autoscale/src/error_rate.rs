@@ -90,19 +90,25 @@ impl ErrorRates {
 
     /// Why the update is to be rolled back, if it is. `margin` is in percentage points.
     pub(crate) fn rollback_reason(&self, margin: u8) -> Option<String> {
-        let [new, ever] = [&self.new, &self.old].map(|series| series.since(Timestamp::ZERO));
+        let new = self.new.since(Timestamp::ZERO);
+        let old_overall = self.old.since(Timestamp::ZERO);
+
         // Also compute the old tasks' error rate for just the time in which the new tasks
         // responded, and use the higher rate. A recent outage that hits both versions would
         // otherwise look smaller for the old tasks, whose series is longer.
-        let beside = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
-        let old = if beside.rate() > ever.rate() { beside } else { ever };
+        let old_recently = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
+        let old = if old_recently.rate() > old_overall.rate() { old_recently } else { old_overall };
+
+        // A two-proportion z-test keeps a few unlucky requests from causing a rollback.
         let baseline = ResponseCounts { responses: old.responses.max(BASELINE_MIN), ..old };
-        let (gap, pooled) = (new.rate() - baseline.rate(), new.plus(baseline).rate());
+        let gap = new.rate() - baseline.rate();
+        let pooled = new.plus(baseline).rate();
         let shares = 1.0 / new.responses.max(1) as f64 + 1.0 / baseline.responses as f64;
         let standard_error = (pooled * (1.0 - pooled) * shares).sqrt();
         let is_worse = new.errors >= ERRORS_MIN
             && gap * 100.0 >= f64::from(margin)
             && gap >= SCORE_MIN * standard_error;
+
         is_worse.then(|| {
             format!(
                 "because the new tasks failed {} of {} requests, and the old ones {} of {}",

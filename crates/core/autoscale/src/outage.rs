@@ -9,7 +9,7 @@ use crate::error_rate::ResponseCounts;
 /// Fewer errors than this are never an outage.
 const ERRORS_MIN: u64 = 5;
 
-/// The time between the first and the last error from which they are an outage. A restart or an
+/// Errors count as an outage only once they have continued for this long. A restart or an
 /// update that stops its only task first is usually shorter.
 const LENGTH_MIN: Duration = Duration::from_secs(30);
 
@@ -40,17 +40,19 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// Returns the outage after a report with responses. `minute` includes those responses.
+    /// Returns the outage after a report with responses. `last_minute` includes those responses.
     pub(crate) fn after(
-        before: Option<Self>,
+        previous: Option<Self>,
         now: Timestamp,
-        (reported, cause): (ResponseCounts, &str),
-        minute: ResponseCounts,
+        reported: ResponseCounts,
+        cause: &str,
+        last_minute: ResponseCounts,
     ) -> Option<Self> {
-        if minute.errors.saturating_mul(2) < minute.responses {
+        if last_minute.errors.saturating_mul(2) < last_minute.responses {
             return None;
         }
-        let mut outage = match before.filter(|outage| !outage.is_forgotten(now)) {
+
+        let mut outage = match previous.filter(|outage| !outage.is_forgotten(now)) {
             Some(outage) => outage,
             None if reported.errors == 0 => return None,
             None => Self {
@@ -60,6 +62,7 @@ impl Outage {
                 cause: String::new(),
             },
         };
+
         outage.counts = outage.counts.plus(reported);
         if reported.errors > 0 {
             outage.last_error = now;
@@ -99,7 +102,7 @@ mod tests {
             if responses > 0 {
                 series.add(now, counts, minute);
                 let recent = series.since(now.minus(minute));
-                outage = Outage::after(outage, now, (counts, ""), recent);
+                outage = Outage::after(outage, now, counts, "", recent);
             }
             if outage.as_ref().is_some_and(|outage| outage.is_problem(now)) {
                 seconds.push(second);

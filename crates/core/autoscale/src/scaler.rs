@@ -83,9 +83,10 @@ fn describe(policy: &Autoscale, load: Load) -> String {
         format!("{open:.1} open requests (target {target} per task)")
     });
     let cpu = policy.milli_cpus.map(|target| {
-        let (used, target) = (units(load.cpu), units(target));
-        format!("{used:.2} CPUs in use (target {target} per task)")
+        let used = units(load.cpu);
+        format!("{used:.2} CPUs in use (target {} per task)", units(target))
     });
+
     let parts: Vec<_> = requests.into_iter().chain(cpu).collect();
     if parts.is_empty() {
         format!("{:.1} open requests", units(load.requests))
@@ -145,8 +146,12 @@ impl Scaler {
         sample: Sample,
         now: Timestamp,
     ) -> Option<Decision> {
-        let (from, load) = (sample.replicas, self.mean(now, sample.load));
+        let from = sample.replicas;
+        let load = self.mean(now, sample.load);
         let is_changed = self.replicas.replace(from) != Some(from);
+
+        // Scaling down stops at the highest need within the cooldown. A hold or a changed replica
+        // count starts that cooldown again.
         let fewest = policy.bound(replicas_needed(policy, load, DOWN_PERCENT).max(1));
         let is_held = is_changed || sample.hold.is_some();
         let need = if is_held { from.max(fewest) } else { fewest };
@@ -155,28 +160,31 @@ impl Scaler {
             self.busy_at = now;
         }
         self.has_waiting_request &= from == 0;
-        let (figures, idle) = (describe(policy, load), now.since(self.busy_at));
+
+        let figures = describe(policy, load);
+        let idle = now.since(self.busy_at);
         let is_overloaded = replicas_needed(policy, load, UP_PERCENT) > from;
-        let (to, reason) = match from {
-            0 if self.has_waiting_request => (1, "a request is waiting".to_owned()),
-            0 => (0, "asleep until the next request".to_owned()),
-            _ if is_overloaded && from < policy.max => {
-                (policy.bound(replicas_needed(policy, load, 100)), figures)
-            }
-            _ if is_overloaded => (from, format!("{figures}; at the maximum")),
-            _ if policy.min == 0 && idle >= policy.idle && fewest == 1 => {
-                (0, format!("no request for {}s", idle.as_secs()))
-            }
-            _ if peak < from => {
-                let time = policy.cooldown.as_secs();
-                (peak, format!("{figures}; {peak} would have been enough for {time}s"))
-            }
-            _ => match sample.hold {
-                Some(why) => (from, format!("{figures}; not scaling down: {why}")),
-                None if fewest < from => (from, format!("{figures}; waiting for the cooldown")),
-                None => (from, figures),
-            },
+        let (to, reason) = if self.has_waiting_request {
+            (1, "a request is waiting".to_owned())
+        } else if from == 0 {
+            (0, "asleep until the next request".to_owned())
+        } else if is_overloaded && from < policy.max {
+            (policy.bound(replicas_needed(policy, load, 100)), figures)
+        } else if is_overloaded {
+            (from, format!("{figures}; at the maximum"))
+        } else if policy.min == 0 && idle >= policy.idle && fewest == 1 {
+            (0, format!("no request for {}s", idle.as_secs()))
+        } else if peak < from {
+            let time = policy.cooldown.as_secs();
+            (peak, format!("{figures}; {peak} would have been enough for {time}s"))
+        } else if let Some(why) = sample.hold {
+            (from, format!("{figures}; not scaling down: {why}"))
+        } else if fewest < from {
+            (from, format!("{figures}; waiting for the cooldown"))
+        } else {
+            (from, figures)
         };
+
         self.status.clone_from(&reason);
         (to != from).then_some(Decision { at: now, from, to, reason })
     }

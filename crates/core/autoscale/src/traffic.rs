@@ -89,22 +89,26 @@ impl Traffic {
         report: &NodeTraffic,
     ) {
         let mut open = BTreeMap::new();
-        for one in &report.routes {
-            if has_route(state, one.service, &one.route) {
-                let sum: &mut u64 = open.entry(one.service).or_default();
-                *sum = sum.saturating_add(one.open_milli);
-                let series = self.routes.entry((one.service, one.route.clone()));
-                series.or_default().add(now, one.outcomes, ROUTE_WINDOW);
-                if (1..=CAUSE_BYTES_MAX).contains(&one.cause.len()) {
-                    let key = (one.service, one.route.clone());
-                    self.causes.insert(key, (now, one.cause.clone()));
-                }
-                self.follow_outage(one, now);
+        for traffic in &report.routes {
+            if !has_route(state, traffic.service, &traffic.route) {
+                continue;
             }
+
+            let sum: &mut u64 = open.entry(traffic.service).or_default();
+            *sum = sum.saturating_add(traffic.open_milli);
+
+            let series = self.routes.entry((traffic.service, traffic.route.clone()));
+            series.or_default().add(now, traffic.outcomes, ROUTE_WINDOW);
+            if (1..=CAUSE_BYTES_MAX).contains(&traffic.cause.len()) {
+                let key = (traffic.service, traffic.route.clone());
+                self.causes.insert(key, (now, traffic.cause.clone()));
+            }
+            self.follow_outage(traffic, now);
         }
-        self.causes.retain(|_, (at, _)| now.since(*at) <= ROUTE_WINDOW);
+
+        self.causes.retain(|_, (reported_at, _)| now.since(*reported_at) <= ROUTE_WINDOW);
         self.nodes.insert(node, (now, open));
-        self.nodes.retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
+        self.nodes.retain(|_, (reported_at, _)| now.since(*reported_at) <= REPORT_AGE_MAX);
         self.routes.retain(|(service, route), _| has_route(state, *service, route));
         self.outages.retain(|key, _| self.routes.contains_key(key));
     }
@@ -118,7 +122,7 @@ impl Traffic {
         let is_proxys = !report.cause.is_empty();
         let cause = if is_proxys { &recent.cause[..] } else { "" };
         let before = self.outages.remove(&key);
-        let after = Outage::after(before, now, (report.outcomes, cause), recent.counts);
+        let after = Outage::after(before, now, report.outcomes, cause, recent.counts);
         self.outages.extend(after.map(|outage| (key, outage)));
     }
 

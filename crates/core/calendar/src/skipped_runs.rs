@@ -28,18 +28,21 @@ impl SkippedRuns {
     pub fn of(schedule: &Schedule, begun: Timestamp, last_execution: Timestamp) -> Option<Self> {
         let calendar = Calendar::of(schedule).ok()?;
         // A manual run or a schedule change records a time that is not a due time.
-        let newest = calendar.last_until(last_execution).filter(|t| *t == last_execution)?;
+        let newest = calendar.last_until(last_execution).filter(|time| *time == last_execution)?;
+
         let mut count = 0;
-        let mut due = calendar.next_after(begun).filter(|t| *t <= newest);
-        while let Some(at) = due.filter(|_| count < COUNT_MAX) {
+        let mut due = calendar.next_after(begun).filter(|time| *time <= newest);
+        while let Some(skipped) = due
+            && count < COUNT_MAX
+        {
             count += 1;
-            due = calendar.next_after(at).filter(|t| *t <= newest);
+            due = calendar.next_after(skipped).filter(|time| *time <= newest);
         }
-        let waits = schedule.concurrency == Concurrency::Forbid;
-        let reason = match (waits, schedule.missed) {
-            (true, MissedRuns::Once) => "this run was not over",
-            (true, MissedRuns::Skip) => "this run was not over, or no manager led",
-            (false, _) => "no manager led",
+
+        let reason = match (schedule.concurrency, schedule.missed) {
+            (Concurrency::Forbid, MissedRuns::Once) => "this run was not over",
+            (Concurrency::Forbid, MissedRuns::Skip) => "this run was not over, or no manager led",
+            _ => "no manager led",
         };
         (count > 0).then_some(Self { count, newest, reason })
     }

@@ -72,6 +72,7 @@ impl<'a> Applier<'a> {
 
     pub(crate) fn run(&mut self, action: &Action) -> Result<(), ApplyError> {
         self.state.check_level(action)?;
+
         match action {
             Action::Create(object) => self.create(object),
             Action::Update(object) => self.update(object),
@@ -81,11 +82,11 @@ impl<'a> Applier<'a> {
             Action::Allocate { task } => self.allocate(*task),
             Action::Assign { task, node, generic, volumes } => {
                 let stamp = self.at;
-                self.advance(*task, TaskState::Pending, TaskState::Assigned, |t| {
-                    t.node_id = Some(*node);
-                    t.assigned_generic_resources.clone_from(generic);
-                    t.volumes.clone_from(volumes);
-                    t.status = manager_status(
+                self.advance(*task, TaskState::Pending, TaskState::Assigned, |stored| {
+                    stored.node_id = Some(*node);
+                    stored.assigned_generic_resources.clone_from(generic);
+                    stored.volumes.clone_from(volumes);
+                    stored.status = manager_status(
                         TaskState::Assigned,
                         "scheduler assigned task to node",
                         stamp,
@@ -94,8 +95,8 @@ impl<'a> Applier<'a> {
             }
             Action::Report { task, status } => self.report(*task, status),
             Action::Desire { task, state } => self.desire(*task, *state),
-            Action::Evict { task, cause } => self.change(*task, |t| {
-                t.eviction = Some(Box::new(*cause));
+            Action::Evict { task, cause } => self.change(*task, |stored| {
+                stored.eviction = Some(Box::new(*cause));
                 Ok(())
             }),
             Action::Raise { level } => self.raise(*level),
@@ -137,6 +138,7 @@ impl<'a> Applier<'a> {
     fn create(&mut self, object: &Object) -> Result<(), ApplyError> {
         let stamp = self.stamp();
         let state = &mut *self.state;
+
         let change = match object {
             Object::Cluster(_) if !state.clusters.is_empty() => {
                 return Err(ApplyError::SecondCluster);
@@ -179,6 +181,7 @@ impl<'a> Applier<'a> {
             Object::Target(row) => created(&mut state.targets, row, stamp)?,
             Object::Operation(row) => created(&mut state.operations, row, stamp)?,
         };
+
         self.record_change(change);
         Ok(())
     }
@@ -186,6 +189,7 @@ impl<'a> Applier<'a> {
     fn update(&mut self, object: &Object) -> Result<(), ApplyError> {
         let stamp = self.stamp();
         let state = &mut *self.state;
+
         let change = match object {
             Object::Cluster(row) => updated(&mut state.clusters, row, stamp)?,
             Object::Node(row) => updated(&mut state.nodes, row, stamp)?,
@@ -223,6 +227,7 @@ impl<'a> Applier<'a> {
             Object::Target(row) => updated(&mut state.targets, row, stamp)?,
             Object::Operation(row) => updated(&mut state.operations, row, stamp)?,
         };
+
         self.record_change(change);
         Ok(())
     }
@@ -263,15 +268,17 @@ impl<'a> Applier<'a> {
             Key::Target(id) => removed(&mut state.targets, id)?,
             Key::Operation(id) => removed(&mut state.operations, id)?,
         };
+
         self.record_change(change);
         Ok(())
     }
 
     fn new_task(&mut self, new: &NewTask) -> Result<(), ApplyError> {
-        let (service, version) = (new.service, new.spec_version);
+        let NewTask { service, spec_version: version, .. } = *new;
         let revision = self.state.revision(service, version);
         let spec = revision.ok_or(ApplyError::NoRevision { service, version })?.spec.clone();
         let log_driver = self.default_log_driver(&spec);
+
         let task = Task {
             spec_version: Some(version),
             service_id: Some(service),
@@ -283,6 +290,7 @@ impl<'a> Applier<'a> {
             job_iteration: new.job_iteration,
             ..Task::new(new.id, spec)
         };
+
         self.state.count_task(&task, true);
         let task = self.state.tasks.create(task, self.stamp())?;
         self.record_change(Change::Task(Diff { old: None, new: Some(task) }));
@@ -300,12 +308,16 @@ impl<'a> Applier<'a> {
     }
 
     fn attach(&mut self, id: TaskId, given: &[(NetworkId, String)]) -> Result<(), ApplyError> {
-        let wanted = self.state.tasks.expect(id)?.service_spec.clone();
+        let spec = self.state.tasks.expect(id)?.service_spec.clone();
         let attachment = |(network, address): &(NetworkId, String)| {
-            let is_it = |target: &str| self.state.attached_network(target).map(|n| n.id);
-            let mut wanted = wanted.attachments().iter();
-            let wanted = wanted.find(|w| is_it(&w.target) == Some(*network));
-            let wanted = wanted.cloned().unwrap_or_default();
+            let network_id =
+                |target: &str| self.state.attached_network(target).map(|found| found.id);
+            let wanted = spec
+                .attachments()
+                .iter()
+                .find(|config| network_id(&config.target) == Some(*network))
+                .cloned()
+                .unwrap_or_default();
             Ok(NetworkAttachment {
                 network: self.state.networks.expect(*network)?.clone(),
                 addresses: vec![address.clone()],
@@ -313,8 +325,9 @@ impl<'a> Applier<'a> {
                 driver_attachment_opts: wanted.driver_attachment_opts,
             })
         };
+
         let networks: Arc<[_]> = given.iter().map(attachment).collect::<Result<_, _>>()?;
-        self.advance(id, TaskState::New, TaskState::New, |t| t.networks = networks)
+        self.advance(id, TaskState::New, TaskState::New, |task| task.networks = networks)
     }
 
     fn allocate(&mut self, id: TaskId) -> Result<(), ApplyError> {
@@ -434,15 +447,17 @@ impl State {
         {
             task.service_spec = revision.spec.clone();
         }
-        let copied = |a: &NetworkAttachment| {
-            let network = self.networks.get(a.network.id)?;
-            let is_copy = !Arc::ptr_eq(network, &a.network) && **network == *a.network;
+
+        let stored_equal = |attachment: &NetworkAttachment| {
+            let network = self.networks.get(attachment.network.id)?;
+            let is_copy =
+                !Arc::ptr_eq(network, &attachment.network) && **network == *attachment.network;
             is_copy.then(|| network.clone())
         };
-        if task.networks.iter().any(|a| copied(a).is_some()) {
-            let share = |a: &NetworkAttachment| NetworkAttachment {
-                network: copied(a).unwrap_or_else(|| a.network.clone()),
-                ..a.clone()
+        if task.networks.iter().any(|attachment| stored_equal(attachment).is_some()) {
+            let share = |attachment: &NetworkAttachment| NetworkAttachment {
+                network: stored_equal(attachment).unwrap_or_else(|| attachment.network.clone()),
+                ..attachment.clone()
             };
             task.networks = task.networks.iter().map(share).collect();
         }
@@ -454,11 +469,11 @@ impl State {
         let (Some(service), Some(version)) = (task.service_id, task.spec_version) else {
             return;
         };
+
         let key = (service, version);
-        let spec = || Arc::<ServiceSpec>::clone(&task.service_spec);
         let mut revision = match self.revisions.get(&key) {
             Some(revision) => revision.clone(),
-            None => Revision { spec: spec(), tasks: 0 },
+            None => Revision { spec: Arc::<ServiceSpec>::clone(&task.service_spec), tasks: 0 },
         };
         if added {
             revision.tasks += 1;
@@ -466,9 +481,10 @@ impl State {
             debug_assert!(revision.tasks > 0, "a task keeps its revision");
             revision.tasks = revision.tasks.saturating_sub(1);
         }
-        let idle = revision.tasks == 0;
+
+        let is_unused = revision.tasks == 0;
         self.revisions.insert(key, revision);
-        if idle {
+        if is_unused {
             self.drop_revisions(service);
         }
     }

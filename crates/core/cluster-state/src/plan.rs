@@ -225,9 +225,10 @@ impl Draft {
         // Drop data that the feature level cannot store. Stages cannot do this themselves, because
         // the level may be raised after they plan.
         self.state.fit_to_level(&mut step);
-        if let Some(guard) = step.guards.iter().find(|g| !g.holds(&self.state)) {
+        if let Some(guard) = step.guards.iter().find(|guard| !guard.holds(&self.state)) {
             return Err(StepError::Guard(*guard));
         }
+
         // A single task delta cannot fail halfway, so it needs no savepoint.
         let is_atomic = matches!(&step.actions[..], [action] if action.is_task_delta());
         if self.saves_each_step && !is_atomic {
@@ -237,12 +238,14 @@ impl Draft {
                 changes: self.changes.len(),
             };
         }
+
         if let Err(error) = run(&mut self.state, self.at, &step.actions, &mut self.changes) {
             if !is_atomic {
                 self.roll_back();
             }
             return Err(error.into());
         }
+
         self.actions.extend(step.actions);
         Ok(())
     }

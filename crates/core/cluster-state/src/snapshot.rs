@@ -47,9 +47,13 @@ impl State {
 
     /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
     pub fn snapshot_items_without_tasks(&self) -> impl Iterator<Item = SnapshotItem> {
-        let revisions = self.revisions.iter().map(|((service, version), r)| {
-            SnapshotItem::Revision { service: *service, version: *version, spec: r.spec.clone() }
-        });
+        let revisions =
+            self.revisions.iter().map(|((service, version), revision)| SnapshotItem::Revision {
+                service: *service,
+                version: *version,
+                spec: revision.spec.clone(),
+            });
+
         let objects = std::iter::empty()
             .chain(self.clusters.iter().cloned().map(Object::Cluster))
             .chain(self.nodes.iter().cloned().map(Object::Node))
@@ -74,6 +78,7 @@ impl State {
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.targets.iter().cloned().map(Object::Target))
             .chain(self.operations.iter().cloned().map(Object::Operation));
+
         revisions.chain(objects.map(SnapshotItem::Object))
     }
 }
@@ -111,6 +116,7 @@ impl StateBuilder {
                 state.$table.load(row);
             }};
         }
+
         match object {
             Object::Cluster(row) => load!(clusters, row),
             Object::Node(row) => load!(nodes, row),

@@ -16,18 +16,18 @@ impl State {
     /// addresses. If both are on one node, it may also take over the ports and reservations.
     pub fn predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
         let is_held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
-        let service = task.service_id.filter(|_| is_held)?;
-        if self.feature_level() < STANDBY_TASKS {
+        if !is_held || self.feature_level() < STANDBY_TASKS {
             return None;
         }
+
+        let service = task.service_id?;
         let serves = |old: &&Arc<Task>| {
             old.desired_state == TaskState::Running && old.status.state == TaskState::Running
         };
         match SlotKey::of(task) {
             SlotKey::Number(slot) => self.tasks().of_slot(service, slot).find(serves),
             SlotKey::Node(node) => {
-                let there = self.tasks().of_service_on_node(service, node);
-                there.into_iter().find(serves)
+                self.tasks().of_service_on_node(service, node).into_iter().find(serves)
             }
         }
     }

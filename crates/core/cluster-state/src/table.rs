@@ -181,8 +181,8 @@ impl<T: Record> Table<T> {
                 }
             };
         }
-        let names = self.names.clone();
-        Self { rows, names }
+
+        Self { rows, names: self.names.clone() }
     }
 
     /// Returns the object with this ID, or [`ApplyError::NotFound`].
@@ -248,7 +248,8 @@ fn id_bounds<T: Record>(prefix: &str) -> Option<(T::Id, T::Id)> {
     if prefix.len() > ID_LEN {
         return None;
     }
-    let fill = |filler: char| -> Option<u128> {
+
+    let pad_with = |filler: char| -> Option<u128> {
         let mut value = 0u128;
         let padding = std::iter::repeat_n(filler, ID_LEN - prefix.len());
         for c in prefix.chars().chain(padding) {
@@ -261,5 +262,6 @@ fn id_bounds<T: Record>(prefix: &str) -> Option<(T::Id, T::Id)> {
         }
         Some(value)
     };
-    Some((T::id_from_u128(fill('0')?.max(1))?, T::id_from_u128(fill('z')?)?))
+
+    Some((T::id_from_u128(pad_with('0')?.max(1))?, T::id_from_u128(pad_with('z')?)?))
 }

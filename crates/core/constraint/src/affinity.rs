@@ -133,14 +133,14 @@ impl Affinity {
             }
             Key::ServiceLabel(name) => {
                 let value = spec.annotations.labels.get(name);
-                value.is_some_and(|v| self.value.matches(v))
+                value.is_some_and(|label| self.value.matches(label))
             }
             Key::Volume => {
-                let mounts = spec.task.container().map(|c| c.mounts.as_slice());
+                let mounts = spec.task.container().map(|container| container.mounts.as_slice());
                 let volumes = mounts.unwrap_or_default().iter();
                 volumes
-                    .filter(|m| m.kind == MountKind::Volume)
-                    .any(|m| self.value.matches(&m.source))
+                    .filter(|mount| mount.kind == MountKind::Volume)
+                    .any(|mount| self.value.matches(&mount.source))
             }
             Key::Task | Key::ContainerLabel(_) | Key::Image => false,
         }

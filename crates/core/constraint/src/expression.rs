@@ -228,14 +228,16 @@ fn nearest_key<K: ExpressionKey>(key: &str) -> String {
         _ => edit_distance(&lower, known),
     };
     let fixed = K::FIXED.iter().map(|(known, _)| (distance(known), (*known).to_owned()));
+
     // `node.label.rack` is compared as `node.label.` with `node.labels.`.
     let (head, name) = match lower.match_indices('.').nth(1) {
-        Some((at, _)) => (&lower[..=at], &key[at + 1..]),
+        Some((second_dot, _)) => (&lower[..=second_dot], &key[second_dot + 1..]),
         None => (lower.as_str(), "NAME"),
     };
     let labels = K::LABELS
         .iter()
         .map(|(prefix, _)| (edit_distance(head, prefix), format!("{prefix}{name}")));
+
     let nearest = fixed.chain(labels).min_by_key(|(distance, _)| *distance);
     nearest.map(|(_, known)| known).unwrap_or_default()
 }
@@ -270,6 +272,7 @@ fn check_value(value: &str) -> Result<(), Problem> {
     if value.is_empty() {
         return Err(Problem::NoValue);
     }
+
     let is_regex = regex_of(value).is_some();
     let allowed = |c: char| {
         if is_regex {
@@ -319,12 +322,14 @@ impl Pattern {
                 Self::Exact(value.to_owned())
             });
         };
+
         if regex.is_empty() {
             return Err(Problem::NoValue);
         }
         if regex.len() > REGEX_LEN_MAX {
             return Err(Problem::RegexLength(regex.len()));
         }
+
         let built =
             RegexBuilder::new(regex).size_limit(REGEX_SIZE_MAX).nest_limit(REGEX_NEST_MAX).build();
         built.map(Self::Regex).map_err(|error| Problem::Regex(error.to_string()))
@@ -358,7 +363,9 @@ fn same_text(a: &str, b: &str) -> bool {
 /// Matches each piece between stars at its earliest occurrence. That leaves the longest possible
 /// remainder, so backtracking is unnecessary.
 fn glob_matches(glob: &str, text: &str) -> bool {
-    let (glob, text) = (glob.to_lowercase(), text.to_lowercase());
+    let glob = glob.to_lowercase();
+    let text = text.to_lowercase();
+
     let mut pieces = glob.split('*');
     let first = pieces.next().unwrap_or_default();
     let Some(mut rest) = text.strip_prefix(first) else {
@@ -367,11 +374,12 @@ fn glob_matches(glob: &str, text: &str) -> bool {
     let Some(last) = pieces.next_back() else {
         return rest.is_empty();
     };
+
     for piece in pieces {
-        let Some(at) = rest.find(piece) else {
+        let Some(start) = rest.find(piece) else {
             return false;
         };
-        rest = &rest[at + piece.len()..];
+        rest = &rest[start + piece.len()..];
     }
     rest.ends_with(last)
 }

@@ -155,15 +155,18 @@ impl Key {
     /// Returns a node's value for this key, or an empty string.
     pub fn read<'a>(&self, node: &'a Node) -> Cow<'a, str> {
         let described = node.description.as_deref();
-        let engine_label =
-            |name: &str| described.and_then(|d| d.engine.labels.get(name).map(String::as_str));
+        let engine_label = |name: &str| {
+            described
+                .and_then(|description| description.engine.labels.get(name).map(String::as_str))
+        };
+
         let found = match self {
             Self::Id => return Cow::Owned(node.id.to_string()),
             Self::Hostname | Self::IdOrHostname => Some(node.hostname()),
             Self::Ip => Some(node.status.addr.as_str()),
             Self::Role => Some(node.role.name()),
-            Self::Os => described.map(|d| d.platform.os.as_str()),
-            Self::Arch => described.map(|d| d.platform.architecture.as_str()),
+            Self::Os => described.map(|description| description.platform.os.as_str()),
+            Self::Arch => described.map(|description| description.platform.architecture.as_str()),
             Self::Fact(name) => engine_label(name),
             Self::NodeLabel(name) => {
                 let labels = &node.spec.annotations.labels;

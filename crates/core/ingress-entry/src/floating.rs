@@ -64,19 +64,24 @@ pub fn is_waiting(state: &State) -> bool {
     all.any(|address| matches!(address.phase, Phase::Probing | Phase::Verifying))
 }
 
-fn advance(state: &State, all: &[FloatingAddress], address: &mut FloatingAddress, now: Timestamp) {
+fn advance(
+    state: &State,
+    addresses: &[FloatingAddress],
+    address: &mut FloatingAddress,
+    now: Timestamp,
+) {
     match address.phase {
-        Phase::Probing => admission::probe(state, all, address, now),
+        Phase::Probing => admission::probe(state, addresses, address, now),
         Phase::Verifying => {
-            fail_over(state, all, address, now);
+            fail_over(state, addresses, address, now);
             admission::verify(state, address, now);
         }
-        Phase::Active => fail_over(state, all, address, now),
+        Phase::Active => fail_over(state, addresses, address, now),
         Phase::Paused => {
             resume_if_held(state, address, now);
             // The node that has kept the address may not be eligible any more.
             if address.phase == Phase::Active {
-                fail_over(state, all, address, now);
+                fail_over(state, addresses, address, now);
             }
         }
         Phase::Refused => {}
@@ -198,19 +203,21 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<AddressAssignment> {
 }
 
 fn duty(state: &State, ingress: &Ingress, address: &FloatingAddress, node: &Node) -> Option<Duty> {
-    let (is_holder, is_routed) = (address.holder == Some(node.id), address.provider.is_some());
+    let is_holder = address.holder == Some(node.id);
+    let is_routed = address.provider.is_some();
+
     Some(match address.phase {
         Phase::Refused => return None,
         Phase::Probing => Duty::Probe,
         Phase::Paused => Duty::Keep,
-        _ if is_holder && is_routed => Duty::Accept,
-        _ if is_holder => Duty::Hold,
+        Phase::Verifying | Phase::Active if is_holder && is_routed => Duty::Accept,
+        Phase::Verifying | Phase::Active if is_holder => Duty::Hold,
         Phase::Active if is_routed && is_entry(ingress, node) => Duty::Accept,
         Phase::Verifying if !is_routed && is_served(state, address) => {
             let holder = address.holder.and_then(|id| state.nodes().get(id));
-            let own = holder.and_then(|holder| holder.status.ip());
+            let holder_ip = holder.and_then(|holder| holder.status.ip());
             let port = ingress.settings.https_port;
-            own.map_or(Duty::Standby, |ip| Duty::Verify(SocketAddr::new(ip, port)))
+            holder_ip.map_or(Duty::Standby, |ip| Duty::Verify(SocketAddr::new(ip, port)))
         }
         Phase::Verifying | Phase::Active => Duty::Standby,
     })

@@ -74,25 +74,31 @@ pub fn with_routed_names(state: &State, now: Timestamp) -> Option<Ingress> {
     if !old.dns_zones.iter().any(Zone::is_managed) {
         return None;
     }
-    let (hosts, mut new) = (routed_hosts(state), Ingress::clone(old));
+
+    let hosts = routed_hosts(state);
+    let mut new = Ingress::clone(old);
     let mut room = NAMES_MAX.saturating_sub(name_count(old));
     for zone in new.dns_zones.iter_mut().filter(|zone| zone.is_managed()) {
-        let is_inside = |host: &str| old.zone_of(host).is_some_and(|of| of.name == zone.name);
+        let is_inside = |host: &str| old.zone_of(host).is_some_and(|owner| owner.name == zone.name);
         zone.names.retain(|host, _| is_inside(host));
         for host in hosts.iter().filter(|host| is_inside(host)) {
             if room > 0 && !zone.names.contains_key(*host) {
-                zone.names.insert((*host).to_owned(), <_>::default());
+                zone.names.entry((*host).to_owned()).or_default();
                 room -= 1;
             }
         }
+
+        // Record since when each name has had no route.
         for (host, name) in &mut zone.names {
             if hosts.contains(host.as_str()) {
                 name.unrouted_at = Timestamp::ZERO;
             } else if !name.unrouted_at.is_set() {
-                (name.unrouted_at, name.is_adopting) = (now, false);
+                name.unrouted_at = now;
+                name.is_adopting = false;
             }
         }
     }
+
     (new != **old).then_some(new)
 }
 
@@ -108,9 +114,13 @@ pub fn zone_problem(state: &State, zone: &Zone) -> Option<String> {
     if !zone.problem.is_empty() {
         return Some(zone.problem.clone());
     }
-    let ingress = state.enabled_ingress().filter(|_| zone.is_managed())?;
-    let nodes = state.nodes().iter();
-    let mut working = nodes.filter(|node| eligibility::check(state, node).is_ok()).peekable();
+    if !zone.is_managed() {
+        return None;
+    }
+
+    let ingress = state.enabled_ingress()?;
+    let mut working =
+        state.nodes().iter().filter(|node| eligibility::check(state, node).is_ok()).peekable();
     if working.peek().is_none() {
         return Some("no entry node works, so the records stay as they are".to_owned());
     }
@@ -121,6 +131,7 @@ pub fn zone_problem(state: &State, zone: &Zone) -> Option<String> {
             eligibility::PUBLIC_ADDRESS_LABEL
         ));
     }
+
     let is_full = name_count(ingress) >= NAMES_MAX;
     is_full.then(|| format!("the cluster manages {NAMES_MAX} names, and adds no more"))
 }

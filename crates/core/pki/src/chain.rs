@@ -134,6 +134,7 @@ impl RootBundle {
             Usage::Client => KeyUsage::client_auth(),
             Usage::Server => KeyUsage::server_auth(),
         };
+
         let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.secs()));
         let verified = end_entity.verify_for_usage(
             webpki::ALL_VERIFICATION_ALGS,
@@ -144,6 +145,7 @@ impl RootBundle {
             None,
             None,
         );
+
         let identity = Identity::from_der(leaf);
         if let Err(error) = verified {
             return Err(refusal(error, identity.ok().as_ref(), now));
@@ -223,6 +225,7 @@ impl NodeChain {
     pub fn tls_info(&self, roots: &RootBundle) -> Result<TlsInfo, ChainError> {
         let (leaf, intermediates) = self.split();
         let leaf = read(leaf)?;
+
         let candidates = intermediates.iter().chain(roots.certificates());
         for candidate in candidates {
             let issuer = read(candidate)?;

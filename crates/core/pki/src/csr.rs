@@ -124,6 +124,7 @@ impl CheckedCsr {
         if pem.len() > CSR_BYTES_MAX {
             return Err(CsrError::TooLarge(pem.len()));
         }
+
         let der = CertificateSigningRequestDer::from_pem_slice(pem)
             .map_err(|error| CsrError::Malformed(error.to_string()))?;
         let (rest, request) = X509CertificationRequest::from_der(&der)
@@ -131,6 +132,7 @@ impl CheckedCsr {
         if !rest.is_empty() {
             return Err(CsrError::Malformed("bytes after its end".to_owned()));
         }
+
         let spki = &request.certification_request_info.subject_pki;
         let public_key =
             SubjectPublicKeyInfo::from_der(spki.raw).map_err(|_| CsrError::UnsupportedKey)?;
@@ -139,9 +141,9 @@ impl CheckedCsr {
             return Err(CsrError::UnsupportedKey);
         }
         request.verify_signature().map_err(|_| CsrError::BadSignature)?;
+
         let mut names = request.certification_request_info.subject.iter_common_name();
-        let name = names.next().and_then(|name| name.as_str().ok());
-        let name = name.map(str::to_owned);
+        let name = names.next().and_then(|name| name.as_str().ok()).map(str::to_owned);
         Ok(Self { public_key, name })
     }
 

@@ -139,6 +139,7 @@ impl Proof {
         now: Timestamp,
     ) -> Result<(), ExpiredRenewalError> {
         debug_assert_eq!(node.id, self.identity.node_id);
+
         // A stored certificate with another key supersedes the caller's, unless it is older. It can
         // be older after a restore, or if a manager has signed its own certificate.
         let supersedes = |chain: NodeChain| {
@@ -149,19 +150,20 @@ impl Proof {
             // A caller with the previous key may just have lost the last response. But if the node
             // is connected, it did receive that response, and the caller is an old copy of the
             // node.
-            let has_previous = self.csr.has_key(&node.certificate.previous_key);
-            match (has_previous, node.status.state) {
-                (false, _) | (true, NodeState::Ready) => {
-                    return Err(ExpiredRenewalError::Superseded);
-                }
-                (true, NodeState::Unknown) => return Err(ExpiredRenewalError::Undecided),
-                (true, NodeState::Down | NodeState::Disconnected) => {}
+            if !self.csr.has_key(&node.certificate.previous_key) {
+                return Err(ExpiredRenewalError::Superseded);
+            }
+            match node.status.state {
+                NodeState::Ready => return Err(ExpiredRenewalError::Superseded),
+                NodeState::Unknown => return Err(ExpiredRenewalError::Undecided),
+                NodeState::Down | NodeState::Disconnected => {}
             }
         }
-        let by = now.since(self.identity.not_after);
+
+        let overdue = now.since(self.identity.not_after);
         let is_manager = node.role == NodeRole::Manager && self.identity.role == NodeRole::Manager;
-        if by > grace && !is_manager {
-            Err(ExpiredRenewalError::TooLate { by, grace })
+        if overdue > grace && !is_manager {
+            Err(ExpiredRenewalError::TooLate { by: overdue, grace })
         } else {
             Ok(())
         }

@@ -69,11 +69,13 @@ pub fn check_root(pem: &[u8], now: Timestamp) -> Result<(), RootError> {
     if !root.is_ca() || usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
         return Err(RootError::NotAnAuthority);
     }
+
     let constraints = root.basic_constraints().ok().flatten();
     let depth = constraints.and_then(|c| c.value.path_len_constraint);
     let validity = root.validity();
     let end = time::from_asn1(&validity.not_after);
     let is_own_issuer = root.issuer().as_raw() == root.subject().as_raw();
+
     let why = if !is_own_issuer || root.verify_signature(None).is_err() {
         "it does not sign itself"
     } else if end < now {
@@ -102,8 +104,8 @@ pub fn check_leaf(
     let chain = NodeChain::parse(answer).map_err(to_message)?;
     let leaf = chain.leaf();
     let root = RootBundle::parse(root).map_err(to_message)?;
-    let identity = root.verify(leaf, &[], order.now, Usage::Client);
-    let identity = identity.map_err(to_message)?;
+    let identity = root.verify(leaf, &[], order.now, Usage::Client).map_err(to_message)?;
+
     let named = (identity.node_id, identity.role, identity.cluster_id);
     if named != (order.node_id, order.role, order.cluster_id) {
         return Err("the certificate names another node, role or cluster".into());
@@ -111,6 +113,7 @@ pub fn check_leaf(
     if !order.csr.is_for(leaf) {
         return Err("the certificate is for another key".into());
     }
+
     let name = CA_NAME.try_into().map_err(to_message)?;
     let leaf_names = EndEntityCert::try_from(leaf).map_err(to_message)?;
     let is_authority = leaf_names.verify_is_valid_for_subject_name(&name).is_ok();
@@ -131,10 +134,11 @@ pub fn check_cross_signed(
     now: Timestamp,
 ) -> Result<String, String> {
     let chain = NodeChain::parse(answer).map_err(to_message)?;
-    let (intermediate, root) =
-        (parse(chain.leaf()).map_err(to_message)?, single(root).map_err(to_message)?);
+    let intermediate = parse(chain.leaf()).map_err(to_message)?;
+    let root_der = single(root).map_err(to_message)?;
     let text = pem::certificate(chain.leaf());
-    let root = parse(&root).map_err(to_message)?;
+    let root = parse(&root_der).map_err(to_message)?;
+
     let why = if intermediate.verify_signature(Some(root.public_key())).is_err() {
         "the certificate was not issued by this cluster's root certificate"
     } else if Issuer::of(text.as_bytes()) != Issuer::of(successor) {

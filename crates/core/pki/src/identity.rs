@@ -75,6 +75,7 @@ impl Identity {
         if !rest.is_empty() {
             return Err(IdentityError::Malformed("bytes after its end".to_owned()));
         }
+
         let subject = Subject::read(&certificate)?;
         let role =
             role_of(&subject.unit).ok_or(IdentityError::UnknownRole(subject.unit.clone()))?;
@@ -83,8 +84,10 @@ impl Identity {
             .organisation
             .parse()
             .map_err(|_| IdentityError::ClusterId(subject.organisation))?;
+
         check_alternative_names(&certificate, node_id, role)?;
         check_usage(&certificate)?;
+
         let validity = certificate.validity();
         Ok(Self {
             node_id,
@@ -113,7 +116,8 @@ impl Subject {
         if subject.iter_attributes().any(|attribute| !known.contains(attribute.attr_type())) {
             return Err(IdentityError::ForeignAttribute);
         }
-        let one = |oid: &Oid<'static>, what| {
+
+        let single_value = |oid: &Oid<'static>, what| {
             let mut values = subject.iter_by_oid(oid);
             match (values.next(), values.next()) {
                 (Some(value), None) => value
@@ -123,10 +127,11 @@ impl Subject {
                 _ => Err(IdentityError::SubjectAttribute(what)),
             }
         };
+
         Ok(Self {
-            name: one(&OID_X509_COMMON_NAME, "common name")?,
-            unit: one(&OID_X509_ORGANIZATIONAL_UNIT, "organisational unit")?,
-            organisation: one(&OID_X509_ORGANIZATION_NAME, "organisation")?,
+            name: single_value(&OID_X509_COMMON_NAME, "common name")?,
+            unit: single_value(&OID_X509_ORGANIZATIONAL_UNIT, "organisational unit")?,
+            organisation: single_value(&OID_X509_ORGANIZATION_NAME, "organisation")?,
         })
     }
 }
@@ -142,13 +147,15 @@ fn check_alternative_names(
         .flatten()
         .ok_or(IdentityError::AlternativeNames)?;
     let node_id = node_id.to_string();
-    let has = |wanted: &str| {
+    let has_name = |wanted: &str| {
         let mut names = extension.value.general_names.iter();
         names.any(|name| matches!(name, GeneralName::DNSName(dns) if *dns == wanted))
     };
+
     // A worker with a manager's or the CA's server name could collect join tokens.
-    let too_much = role == NodeRole::Worker && (has(crate::MANAGER_OU) || has(crate::CA_NAME));
-    if has(ou_of(role)) && has(&node_id) && !too_much {
+    let has_forbidden_name =
+        role == NodeRole::Worker && (has_name(crate::MANAGER_OU) || has_name(crate::CA_NAME));
+    if has_name(ou_of(role)) && has_name(&node_id) && !has_forbidden_name {
         Ok(())
     } else {
         Err(IdentityError::AlternativeNames)

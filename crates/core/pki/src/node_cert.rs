@@ -107,6 +107,7 @@ pub fn issue(ca: &RootCa, order: &CertificateOrder<'_>) -> Result<String, IssueE
     if not_after <= order.now {
         return Err(IssueError::RootExpired);
     }
+
     let mut params = CertificateParams::default();
     params.distinguished_name = subject(order);
     params.subject_alt_names = alternative_names(order)?;
@@ -117,6 +118,7 @@ pub fn issue(ca: &RootCa, order: &CertificateOrder<'_>) -> Result<String, IssueE
     set_validity(&mut params, order.now.minus(BACKDATE), not_after);
     params.serial_number = Some(SerialNumber::from_slice(order.serial.bytes()));
     params.use_authority_key_identifier_extension = true;
+
     let leaf = params.signed_by(&order.csr.public_key, &ca.issuer).map_err(signing)?;
     Ok(leaf.pem() + &ca.cross_signed_pem)
 }

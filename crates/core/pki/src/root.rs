@@ -94,6 +94,7 @@ impl RootCa {
         let [der] = bundle.certificates() else {
             return Err(RootError::NotSingle(bundle.certificates().len()));
         };
+
         let key = crate::pem::key_pair(key_pem).ok_or(RootError::Key)?;
         let certificate = parse(der)?;
         if !certificate.is_ca() {
@@ -102,6 +103,7 @@ impl RootCa {
         if certificate.public_key().raw != key.subject_public_key_info() {
             return Err(RootError::KeyMismatch);
         }
+
         let not_after = time::from_asn1(&certificate.validity().not_after);
         let issuer = Issuer::from_ca_cert_der(der, key).map_err(signing)?;
         let key_pem = key_pem.clone();
@@ -128,6 +130,7 @@ impl RootCa {
         if !other.is_ca() {
             return Err(RootError::NotAnAuthority);
         }
+
         let public_key = SubjectPublicKeyInfo::from_der(other.public_key().raw).map_err(signing)?;
         let validity = other.validity();
         let mut params = root_params(subject(&other)?, serial);
@@ -137,9 +140,13 @@ impl RootCa {
                 params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
             }
         }
-        let (from, to) = (&validity.not_before, &validity.not_after);
-        set_validity(&mut params, time::from_asn1(from), time::from_asn1(to));
+        set_validity(
+            &mut params,
+            time::from_asn1(&validity.not_before),
+            time::from_asn1(&validity.not_after),
+        );
         params.use_authority_key_identifier_extension = true;
+
         let signed = params.signed_by(&public_key, &self.issuer).map_err(signing)?;
         if parse(signed.der())?.subject().as_raw() != other.subject().as_raw() {
             return Err(ODD_SUBJECT);

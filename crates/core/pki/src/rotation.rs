@@ -270,12 +270,16 @@ impl Rotator {
         let Some(goal) = Goal::of(roots) else {
             return Step::Wait;
         };
+
         let signer = Signer::of(roots).certificate;
         if self.signer != signer {
-            (self.signer, self.asked) = (signer.to_vec(), BTreeMap::new());
+            self.signer = signer.to_vec();
+            self.asked.clear();
         }
-        self.asked.retain(|_, at| now.since(*at) < REPORT_TIMEOUT);
-        let (mut all_converged, mut due) = (true, Vec::new());
+        self.asked.retain(|_, asked_at| now.since(*asked_at) < REPORT_TIMEOUT);
+
+        let mut all_converged = true;
+        let mut due = Vec::new();
         for node in nodes {
             let blocker = goal.blocker(node);
             all_converged &= blocker.is_none();
@@ -290,10 +294,13 @@ impl Rotator {
                 due.push(node.id);
             }
         }
-        match (all_converged, due.is_empty()) {
-            (true, _) => Step::Advance,
-            (false, true) => Step::Wait,
-            (false, false) => Step::RequestRenewal(due),
+
+        if all_converged {
+            Step::Advance
+        } else if due.is_empty() {
+            Step::Wait
+        } else {
+            Step::RequestRenewal(due)
         }
     }
 }

@@ -140,6 +140,7 @@ pub fn issue(
 ) -> Result<Issued, Error> {
     let signer = KeyPair::from_pem(&String::from_utf8_lossy(authority.key.expose()))?;
     let issuer = Issuer::from_ca_cert_pem(&authority.certificate, signer)?;
+
     let (name, names, usage) = match holder {
         Holder::User(name) => (name, Vec::new(), ExtendedKeyUsagePurpose::ClientAuth),
         Holder::Server(names) => {
@@ -147,7 +148,9 @@ pub fn issue(
             (SERVER_NAME, names, ExtendedKeyUsagePurpose::ServerAuth)
         }
     };
-    let (mut params, key) = (CertificateParams::new(names)?, KeyPair::generate()?);
+
+    let mut params = CertificateParams::new(names)?;
+    let key = KeyPair::generate()?;
     set_name_and_validity(&mut params, name, now, life);
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

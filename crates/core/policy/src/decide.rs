@@ -316,16 +316,19 @@ fn caller(
     route: Route,
     facts: &dyn ClusterFacts,
 ) -> Result<Caller, Denied> {
-    let Some(forwarded) = call.forwarded.filter(|_| call.peer.may_forward()) else {
-        return direct_caller(&call.peer, row, route, facts);
+    let forwarded = match call.forwarded {
+        Some(forwarded) if call.peer.may_forward() => forwarded,
+        _ => return direct_caller(&call.peer, row, route, facts),
     };
     if !row.accepts_forwarded() {
         return Err(Denied::NotForwardable { method: row.method });
     }
+
     let forwarded_by = match &call.peer {
         Peer::Node(forwarder) => Some(check_forwarder(forwarder, route, facts)?),
         Peer::Anonymous | Peer::LocalSocket(_) | Peer::User(_) => None,
     };
+
     let (kind, subject) = match forwarded {
         Forwarded::Anonymous => (CallerKind::Anonymous, None),
         Forwarded::User(login) => (user(login, facts)?, None),
@@ -384,6 +387,7 @@ fn kind_of(
         NodeRole::Worker => CallerKind::Worker,
         NodeRole::Manager => CallerKind::Manager,
     };
+
     match (facts.membership(node_id), route, row.serve) {
         (NodeMembership::Removed, _, _) => Err(Denied::Removed { node_id }),
         // The leader has applied everything, so this node is not a member. It was not removed

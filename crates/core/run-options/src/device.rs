@@ -36,6 +36,7 @@ impl FromStr for Device {
         if is_cdi_name(text) {
             return Ok(Self::Cdi(text.to_owned()));
         }
+
         let (source, target, permissions) = match text.split(':').collect::<Vec<_>>()[..] {
             [source] => (source, source, ALL_PERMISSIONS),
             [source, last] if are_permissions(last) => (source, source, last),
@@ -43,11 +44,13 @@ impl FromStr for Device {
             [source, target, permissions] => (source, target, permissions),
             _ => ("", "", ""),
         };
+
         let is_path = |path: &str| path.starts_with('/') && !path.contains(char::is_control);
         if !(is_path(source) && is_path(target) && are_permissions(permissions)) {
             let why = "expected /PATH[:/PATH][:rwm], or a CDI name such as vendor.com/gpu=0";
             return Err(why.to_owned());
         }
+
         Ok(Self::Path {
             source: source.to_owned(),
             target: target.to_owned(),

@@ -74,14 +74,18 @@ impl FromStr for Gpus {
     /// optional.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.replace('"', "");
-        let (mut count, mut driver) = (None, String::new());
-        let (mut names, mut capabilities) = (BTreeSet::new(), BTreeSet::new());
-        let mut list = "count";
+        let mut count = None;
+        let mut driver = String::new();
+        let mut names = BTreeSet::new();
+        let mut capabilities = BTreeSet::new();
+
+        // A field without a key continues the list of the field before it.
+        let mut implied_key = "count";
         for field in text.split(',').map(str::trim) {
             let (key, value) = match field.split_once('=') {
                 Some(pair) if !is_cdi_name(field) => pair,
                 _ if field == "all" => ("count", field),
-                _ => (list, field),
+                _ => (implied_key, field),
             };
             match key {
                 "count" if count.is_none() => count = Some(choice(value)?),
@@ -94,14 +98,18 @@ impl FromStr for Gpus {
                 }
                 _ => return Err(EXPECTED.to_owned()),
             }
-            list = if key == "driver" { "count" } else { key };
+            implied_key = if key == "driver" { "count" } else { key };
         }
         capabilities.remove(GPU_KIND);
-        let choice = match (count, names.is_empty()) {
-            (Some(_), false) => return Err("give a count or devices, not both".to_owned()),
-            (None, false) if names.contains("all") => GpuChoice::All,
-            (None, false) => GpuChoice::Named(names),
-            (count, true) => count.unwrap_or(GpuChoice::Count(1)),
+
+        let choice = if names.is_empty() {
+            count.unwrap_or(GpuChoice::Count(1))
+        } else if count.is_some() {
+            return Err("give a count or devices, not both".to_owned());
+        } else if names.contains("all") {
+            GpuChoice::All
+        } else {
+            GpuChoice::Named(names)
         };
         Ok(Self { choice, driver, capabilities })
     }

@@ -92,7 +92,7 @@ impl Offer {
     pub fn describe(&self, engine: EngineFacts, node: &mut NodeDescription) {
         let features = [RUN_OPTIONS, SHARED_NETWORKS];
         let mut listed = BTreeSet::from(features.map(|name| plugin(FEATURE, name)));
-        listed.extend(self.allowed.iter().map(|it| plugin(ALLOW, it.name())));
+        listed.extend(self.allowed.iter().map(|permission| plugin(ALLOW, permission.name())));
         listed.extend(engine.runtimes.iter().map(|name| plugin(RUNTIME, name)));
         match &engine.cdi_devices {
             Some(devices) if devices.len() <= CDI_DEVICES_MAX => {
@@ -100,19 +100,23 @@ impl Offer {
             }
             _ => listed.extend([plugin(DEVICE, ANY_CDI_DEVICE)]),
         }
+
         let resources = &mut node.resources.generic;
         // GPUs that the engine's configuration declares are not offered a second time.
-        let is_declared = resources.iter().any(|it| it.kind() == GPU_KIND);
-        let gpus = match (self.gpus.is_empty(), is_declared) {
-            (false, _) => self.gpus.clone(),
-            (true, true) => Vec::new(),
-            (true, false) => gpus::discover(&engine.cdi_devices.unwrap_or_default()),
+        let is_declared = resources.iter().any(|resource| resource.kind() == GPU_KIND);
+        let gpus = if !self.gpus.is_empty() {
+            self.gpus.clone()
+        } else if is_declared {
+            Vec::new()
+        } else {
+            gpus::discover(&engine.cdi_devices.unwrap_or_default())
         };
+
         if is_declared || !gpus.is_empty() {
             listed.insert(plugin(DEVICE, GPU_KIND));
         }
         if self.allowed.contains(&Permission::Devices) && !gpus.is_empty() {
-            resources.retain(|it| it.kind() != GPU_KIND);
+            resources.retain(|resource| resource.kind() != GPU_KIND);
             let distinct: BTreeSet<_> = gpus.into_iter().take(CDI_DEVICES_MAX).collect();
             resources.extend(
                 distinct
@@ -120,6 +124,7 @@ impl Offer {
                     .map(|value| GenericResource::Named { kind: GPU_KIND.to_owned(), value }),
             );
         }
+
         node.engine.plugins.extend(listed);
     }
 
@@ -190,6 +195,7 @@ impl RunRequirements {
         if self.shares_network && !lists(node, FEATURE, SHARED_NETWORKS) {
             return Some("needs swarmd 0.4.0 to share a network namespace".to_owned());
         }
+
         // A name with a dot is a containerd shim. The engine runs any installed shim but does not
         // list shims, so they are assumed to exist.
         let is_missing = |name: &&String| !lists(node, RUNTIME, name) && !name.contains('.');
@@ -199,6 +205,7 @@ impl RunRequirements {
         if self.gpus.is_some() && !lists(node, DEVICE, GPU_KIND) {
             return Some("has no GPU".to_owned());
         }
+
         let is_missing = |name: &&String| !lists(node, DEVICE, name);
         let device = self.cdi_devices.iter().find(is_missing)?;
         (!lists(node, DEVICE, ANY_CDI_DEVICE)).then(|| format!("has no CDI device {device}"))

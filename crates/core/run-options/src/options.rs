@@ -126,6 +126,7 @@ impl RunOptions {
             let expected = format!("expected {}", words.join(" or "));
             require(text, words.contains(&text), &expected)
         };
+
         match flag {
             "privileged" => self.privileged = one_of(&["true", "false"]).map(|_| text == "true")?,
             "device" => self.devices = lines().map(str::parse).collect::<Result<_, _>>()?,

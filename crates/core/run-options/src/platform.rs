@@ -39,8 +39,11 @@ impl FromStr for Platform {
         let text = text.to_lowercase();
         let parts: Vec<_> = text.split('/').collect();
         let expected = || "expected a platform such as linux/amd64".to_owned();
+        if !parts.iter().all(|part| is_name(part)) {
+            return Err(expected());
+        }
+
         let (os, architecture, variant) = match parts[..] {
-            _ if !parts.iter().all(|part| is_name(part)) => return Err(expected()),
             [os @ ("linux" | "windows")] => (os, "", ""),
             [architecture] => ("linux", architecture, ""),
             [os, architecture] => (os, architecture, ""),

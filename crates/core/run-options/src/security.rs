@@ -33,6 +33,7 @@ pub fn security_option(text: &str) -> Result<String, String> {
         }
         _ => None,
     };
+
     value.map(|value| format!("{name}={value}")).ok_or_else(|| {
         "expected no-new-privileges, seccomp=PROFILE, apparmor=PROFILE, label=disable, \
          label=PART:VALUE, systempaths=unconfined or writable-cgroups"

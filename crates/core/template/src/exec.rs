@@ -123,7 +123,7 @@ struct Walk<'a, D: Dialect> {
 
 impl<D: Dialect> Walk<'_, D> {
     fn nodes(&mut self, nodes: &[Node], dot: &D::Value, out: &mut String) -> Result<(), D::Error> {
-        let outer = self.variables.len();
+        let outer_scope = self.variables.len();
         for node in nodes {
             match node {
                 Node::Text(text) => {
@@ -139,13 +139,14 @@ impl<D: Dialect> Walk<'_, D> {
                     self.variables.push((name.clone(), value));
                 }
                 Node::Assign(name, calls) => {
-                    let at = self.variable(name)?;
-                    self.variables[at].1 = self.pipeline(calls, dot, false)?;
+                    let index = self.variable(name)?;
+                    self.variables[index].1 = self.pipeline(calls, dot, false)?;
                 }
                 Node::Block(block) => self.block(block, dot, out)?,
             }
         }
-        self.variables.truncate(outer);
+
+        self.variables.truncate(outer_scope);
         Ok(())
     }
 
@@ -157,16 +158,19 @@ impl<D: Dialect> Walk<'_, D> {
             _ => vec![(value.clone(), value)],
         };
         debug_assert!(holds || rounds.len() == 1, "`else` is written once");
-        let outer = self.variables.len();
+
+        let outer_scope = self.variables.len();
         for (key, item) in rounds {
             let names = block.names.iter().rev().cloned();
             self.variables.extend(names.zip([item.clone(), key]));
-            match (holds, block.kind) {
-                (false, _) => self.nodes(&block.otherwise, dot, out)?,
-                (true, BlockKind::If) => self.nodes(&block.body, dot, out)?,
-                (true, _) => self.nodes(&block.body, &item, out)?,
+            if !holds {
+                self.nodes(&block.otherwise, dot, out)?;
+            } else if matches!(block.kind, BlockKind::If) {
+                self.nodes(&block.body, dot, out)?;
+            } else {
+                self.nodes(&block.body, &item, out)?;
             }
-            self.variables.truncate(outer);
+            self.variables.truncate(outer_scope);
         }
         Ok(())
     }
@@ -201,6 +205,7 @@ impl<D: Dialect> Walk<'_, D> {
                 _ => return Err(NOT_CALLABLE.to_owned().into()),
             });
         }
+
         last.map_or_else(|| self.dialect.literal(&Literal::Nil), Ok)
     }
 
@@ -219,6 +224,7 @@ impl<D: Dialect> Walk<'_, D> {
                 return self.dialect.call(name, &args.collect::<Result<Vec<_>, _>>()?);
             }
         };
+
         let mut last = None;
         for arg in args {
             if self.dialect.is_true(last.insert(arg?)) == decisive {

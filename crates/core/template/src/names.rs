@@ -31,7 +31,7 @@ struct Names<'a, F> {
 /// In these methods, `is_root` is true while dot is the root value.
 impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
     fn nodes(&mut self, nodes: &'a [Node], is_root: bool) -> Result<(), E> {
-        let outer = self.variables.len();
+        let outer_scope = self.variables.len();
         for node in nodes {
             match node {
                 Node::Text(_) => {}
@@ -48,7 +48,8 @@ impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
                 Node::Block(block) => self.block(block, is_root)?,
             }
         }
-        self.variables.truncate(outer);
+
+        self.variables.truncate(outer_scope);
         Ok(())
     }
 

@@ -43,24 +43,28 @@ pub(crate) fn template(text: &str) -> Result<Vec<Node>> {
 fn pieces(text: &str) -> Result<Vec<Piece>> {
     let mut pieces = Vec::new();
     let mut rest = text;
-    let mut trim = false;
-    while let Some(at) = rest.find("{{") {
-        let inner = &rest[at + 2..];
-        let end = action_end(inner).ok_or_else(|| ParseError::Unclosed(rest[at..].to_owned()))?;
+    let mut trims_next_text = false;
+    while let Some(start) = rest.find("{{") {
+        let inner = &rest[start + 2..];
+        let end =
+            action_end(inner).ok_or_else(|| ParseError::Unclosed(rest[start..].to_owned()))?;
         let (action, trims_before, trims_after) = trim_markers(&inner[..end]);
-        let mut before = &rest[..at];
-        if trim {
+
+        let mut before = &rest[..start];
+        if trims_next_text {
             before = before.trim_start();
         }
         if trims_before {
             before = before.trim_end();
         }
-        trim = trims_after;
+        trims_next_text = trims_after;
+
         pieces.push(Piece::Text(before.to_owned()));
         pieces.push(Piece::Action(action.to_owned()));
         rest = &inner[end + 2..];
     }
-    let last = if trim { rest.trim_start() } else { rest };
+
+    let last = if trims_next_text { rest.trim_start() } else { rest };
     pieces.push(Piece::Text(last.to_owned()));
     Ok(pieces)
 }
@@ -71,18 +75,19 @@ fn action_end(action: &str) -> Option<usize> {
         let end = action.find("*/")?;
         return Some(end + action[end..].find("}}")?);
     }
+
     let bytes = action.as_bytes();
     let mut quote = None;
-    let mut at = 0;
-    while at < bytes.len() {
-        match (quote, bytes[at]) {
-            (None, b'}') if bytes.get(at + 1) == Some(&b'}') => return Some(at),
+    let mut offset = 0;
+    while offset < bytes.len() {
+        match (quote, bytes[offset]) {
+            (None, b'}') if bytes.get(offset + 1) == Some(&b'}') => return Some(offset),
             (None, open @ (b'"' | b'`')) => quote = Some(open),
-            (Some(b'"'), b'\\') => at += 1,
+            (Some(b'"'), b'\\') => offset += 1,
             (Some(open), byte) if open == byte => quote = None,
             _ => {}
         }
-        at += 1;
+        offset += 1;
     }
     None
 }
@@ -113,6 +118,7 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     if depth > DEPTH_MAX {
         return syntax_error("blocks are nested too deep");
     }
+
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
         let action = match piece {
@@ -123,6 +129,7 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
             }
             Piece::Action(action) => action,
         };
+
         let (word, rest) = action.split_once(char::is_whitespace).unwrap_or((&action, ""));
         match word {
             "" => return Err(ParseError::Empty),
@@ -218,6 +225,7 @@ fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     if depth > DEPTH_MAX {
         return syntax_error("parentheses are nested too deep");
     }
+
     let mut calls = vec![Vec::new()];
     while let Some((token, after)) = rest.split_first() {
         let term = match token {
@@ -239,25 +247,25 @@ fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
         *rest = after;
         push(&mut calls, term);
     }
+
     if calls.iter().any(Vec::is_empty) { Err(ParseError::Empty) } else { Ok(calls) }
 }
 
 fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     let nested = calls(rest, depth + 1)?;
-    match rest.split_first() {
-        Some((Token::Close, after)) => {
-            *rest = after;
-            // `(index .A 0).B` reads a field of the parenthesized result.
-            if let Some((Token::Word(word), after)) = rest.split_first()
-                && let Some(fields) = word.strip_prefix("\u{0}.")
-            {
-                *rest = after;
-                return Ok(vec![vec![Term::Nested(nested)], vec![path(None, fields)?]]);
-            }
-            Ok(nested)
-        }
-        _ => syntax_error("\")\" is missing"),
+    let Some((Token::Close, after)) = rest.split_first() else {
+        return syntax_error("\")\" is missing");
+    };
+    *rest = after;
+
+    // `(index .A 0).B` reads a field of the parenthesized result.
+    if let Some((Token::Word(word), after)) = rest.split_first()
+        && let Some(fields) = word.strip_prefix("\u{0}.")
+    {
+        *rest = after;
+        return Ok(vec![vec![Term::Nested(nested)], vec![path(None, fields)?]]);
     }
+    Ok(nested)
 }
 
 fn push(calls: &mut Pipeline, term: Term) {
@@ -274,6 +282,7 @@ fn term(word: &str) -> Result<Term> {
     if let Some(fields) = word.strip_prefix('.') {
         return path(None, fields);
     }
+
     match word {
         "true" => Ok(Term::Literal(Literal::Bool(true))),
         "false" => Ok(Term::Literal(Literal::Bool(false))),
@@ -318,6 +327,8 @@ fn tokens(text: &str) -> Result<Vec<Token>> {
             _ => {
                 let end = rest.find(|c: char| c.is_whitespace() || "()|\"`".contains(c));
                 let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
+
+                // A field directly after `)` is marked with a NUL, for `calls_closed`.
                 let chained = matches!(tokens.last(), Some(Token::Close))
                     && word.starts_with('.')
                     && text[..text.len() - rest.len()].ends_with(')');
@@ -325,6 +336,7 @@ fn tokens(text: &str) -> Result<Vec<Token>> {
                 (Token::Word(format!("{mark}{word}")), after)
             }
         };
+
         tokens.push(token);
         rest = after.trim_start();
     }
@@ -335,10 +347,10 @@ fn string_literal(text: &str, quote: char) -> Result<(Token, &str)> {
     let mut value = String::new();
     let mut literal: fn(String) -> Literal = Literal::Text;
     let mut chars = text.char_indices().skip(1);
-    while let Some((at, c)) = chars.next() {
+    while let Some((offset, c)) = chars.next() {
         match c {
             _ if c == quote => {
-                return Ok((Token::Literal(literal(value)), &text[at + 1..]));
+                return Ok((Token::Literal(literal(value)), &text[offset + 1..]));
             }
             '\\' if quote == '"' => match chars.next() {
                 Some((_, 'n')) => value.push('\n'),
@@ -354,5 +366,6 @@ fn string_literal(text: &str, quote: char) -> Result<(Token, &str)> {
             other => value.push(other),
         }
     }
+
     syntax_error(format!("a quoted text is not closed in {text}"))
 }

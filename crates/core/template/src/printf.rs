@@ -11,28 +11,36 @@ pub fn printf<E: From<String>>(
     format: &str,
     mut next: impl FnMut(char, usize) -> Option<Result<String, E>>,
 ) -> Result<String, E> {
-    let (mut out, mut rest) = (String::new(), format);
+    let mut out = String::new();
+    let mut rest = format;
     while let Some((before, place)) = rest.split_once('%') {
         out.push_str(before);
+
         let end = place.find(|c: char| c != '-' && !c.is_ascii_digit());
         let (written, verb) = place.split_at(end.unwrap_or(place.len()));
         let width = match written {
-            "" => Ok(0),
-            _ => written.parse::<i16>(),
+            "" => 0,
+            _ => written
+                .parse::<i16>()
+                .map_err(|_| format!("printf knows no width \"{written}\""))?,
         };
-        let width = width.map_err(|_| format!("printf knows no width \"{written}\""))?;
         let chars = usize::from(width.unsigned_abs());
+
         let mut verb = verb.chars();
         match verb.next() {
             Some('%') => out.push('%'),
             Some(verb @ ('s' | 'v' | 'd' | 'q')) => {
-                let few = || "printf has fewer values than its text has places".to_owned();
-                let shown = next(verb, chars).ok_or_else(few)??;
-                out.push_str(&match (width < 0, written.starts_with('0')) {
-                    (true, _) => format!("{shown:<chars$}"),
-                    (false, true) => format!("{shown:0>chars$}"),
-                    (false, false) => format!("{shown:>chars$}"),
-                });
+                let too_few_values =
+                    || "printf has fewer values than its text has places".to_owned();
+                let shown = next(verb, chars).ok_or_else(too_few_values)??;
+                let padded = if width < 0 {
+                    format!("{shown:<chars$}")
+                } else if written.starts_with('0') {
+                    format!("{shown:0>chars$}")
+                } else {
+                    format!("{shown:>chars$}")
+                };
+                out.push_str(&padded);
             }
             _ => {
                 let expected = "printf fills %s, %v, %d and %q in";
@@ -41,6 +49,7 @@ pub fn printf<E: From<String>>(
         }
         rest = verb.as_str();
     }
+
     out.push_str(rest);
     Ok(out)
 }

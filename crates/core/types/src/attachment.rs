@@ -55,6 +55,7 @@ impl Attachment {
         let Runtime::Attachment { container_id } = &task.spec().runtime else {
             return None;
         };
+
         let wanted = task.spec().networks.first()?;
         let option = |key| wanted.driver_attachment_opts.get(key).cloned();
         Some(Self {
@@ -84,6 +85,7 @@ impl Attachment {
             addresses: self.address.iter().map(ToString::to_string).collect(),
             driver_attachment_opts: options.map(|(key, value)| (key.to_owned(), value)).into(),
         }];
+
         task.service_spec = Arc::new(spec);
         task.annotations = Some(Box::new(Annotations::named(&self.name)));
     }

@@ -50,10 +50,11 @@ impl Autoscale {
             number.ok_or_else(|| format!("{key} {value:?} is not a number from {least} to {most}"))
         };
         let duration = || {
-            let read = crate::route::seconds(value);
-            let read = read.filter(|time| (DURATION_MIN..=DURATION_MAX).contains(time));
-            read.ok_or_else(|| format!("{key} {value:?} is not a duration from 5s to 24h"))
+            crate::route::seconds(value)
+                .filter(|time| (DURATION_MIN..=DURATION_MAX).contains(time))
+                .ok_or_else(|| format!("{key} {value:?} is not a duration from 5s to 24h"))
         };
+
         match key {
             "min" => self.min = number(0, REPLICAS_MAX)?,
             "max" => self.max = number(1, REPLICAS_MAX)?,

@@ -57,6 +57,7 @@ fn decode(text: &str) -> Result<NonZeroU128, ParseIdError> {
     if count != ID_LEN {
         return Err(ParseIdError::Length(count));
     }
+
     let mut digits = [0u64; ID_LEN];
     for (digit, c) in digits.iter_mut().zip(text.chars()) {
         *digit = match c {
@@ -65,6 +66,7 @@ fn decode(text: &str) -> Result<NonZeroU128, ParseIdError> {
             _ => return Err(ParseIdError::Character(c)),
         };
     }
+
     let (first, words) = digits.split_at(ID_LEN % WORD_DIGITS);
     let number = |digits: &[u64]| digits.iter().fold(0, |n, digit| n * BASE + digit);
     let mut value = u128::from(number(first));

@@ -37,9 +37,10 @@ pub fn task_name(task: &Task) -> String {
 pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
     let mut labels = task.spec().container().map(|spec| spec.labels.clone()).unwrap_or_default();
     crate::settings::escaped::restore(&mut labels);
-    if let Some(own) = task.labels() {
-        labels.extend(own.clone());
+    if let Some(task_labels) = task.labels() {
+        labels.extend(task_labels.clone());
     }
+
     let id_or_empty = |id: Option<String>| id.unwrap_or_default();
     let system = [
         (LABEL_TASK, String::new()),

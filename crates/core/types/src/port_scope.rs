@@ -51,9 +51,12 @@ impl Bind {
         if text.is_empty() {
             return Ok(Self::Any);
         }
+
         let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
-        let address = bare.unwrap_or(text).parse::<IpAddr>();
-        let address = address.map_err(|_| format!("{text:?} is not an IP address"))?;
+        let address = bare
+            .unwrap_or(text)
+            .parse::<IpAddr>()
+            .map_err(|_| format!("{text:?} is not an IP address"))?;
         match address.to_canonical() {
             any if any.is_unspecified() => Ok(Self::Any),
             IpAddr::V6(ip) if ip.is_loopback() => {
@@ -106,15 +109,18 @@ impl PortScope {
                 LOCALHOST_PORT => Bind::Address(Ipv4Addr::LOCALHOST.into()),
                 _ => Bind::Any,
             };
-            let constraints = Vec::new();
-            return Ok(Self { bind, constraints });
+            return Ok(Self { bind, constraints: Vec::new() });
         };
+
         let mut parts = text.split(';');
         let bind = match parts.next().unwrap_or_default() {
             "*" => Bind::Any,
-            at if at.starts_with('[') || at.parse::<IpAddr>().is_ok() => Bind::address(at)?,
-            at => Bind::interface(at)?,
+            target if target.starts_with('[') || target.parse::<IpAddr>().is_ok() => {
+                Bind::address(target)?
+            }
+            target => Bind::interface(target)?,
         };
+
         let constraints: Vec<_> = parts.take(CONSTRAINTS_MAX + 1).map(str::to_owned).collect();
         if constraints.len() <= CONSTRAINTS_MAX {
             Ok(Self { bind, constraints })

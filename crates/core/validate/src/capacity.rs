@@ -66,8 +66,8 @@ pub fn service_policies(
         return Ok(());
     }
     let mut check = Check::default();
-    let specs = (old.map(|old| old.spec.as_ref()), spec);
-    check_supported(&mut check, view, specs, || may_run_on_stock_engine(view, spec));
+    let stored = old.map(|old| old.spec.as_ref());
+    check_supported(&mut check, view, stored, spec, || may_run_on_stock_engine(view, spec));
     check.finish()?;
     let problems = unsatisfiable_policies(view, old.map(|s| s.id), spec);
     if problems.is_empty() { Ok(()) } else { Err(Invalid { problems }) }
@@ -83,6 +83,7 @@ pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec
     {
         return check.into_problems();
     }
+
     let capacities = capacities(view, id, spec);
     let wanted = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
@@ -92,6 +93,7 @@ pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec
         ServiceMode::Global | ServiceMode::GlobalJob => 0,
     };
     let capacity = total(&capacities);
+
     if wanted > 0 && capacities.is_empty() && !view.nodes().is_empty() {
         check.fail(
             "task.placement",
@@ -138,7 +140,7 @@ fn check_start_first(
             );
         }
         ServiceMode::Global => {
-            if let Some(tight) = capacities.iter().find(|r| r.tasks < 2) {
+            if let Some(tight) = capacities.iter().find(|node| node.tasks < 2) {
                 check.fail(
                     path,
                     format_args!(
@@ -214,34 +216,39 @@ fn capacity(
             limits.push((0, format!("port {port} of a node belongs to service {other}")));
         }
     }
+
     let placement = spec.task.placement.as_ref();
-    if let Some(max) = placement.map(|p| p.max_replicas).filter(|max| *max > 0) {
+    if let Some(max) = placement.map(|rules| rules.max_replicas).filter(|max| *max > 0) {
         limits.push((max, format!("at most {max} tasks per node are allowed")));
     }
-    let has = node.description.as_ref().map(|d| &d.resources);
-    if let (Some(has), Some(wanted)) = (has, spec.task.reservations()) {
-        limits.extend(by_resources(has, wanted));
+    let available = node.description.as_ref().map(|description| &description.resources);
+    if let (Some(available), Some(wanted)) = (available, spec.task.reservations()) {
+        limits.extend(by_resources(available, wanted));
     }
+
     let least = limits.into_iter().min_by_key(|(tasks, _)| *tasks);
     let (tasks, limit) = least.unwrap_or((u64::MAX, String::new()));
     NodeCapacity { hostname: node.hostname().to_owned(), tasks, limit }
 }
 
-fn by_resources(has: &Resources, wanted: &Resources) -> Vec<(u64, String)> {
-    let fits = |has: i64, wanted: i64| u64::try_from(has.max(0) / wanted.max(1)).unwrap_or(0);
+fn by_resources(available: &Resources, wanted: &Resources) -> Vec<(u64, String)> {
+    let fits =
+        |available: i64, wanted: i64| u64::try_from(available.max(0) / wanted.max(1)).unwrap_or(0);
+
     let mut limits = Vec::new();
     if wanted.nano_cpus > 0 {
         let text = "each task reserves CPU".to_owned();
-        limits.push((fits(has.nano_cpus, wanted.nano_cpus), text));
+        limits.push((fits(available.nano_cpus, wanted.nano_cpus), text));
     }
     if wanted.memory_bytes > 0 {
         let text = "each task reserves memory".to_owned();
-        limits.push((fits(has.memory_bytes, wanted.memory_bytes), text));
+        limits.push((fits(available.memory_bytes, wanted.memory_bytes), text));
     }
-    let units = count_by_kind(&has.generic);
+
+    let units = count_by_kind(&available.generic);
     for (kind, count) in required_by_kind(&wanted.generic) {
-        let here = units.get(kind).copied().unwrap_or(0);
-        limits.push((fits(here, count), format!("each task reserves {kind}")));
+        let offered = units.get(kind).copied().unwrap_or(0);
+        limits.push((fits(offered, count), format!("each task reserves {kind}")));
     }
     limits
 }

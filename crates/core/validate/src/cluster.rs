@@ -42,15 +42,15 @@ pub fn cluster_limits(old: &ClusterSpec, new: &ClusterSpec) -> Result<(), Invali
         "heartbeat_period",
         format_args!("{minutes} minutes at most: a dead node keeps its tasks for three periods"),
     );
-    let (old, new) = (old.raft, new.raft);
+
     check.require(
-        new.keep_old_snapshots <= old.keep_old_snapshots.max(OLD_SNAPSHOTS_MAX),
+        new.raft.keep_old_snapshots <= old.raft.keep_old_snapshots.max(OLD_SNAPSHOTS_MAX),
         "raft.keep_old_snapshots",
         format_args!("{OLD_SNAPSHOTS_MAX} at most: each takes room on the disk of every manager"),
     );
     check.require(
-        new.log_entries_for_slow_followers
-            <= old.log_entries_for_slow_followers.max(KEPT_ENTRIES_MAX),
+        new.raft.log_entries_for_slow_followers
+            <= old.raft.log_entries_for_slow_followers.max(KEPT_ENTRIES_MAX),
         "raft.log_entries_for_slow_followers",
         format_args!("{KEPT_ENTRIES_MAX} at most: they are in the memory of every manager"),
     );
@@ -70,24 +70,27 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
         format_args!("the cluster is called {CLUSTER_NAME:?}, not {name:?}"),
     );
     check_labels(&mut check, &spec.annotations);
+
     check.require(
-        spec.heartbeat_period.is_none_or(|p| p >= HEARTBEAT_PERIOD_MIN),
+        spec.heartbeat_period.is_none_or(|period| period >= HEARTBEAT_PERIOD_MIN),
         "heartbeat_period",
         "nodes are called down after three missed heartbeats, half a second apart at least",
     );
+
     check.require(
-        spec.ca.node_cert_expiry.is_none_or(|e| e >= NODE_CERT_EXPIRY_MIN),
+        spec.ca.node_cert_expiry.is_none_or(|expiry| expiry >= NODE_CERT_EXPIRY_MIN),
         "ca.node_cert_expiry",
         "certificates live one hour at least",
     );
-    for (at, ca) in spec.ca.external_cas.iter().enumerate() {
+    for (index, ca) in spec.ca.external_cas.iter().enumerate() {
         let host = ca.url.strip_prefix("https://").unwrap_or_default();
         check.require(
             !host.is_empty() && !host.starts_with('/') && !host.contains(char::is_whitespace),
-            format_args!("ca.external_cas[{at}].url"),
+            format_args!("ca.external_cas[{index}].url"),
             format_args!("{:?} is not an https:// address", ca.url),
         );
     }
+
     let raft = spec.raft;
     check.require(
         raft.election_tick == 0 || raft.election_tick > raft.heartbeat_tick,

@@ -29,6 +29,7 @@ impl Counted for ContainerSpec {
             hostname: _, dir: _, user: _, pull_options: _, isolation: _, init: _, tty: _,
             open_stdin: _, read_only: _, stop_grace_period: _,
         } = self;
+
         counts.add("task.container.labels", labels.len());
         counts.add("task.container.command", command.len());
         counts.add("task.container.args", args.len());
@@ -42,6 +43,7 @@ impl Counted for ContainerSpec {
         counts.add("task.container.configs", configs.len());
         counts.add("task.container.hosts", hosts.len());
         counts.add("task.container.mounts", mounts.len());
+
         for volume in mounts.iter().filter_map(|mount| mount.volume.as_ref()) {
             counts.add("task.container.mounts", volume.labels.len());
             counts.options("task.container.mounts", &volume.driver);
@@ -69,32 +71,34 @@ pub(crate) fn check_container(check: &mut Check, spec: &ContainerSpec) {
     check_files(check, spec);
     check_credential_spec(check, spec);
     check_limits(check, spec);
-    for (at, line) in spec.hosts.iter().enumerate() {
+
+    for (index, line) in spec.hosts.iter().enumerate() {
         let mut words = line.split_whitespace();
         // The engine replaces `host-gateway` with the address of its host.
         let is_address =
             |word: &str| word == "host-gateway" || word.parse::<std::net::IpAddr>().is_ok();
         check.require(
             words.next().is_some_and(is_address) && words.next().is_some(),
-            format_args!("{PATH}.hosts[{at}]"),
+            format_args!("{PATH}.hosts[{index}]"),
             format_args!("{line:?} is not an IP address and host names, such as 10.0.0.1 db"),
         );
     }
-    for (at, server) in spec.dns.iter().flat_map(|d| &d.nameservers).enumerate() {
+
+    for (index, server) in spec.dns.iter().flat_map(|dns| &dns.nameservers).enumerate() {
         check.require(
             server.parse::<std::net::IpAddr>().is_ok(),
-            format_args!("{PATH}.dns.nameservers[{at}]"),
+            format_args!("{PATH}.dns.nameservers[{index}]"),
             format_args!("{server:?} is not an IP address"),
         );
     }
 }
 
 fn check_env(check: &mut Check, env: &[String]) {
-    for (at, entry) in env.iter().enumerate() {
+    for (index, entry) in env.iter().enumerate() {
         let name = entry.split('=').next().unwrap_or_default();
         check.require(
             !name.is_empty() && !entry.contains('\0'),
-            format_args!("{PATH}.env[{at}]"),
+            format_args!("{PATH}.env[{index}]"),
             format_args!("{name:?} is not the name of a variable, write NAME=VALUE"),
         );
     }
@@ -102,15 +106,16 @@ fn check_env(check: &mut Check, env: &[String]) {
 
 fn check_mounts(check: &mut Check, mounts: &[Mount]) {
     let mut targets = BTreeSet::new();
-    for (at, mount) in mounts.iter().enumerate() {
-        let path = format!("{PATH}.mounts[{at}]");
+    for (index, mount) in mounts.iter().enumerate() {
+        let path = format!("{PATH}.mounts[{index}]");
         let target = &mount.target;
-        let windows = target.as_bytes().get(1) == Some(&b':');
+        let has_drive_letter = target.as_bytes().get(1) == Some(&b':');
         check.require(
-            target.starts_with(['/', '{', '\\']) || windows,
+            target.starts_with(['/', '{', '\\']) || has_drive_letter,
             format_args!("{path}.target"),
             format_args!("{target:?} is not an absolute path in the container"),
         );
+
         check.require(
             targets.insert(target),
             format_args!("{path}.target"),
@@ -125,9 +130,9 @@ fn check_source(check: &mut Check, path: &str, mount: &Mount) {
     let path = format_args!("{path}.source");
     match mount.kind {
         MountKind::Bind => {
-            let windows = source.as_bytes().get(1) == Some(&b':');
+            let has_drive_letter = source.as_bytes().get(1) == Some(&b':');
             check.require(
-                source.starts_with(['/', '{', '\\']) || windows,
+                source.starts_with(['/', '{', '\\']) || has_drive_letter,
                 path,
                 format_args!("{source:?} is not an absolute path of the node"),
             );
@@ -140,7 +145,8 @@ fn check_source(check: &mut Check, path: &str, mount: &Mount) {
         }
         MountKind::Volume => {}
     }
-    let size = mount.tmpfs.as_ref().map_or(0, |t| t.size_bytes);
+
+    let size = mount.tmpfs.as_ref().map_or(0, |tmpfs| tmpfs.size_bytes);
     check.require(size >= 0, path, "a size cannot be negative");
 }
 
@@ -160,6 +166,7 @@ fn check_health(check: &mut Check, health: &Healthcheck) {
             "a time is 0 (the image's own) or at least 1 ms",
         );
     }
+
     let kind = health.test.first().map(String::as_str);
     let known = matches!(kind, None | Some("" | "NONE" | "CMD" | "CMD-SHELL"));
     check.require(known, format_args!("{path}.test"), "a test begins with NONE, CMD or CMD-SHELL");
@@ -167,8 +174,8 @@ fn check_health(check: &mut Check, health: &Healthcheck) {
 
 fn check_files(check: &mut Check, spec: &ContainerSpec) {
     let mut names = BTreeSet::new();
-    for (at, secret) in spec.secrets.iter().enumerate() {
-        let path = format!("{PATH}.secrets[{at}]");
+    for (index, secret) in spec.secrets.iter().enumerate() {
+        let path = format!("{PATH}.secrets[{index}]");
         check.require(
             !secret.secret_name.is_empty(),
             format_args!("{path}.name"),
@@ -176,9 +183,10 @@ fn check_files(check: &mut Check, spec: &ContainerSpec) {
         );
         check_file(check, &path, secret.file.as_ref(), &mut names);
     }
+
     let mut names = BTreeSet::new();
-    for (at, config) in spec.configs.iter().enumerate() {
-        let path = format!("{PATH}.configs[{at}]");
+    for (index, config) in spec.configs.iter().enumerate() {
+        let path = format!("{PATH}.configs[{index}]");
         check.require(
             !config.config_name.is_empty(),
             format_args!("{path}.name"),
@@ -234,14 +242,16 @@ fn check_limits(check: &mut Check, spec: &ContainerSpec) {
         format_args!("{PATH}.oom_score_adj"),
         "the adjustment is between -1000 and 1000",
     );
-    for (at, limit) in spec.ulimits.iter().enumerate() {
+
+    for (index, limit) in spec.ulimits.iter().enumerate() {
         let unlimited = limit.hard < 0;
         check.require(
             !limit.name.is_empty() && (unlimited || limit.soft <= limit.hard),
-            format_args!("{PATH}.ulimits[{at}]"),
+            format_args!("{PATH}.ulimits[{index}]"),
             "a limit has a name, and its soft value is not above the hard one",
         );
     }
+
     let signal = &spec.stop_signal;
     check.require(
         signal.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '-'),

@@ -32,27 +32,34 @@ const PREFERENCES: &str = "task.placement.preferences";
 /// # Errors
 /// If a list or map is too long, or all of them together.
 pub fn counts<T: Counted>(spec: &T, stored: Option<&T>) -> Result<(), Invalid> {
-    let (mut new, mut old) = (Counts::default(), Counts::default());
+    let mut new = Counts::default();
+    let mut old = Counts::default();
     spec.count(&mut new);
     if let Some(stored) = stored {
         stored.count(&mut old);
     }
-    let limit = |path: &str, count: usize, had: usize, most: usize| {
+
+    let check_limit = |path: &str, count: usize, stored_count: usize, most: usize| {
         let mut check = Check::default();
         let text = format_args!("{count} entries: the most is {most}");
-        check.require(count <= most.max(had), path, text);
+        check.require(count <= most.max(stored_count), path, text);
         check.finish()
     };
+
     for (&path, &count) in &new.0 {
         let most = match path {
             PORTS => PORTS_MAX,
             PREFERENCES => PREFERENCES_MAX,
             _ => ENTRIES_MAX,
         };
-        limit(path, count, old.0.get(path).copied().unwrap_or(0), most)?;
+        check_limit(path, count, old.0.get(path).copied().unwrap_or(0), most)?;
     }
-    let (count, had) = (new.0.values().sum(), old.0.values().sum());
-    limit("all lists and maps together", count, had, TOTAL_MAX)
+    check_limit(
+        "all lists and maps together",
+        new.0.values().sum(),
+        old.0.values().sum(),
+        TOTAL_MAX,
+    )
 }
 
 /// A spec with lists or maps.

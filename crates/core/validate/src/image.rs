@@ -55,20 +55,27 @@ pub fn parse_image(text: &str) -> Result<(), ImageError> {
     if text.is_empty() {
         return Err(ImageError::Empty);
     }
+
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (rest, Some(digest)),
         None => (text, None),
     };
-    if digest.is_some_and(|d| !is_digest(d)) {
-        return Err(ImageError::Digest(digest.unwrap_or_default().to_owned()));
+    if let Some(digest) = digest
+        && !is_digest(digest)
+    {
+        return Err(ImageError::Digest(digest.to_owned()));
     }
+
     let (name, tag) = match rest.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
         _ => (rest, None),
     };
-    if tag.is_some_and(|t| !is_tag(t)) {
-        return Err(ImageError::Tag(tag.unwrap_or_default().to_owned()));
+    if let Some(tag) = tag
+        && !is_tag(tag)
+    {
+        return Err(ImageError::Tag(tag.to_owned()));
     }
+
     check_repository(name)?;
     if tag.is_none() && digest.is_none() && is_hex(name) && name.len() == SHA256_LEN {
         return Err(ImageError::Id(name.to_owned()));
@@ -86,6 +93,7 @@ fn check_repository(name: &str) -> Result<(), ImageError> {
         }
         _ => name,
     };
+
     if path.chars().any(|c| c.is_ascii_uppercase()) {
         return Err(ImageError::UpperCase(name.to_owned()));
     }

@@ -45,7 +45,7 @@ pub(crate) fn check_labels(check: &mut Check, annotations: &Annotations) {
 fn check_shape(
     check: &mut Check,
     name: &str,
-    inner: impl Fn(char) -> bool,
+    is_allowed: impl Fn(char) -> bool,
     len_max: usize,
     punctuation: &str,
 ) {
@@ -58,10 +58,11 @@ fn check_shape(
         path,
         format_args!("a name has at most {len_max} characters, this has {}", name.len()),
     );
+
     let ends = [name.chars().next(), name.chars().next_back()];
-    let ends_well = ends.iter().flatten().all(char::is_ascii_alphanumeric);
+    let has_valid_ends = ends.iter().flatten().all(char::is_ascii_alphanumeric);
     check.require(
-        ends_well && name.chars().all(inner),
+        has_valid_ends && name.chars().all(is_allowed),
         path,
         format_args!(
             "{name:?} is not a name: use letters and digits, and {punctuation} between them"

@@ -39,21 +39,19 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
         "annotations.labels",
         format_args!("{PREDEFINED_LABEL} is set by the cluster only"),
     );
+
     check_driver(&mut check, spec.driver.as_ref());
-    for (asked, field, text) in [
-        (
-            spec.ingress,
-            "ingress",
-            "that of the routing mesh is made by itself when a service needs it",
-        ),
-        (
-            spec.config_from.is_some(),
-            "config_from",
-            "a network takes its settings from this command only",
-        ),
-    ] {
-        check.require(!asked, field, text);
-    }
+    check.require(
+        !spec.ingress,
+        "ingress",
+        "that of the routing mesh is made by itself when a service needs it",
+    );
+    check.require(
+        spec.config_from.is_none(),
+        "config_from",
+        "a network takes its settings from this command only",
+    );
+
     check_ipam(&mut check, spec.ipam.as_ref());
     check_ipv6(&mut check, spec);
     check.finish()
@@ -70,6 +68,7 @@ fn check_driver(check: &mut Check, driver: Option<&Driver>) {
             NODE_NETWORKS.join(", ")
         ),
     );
+
     for (key, value) in &driver.options {
         let path = format!("driver.options[{key}]");
         match key.as_str() {
@@ -112,14 +111,16 @@ fn check_ipam(check: &mut Check, ipam: Option<&IpamOptions>) {
         "ipam.driver.name",
         format_args!("{driver:?} is not supported, leave it out"),
     );
-    let ipv6 = ipam.configs.iter().filter(|c| c.is_ipv6()).count();
+
+    let ipv6_count = ipam.configs.iter().filter(|config| config.is_ipv6()).count();
     check.require(
-        ipv6 <= 1 && ipam.configs.len() - ipv6 <= 1,
+        ipv6_count <= 1 && ipam.configs.len() - ipv6_count <= 1,
         "ipam.configs",
         "a network has one subnet of each IP version",
     );
-    for (at, config) in ipam.configs.iter().enumerate() {
-        let path = format!("ipam.configs[{at}]");
+
+    for (index, config) in ipam.configs.iter().enumerate() {
+        let path = format!("ipam.configs[{index}]");
         if config.is_ipv6() {
             check_ipv6_subnet(check, &path, config)
         } else {
@@ -160,6 +161,7 @@ fn check_ipv6_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
             config.subnet
         ),
     );
+
     check.require(
         config.gateway.is_empty() || config.gateway.parse::<Ipv6Addr>().is_ok(),
         format_args!("{path}.gateway"),
@@ -183,6 +185,7 @@ fn check_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
             ),
         );
     };
+
     if !config.range.is_empty() {
         let range = config.range.parse();
         check.require(
@@ -191,10 +194,9 @@ fn check_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
             format_args!("{:?} is not a part of subnet {}", config.range, config.subnet),
         );
     }
-    let reserved = config.reserved.iter();
-    let reserved = reserved.map(|(name, addr)| (format!("reserved[{name}]"), addr));
-    let gateway = Some(("gateway".to_owned(), &config.gateway));
-    let gateway = gateway.filter(|(_, addr)| !addr.is_empty());
+
+    let reserved = config.reserved.iter().map(|(name, addr)| (format!("reserved[{name}]"), addr));
+    let gateway = (!config.gateway.is_empty()).then(|| ("gateway".to_owned(), &config.gateway));
     for (field, addr) in gateway.into_iter().chain(reserved) {
         check.require(
             addr.parse().is_ok_and(|addr| subnet.has_host(addr)),

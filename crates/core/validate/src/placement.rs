@@ -24,10 +24,11 @@ pub(crate) fn check_placement_options(check: &mut Check, spec: &ServiceSpec) {
         "options.affinities",
         format_args!("{} affinities: the most is {AFFINITIES_MAX}", options.affinities.len()),
     );
+
     let name = &spec.annotations.name;
     let mut seen = BTreeSet::new();
-    for (at, text) in options.affinities.iter().enumerate() {
-        let path = format!("options.affinities[{at}]");
+    for (index, text) in options.affinities.iter().enumerate() {
+        let path = format!("options.affinities[{index}]");
         match affinity::parse(text) {
             Err(error) => check.fail(&path, error),
             Ok(affinity) => check.require(

@@ -36,18 +36,26 @@ pub fn service_refs(
 /// If the update changes the mode or the name.
 pub fn service_update(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Invalid> {
     let mut check = Check::default();
-    let (was, is) = (&old.annotations.name, &new.annotations.name);
+    let old_name = &old.annotations.name;
+    let new_name = &new.annotations.name;
     check.require(
-        was == is,
+        old_name == new_name,
         "annotations.name",
-        format_args!("a service cannot be renamed from {was:?} to {is:?}; create another"),
+        format_args!(
+            "a service cannot be renamed from {old_name:?} to {new_name:?}; create another"
+        ),
     );
-    let (was, is) = (old.mode.name(), new.mode.name());
+
+    let old_mode = old.mode.name();
+    let new_mode = new.mode.name();
     check.require(
-        was == is,
+        old_mode == new_mode,
         "mode",
-        format_args!("the mode cannot change from {was} to {is}; create another service"),
+        format_args!(
+            "the mode cannot change from {old_mode} to {new_mode}; create another service"
+        ),
     );
+
     check.require(
         old.networks == new.networks || new.networks == new.task.networks,
         "networks",
@@ -60,26 +68,28 @@ fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
     let Some(container) = spec.task.container() else {
         return;
     };
-    for (at, wanted) in container.secrets.iter().enumerate() {
-        let have = view.secrets().get(wanted.secret_id);
+
+    for (index, wanted) in container.secrets.iter().enumerate() {
+        let stored = view.secrets().get(wanted.secret_id);
         let name = &wanted.secret_name;
         check.require(
-            !have.is_some_and(|s| s.internal),
-            format_args!("task.container.secrets[{at}]"),
+            !stored.is_some_and(|secret| secret.internal),
+            format_args!("task.container.secrets[{index}]"),
             format_args!("secret {name} holds credentials that only managers may read"),
         );
         check.require(
-            have.is_some_and(|s| s.spec.annotations.name == *name),
-            format_args!("task.container.secrets[{at}]"),
+            stored.is_some_and(|secret| secret.spec.annotations.name == *name),
+            format_args!("task.container.secrets[{index}]"),
             format_args!("secret not found: {name} with id {}", wanted.secret_id),
         );
     }
-    for (at, wanted) in container.configs.iter().enumerate() {
-        let have = view.configs().get(wanted.config_id);
+
+    for (index, wanted) in container.configs.iter().enumerate() {
+        let stored = view.configs().get(wanted.config_id);
         let name = &wanted.config_name;
         check.require(
-            have.is_some_and(|c| c.spec.annotations.name == *name),
-            format_args!("task.container.configs[{at}]"),
+            stored.is_some_and(|config| config.spec.annotations.name == *name),
+            format_args!("task.container.configs[{index}]"),
             format_args!("config not found: {name} with id {}", wanted.config_id),
         );
     }
@@ -87,9 +97,9 @@ fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
 
 /// Checks that a task uses either existing cluster networks or exactly one predefined node network.
 fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[NetworkAttachmentConfig]) {
-    for (at, network) in wanted.iter().enumerate() {
+    for (index, network) in wanted.iter().enumerate() {
         let target = network.target.as_str();
-        let path = format!("{path}[{at}]");
+        let path = format!("{path}[{index}]");
         if NODE_NETWORKS.contains(&target) {
             check.require(
                 wanted.len() == 1,
@@ -98,6 +108,7 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
             );
             continue;
         }
+
         let known = view.attached_network(target);
         check.require(
             known.is_some_and(|network| !network.spec.ingress),
@@ -119,46 +130,56 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
 /// host-mode ports do not conflict, because the scheduler puts their tasks on different nodes.
 fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     let key = |port: &PortConfig| (port.published_port, port.protocol);
-    let ports = spec.endpoint.iter().flat_map(|e| &e.ports).enumerate();
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).enumerate();
     let fixed = ports.filter(|(_, port)| port.published_port != 0);
-    let mut wanted: BTreeMap<_, _> = fixed.map(|(at, p)| (key(p), (at, p.publish_mode))).collect();
+    let mut wanted: BTreeMap<_, _> =
+        fixed.map(|(index, config)| (key(config), (index, config.publish_mode))).collect();
     if wanted.is_empty() {
         return;
     }
+
+    // A service that already has the port of a tunnel may keep it.
     let stored = id.and_then(|id| view.services().get(id));
     let wireguard = overlay::EncryptionSettings::of(view).map(|settings| settings.port);
-    let tunnels = wireguard.into_iter().chain([overlay::data_path_port(view)]);
-    let tunnels = tunnels.map(|port| (port, Protocol::Udp, "the networks"));
-    let mirrors = view.mirrors().iter().map(|mirror| mirror.spec.index);
-    let mirrors = mirrors.map(|index| (overlay::mirror_port(index), Protocol::Tcp, "a volume"));
+    let tunnels = wireguard
+        .into_iter()
+        .chain([overlay::data_path_port(view)])
+        .map(|port| (port, Protocol::Udp, "the networks"));
+    let mirrors = view
+        .mirrors()
+        .iter()
+        .map(|mirror| (overlay::mirror_port(mirror.spec.index), Protocol::Tcp, "a volume"));
     for (port, protocol, what) in tunnels.chain(mirrors) {
         let tunnel = (u32::from(port), protocol);
-        let Some((at, _)) = wanted.get(&tunnel) else {
+        let Some((index, _)) = wanted.get(&tunnel) else {
             continue;
         };
         check.require(
-            stored.is_some_and(|own| published_ports(own).any(|port| key(port) == tunnel)),
-            format_args!("endpoint.ports[{at}].published_port"),
+            stored.is_some_and(|service| published_ports(service).any(|port| key(port) == tunnel)),
+            format_args!("endpoint.ports[{index}].published_port"),
             format_args!(
                 "port {port}/{} carries {what} between nodes, choose another",
                 protocol.name()
             ),
         );
     }
+
     let publishing = |&(port, protocol): &_| view.services_publishing(protocol, port..=port);
-    let rivals = wanted.keys().flat_map(publishing);
-    let rivals: BTreeMap<_, _> = rivals.map(|(_, service)| (service.id, service)).collect();
-    for other in rivals.into_values().filter(|s| Some(s.id) != id) {
+    let rivals: BTreeMap<_, _> =
+        wanted.keys().flat_map(publishing).map(|(_, service)| (service.id, service)).collect();
+    for other in rivals.into_values().filter(|rival| Some(rival.id) != id) {
         for port in published_ports(other).filter(|port| !is_given_up(other, port)) {
-            let Some(&(at, mode)) = wanted.get(&key(port)) else {
+            let Some(&(index, mode)) = wanted.get(&key(port)) else {
                 continue;
             };
             if mode == PublishMode::Host && port.publish_mode == PublishMode::Host {
                 continue;
             }
+
+            // Report each port once.
             wanted.remove(&key(port));
             check.fail(
-                format_args!("endpoint.ports[{at}].published_port"),
+                format_args!("endpoint.ports[{index}].published_port"),
                 format_args!(
                     "port {}/{} is published by service {}, choose another",
                     port.published_port,

@@ -32,15 +32,18 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     if let Some(container) = spec.task.container() {
         check_templates(&mut check, container, spec);
     }
+
     check_placement_options(&mut check, spec);
     check_timing(&mut check, spec);
     crate::shared_network::check_role(&mut check, spec);
+
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
             check_update(&mut check, name, config);
             check_global_start_first(&mut check, name, config, spec);
         }
     }
+
     check_networks(&mut check, "networks", &spec.networks);
     check_networks(&mut check, "task.networks", &spec.task.networks);
     if let Some(endpoint) = &spec.endpoint {
@@ -72,14 +75,14 @@ pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
 /// Returns warnings for settings that are valid but probably unintended.
 pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
-    let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let fixed: Vec<u32> = ports
-        .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
-        .map(|p| p.published_port)
+        .filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
+        .map(|port| port.published_port)
         .collect();
-    let first = |c: &Option<UpdateConfig>| c.is_some_and(|c| c.order == UpdateOrder::StartFirst);
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
-        if let (true, Some(port)) = (first(config), fixed.first()) {
+        let starts_first = config.is_some_and(|config| config.order == UpdateOrder::StartFirst);
+        if starts_first && let Some(port) = fixed.first() {
             check.fail(
                 format_args!("{name}.order"),
                 format_args!(
@@ -89,13 +92,15 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
             );
         }
     }
-    let mut ports = spec.endpoint.iter().flat_map(|e| &e.ports);
+
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ssh = (22, Protocol::Tcp, PublishMode::Ingress);
     check.require(
-        ports.all(|p| (p.published_port, p.protocol, p.publish_mode) != ssh),
+        ports.all(|port| (port.published_port, port.protocol, port.publish_mode) != ssh),
         "endpoint.ports",
         "port 22 of every node leads to this service, no longer to an SSH server there",
     );
+
     let resources = &spec.task.resources;
     if let (Some(limits), Some(reserved)) = (&resources.limits, &resources.reservations) {
         let exceeds = |reserved: i64, limit: i64| limit > 0 && reserved > limit;
@@ -106,24 +111,28 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
             "more is reserved than the limits let the task use",
         );
     }
+
     crate::lenient::warn(&mut check, spec);
     check.into_problems()
 }
 
 fn check_mode(check: &mut Check, spec: &ServiceSpec) {
-    let limit = |check: &mut Check, path: &str, number: u64| {
+    let check_limit = |check: &mut Check, path: &str, number: u64| {
         check.require(
             number <= REPLICAS_MAX,
             path,
             format_args!("{number} tasks: one service has at most {REPLICAS_MAX}"),
         );
     };
+
     match spec.mode {
-        ServiceMode::Replicated { replicas } => limit(check, "mode.replicated.replicas", replicas),
+        ServiceMode::Replicated { replicas } => {
+            check_limit(check, "mode.replicated.replicas", replicas)
+        }
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             let path = "mode.replicated_job";
-            limit(check, &format!("{path}.max_concurrent"), max_concurrent);
-            limit(check, &format!("{path}.total_completions"), total_completions);
+            check_limit(check, &format!("{path}.max_concurrent"), max_concurrent);
+            check_limit(check, &format!("{path}.total_completions"), total_completions);
             check.require(
                 max_concurrent > 0 || total_completions == 0,
                 format_args!("{path}.max_concurrent"),
@@ -132,6 +141,7 @@ fn check_mode(check: &mut Check, spec: &ServiceSpec) {
         }
         ServiceMode::Global | ServiceMode::GlobalJob => {}
     }
+
     check.require(
         !spec.mode.is_job() || (spec.update.is_none() && spec.rollback.is_none()),
         "update",
@@ -192,12 +202,15 @@ fn check_networks(check: &mut Check, path: &str, networks: &[NetworkAttachmentCo
 /// Checks the ports of the routing mesh. The mesh can forward only to tasks that have their own IP
 /// address, and must not take over the managers' port.
 fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAttachmentConfig]) {
-    let mut without = networks.iter().map(|network| network.target.as_str());
-    let without = without.find(|name| matches!(*name, "host" | "none"));
+    let network_without_address = networks
+        .iter()
+        .map(|network| network.target.as_str())
+        .find(|name| matches!(*name, "host" | "none"));
+
     let ports = endpoint.ports.iter().enumerate();
-    for (at, port) in ports.filter(|(_, p)| p.publish_mode == PublishMode::Ingress) {
-        let path = format!("endpoint.ports[{at}]");
-        if let Some(network) = without {
+    for (index, port) in ports.filter(|(_, port)| port.publish_mode == PublishMode::Ingress) {
+        let path = format!("endpoint.ports[{index}]");
+        if let Some(network) = network_without_address {
             check.fail(
                 format_args!("{path}.publish_mode"),
                 format_args!(
@@ -216,22 +229,23 @@ fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAtt
 
 fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
     let mut seen = BTreeSet::new();
-    for (at, port) in endpoint.ports.iter().enumerate() {
-        let path = format!("endpoint.ports[{at}]");
-        let number = |n: u32| n <= u32::from(u16::MAX);
+    for (index, port) in endpoint.ports.iter().enumerate() {
+        let path = format!("endpoint.ports[{index}]");
+        let is_port = |number: u32| number <= u32::from(u16::MAX);
         check.require(
-            port.target_port != 0 && number(port.target_port),
+            port.target_port != 0 && is_port(port.target_port),
             format_args!("{path}.target_port"),
             format_args!("{} is not a port, use 1 to 65535", port.target_port),
         );
         check.require(
-            number(port.published_port),
+            is_port(port.published_port),
             format_args!("{path}.published_port"),
             format_args!(
                 "{} is not a port, use 1 to 65535, or 0 to have one chosen",
                 port.published_port
             ),
         );
+
         check.require(
             port.publish_mode == PublishMode::Host || endpoint.mode == ResolutionMode::Vip,
             format_args!("{path}.publish_mode"),
@@ -245,6 +259,7 @@ fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
         if let Err(why) = check_scope(port) {
             check.fail(format_args!("{path}.name"), why);
         }
+
         let key = (port.published_port, port.protocol);
         check.require(
             port.published_port == 0 || seen.insert(key),

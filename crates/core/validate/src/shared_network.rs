@@ -65,9 +65,13 @@ pub(crate) fn check_owner(check: &mut Check, view: &State, spec: &ServiceSpec) {
     let Some(owner) = view.services().by_name(name).next() else {
         return;
     };
+
     let exact = &owner.spec.annotations.name;
+    if exact != name {
+        return fail(check, format!("the service is named {exact}, not {name}"));
+    }
+
     let text = match Role::of(&owner.spec) {
-        _ if exact != name => format!("the service is named {exact}, not {name}"),
         Some(Role::Member(next)) if next == spec.annotations.name => format!(
             "the services would join each other's network namespace in a cycle: {next} -> {name} \
              -> {next}"

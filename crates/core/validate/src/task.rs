@@ -62,6 +62,7 @@ pub(crate) fn check_task(check: &mut Check, spec: &TaskSpec) {
             check_generic(check, kind, !payload_type_url.is_empty() && !payload.is_empty())
         }
     }
+
     check_requirements(check, &spec.resources);
     if let Some(policy) = &spec.restart {
         check_restart(check, policy);
@@ -88,6 +89,7 @@ fn check_requirements(check: &mut Check, requirements: &ResourceRequirements) {
             check_resources(check, &format!("task.resources.{name}"), resources);
         }
     }
+
     let swappiness = requirements.memory_swappiness.unwrap_or(-1);
     check.require(
         (-1..=100).contains(&swappiness),
@@ -113,8 +115,9 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
         format_args!("{path}.memory_bytes"),
         format_args!("{memory_bytes} bytes: the least is 4 MiB"),
     );
-    for (at, resource) in generic.iter().enumerate() {
-        let path = format!("{path}.generic[{at}]");
+
+    for (index, resource) in generic.iter().enumerate() {
+        let path = format!("{path}.generic[{index}]");
         let kind = resource.kind();
         check.require(
             is_kind(kind),
@@ -124,6 +127,7 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
                  '-', '_', '.' or '/', such as gpu"
             ),
         );
+
         match resource {
             GenericResource::Discrete { value, .. } => check.require(
                 *value > 0,
@@ -162,15 +166,17 @@ fn check_placement(check: &mut Check, placement: &Placement) {
         "task.placement.constraints",
         format_args!("{} constraints: the most is {CONSTRAINTS_MAX}", placement.constraints.len()),
     );
-    for (at, text) in placement.constraints.iter().enumerate() {
+    for (index, text) in placement.constraints.iter().enumerate() {
         if let Err(error) = constraint::parse(text) {
-            check.fail(format_args!("task.placement.constraints[{at}]"), error);
+            check.fail(format_args!("task.placement.constraints[{index}]"), error);
         }
     }
+
     let mut seen = BTreeSet::new();
-    for (at, PlacementPreference::Spread { descriptor }) in placement.preferences.iter().enumerate()
+    for (index, PlacementPreference::Spread { descriptor }) in
+        placement.preferences.iter().enumerate()
     {
-        let path = format!("task.placement.preferences[{at}]");
+        let path = format!("task.placement.preferences[{index}]");
         check_spread(check, &path, descriptor);
         check.require(
             seen.insert(descriptor),

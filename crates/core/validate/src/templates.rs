@@ -43,31 +43,36 @@ pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: 
 pub(crate) fn check_supported(
     check: &mut Check,
     view: &State,
-    (stored, spec): (Option<&ServiceSpec>, &ServiceSpec),
+    stored: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
     may_run_on_stock_engine: impl Fn() -> bool,
 ) {
     let Some(container) = spec.task.container() else {
         return;
     };
-    let mut known = BTreeSet::new();
+
+    let mut exempt = BTreeSet::new();
     if let Some(stored) = stored.and_then(|spec| spec.task.container()) {
-        each_template(stored, |_, text| _ = known.insert(text));
-        each_file(view, stored, |_, text| _ = known.insert(text));
+        each_template(stored, |_, text| _ = exempt.insert(text));
+        each_file(view, stored, |_, text| _ = exempt.insert(text));
     }
+
     let sample_context = sample_context(spec);
     let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
     let is_rejected =
         |error: &TemplateError| matches!(error, TemplateError::Undefined(_)) || !*on_stock_engine;
+
     each_template(container, |path, text| {
-        if !known.contains(text)
+        if !exempt.contains(text)
             && let Err(error) = expand_text(text, &sample_context)
             && is_rejected(&error)
         {
             check.fail(path, format_args!("no node can expand it: {error}; {ESCAPE_HINT}"));
         }
     });
+
     each_file(view, container, |(kind, name), text| {
-        if !known.contains(text)
+        if !exempt.contains(text)
             && let Err(error) = expand_payload(text, &sample_context, &AnyLookup)
             && is_rejected(&error)
         {
@@ -82,6 +87,7 @@ pub(crate) fn check_supported(
             );
         }
     });
+
     check_references(check, view, stored, spec);
 }
 
@@ -105,20 +111,21 @@ fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, Str
     let Some(container) = spec.task.container() else {
         return missing;
     };
+
     let sample_context = sample_context(spec);
     each_file(view, container, |(kind, file), text| {
         // Skip templates with conditions or computed names: which files they read may depend on
         // values that only a node knows.
         if !has_block(text)
-            && let Err(TemplateError::Missing { kind: of, name }) =
+            && let Err(TemplateError::Missing { kind: missing_kind, name }) =
                 expand_payload(text, &sample_context, &ContainerLookup(container))
-            && matches!(of, "secret" | "config")
+            && matches!(missing_kind, "secret" | "config")
             && text.contains(&format!("\"{name}\""))
         {
             // The missing name is part of the template's text, so it is not quoted for a secret.
             let wanted = match kind {
-                "secret" => format!("a {of}"),
-                _ => format!("a {of} with the target {name:?}"),
+                "secret" => format!("a {missing_kind}"),
+                _ => format!("a {missing_kind} with the target {name:?}"),
             };
             let why =
                 format!("the template in {kind} {file} reads {wanted} that the service lacks");
@@ -157,21 +164,19 @@ impl Lookup for ContainerLookup<'_> {
 /// Returns a sample context for the task in slot 1.
 fn sample_context(spec: &ServiceSpec) -> TemplateContext {
     let service = &spec.annotations;
-    let some = || PLACEHOLDER.to_owned();
+    let placeholder = || PLACEHOLDER.to_owned();
     TemplateContext {
-        service_id: some(),
+        service_id: placeholder(),
         // A service may get its name later.
-        service_name: Some(service.name.clone())
-            .filter(|name| !name.is_empty())
-            .unwrap_or_else(some),
+        service_name: if service.name.is_empty() { placeholder() } else { service.name.clone() },
         service_labels: service.labels.clone(),
-        node_id: some(),
-        node_hostname: some(),
-        node_os: some(),
-        node_architecture: some(),
-        task_id: some(),
-        task_name: some(),
-        task_slot: if spec.mode.is_global() { some() } else { "1".to_owned() },
+        node_id: placeholder(),
+        node_hostname: placeholder(),
+        node_os: placeholder(),
+        node_architecture: placeholder(),
+        task_id: placeholder(),
+        task_name: placeholder(),
+        task_slot: if spec.mode.is_global() { placeholder() } else { "1".to_owned() },
     }
 }
 
@@ -191,41 +196,53 @@ fn each_file<'a>(
     mut visit: impl FnMut((&str, &str), &'a str),
 ) {
     let mut seen = BTreeSet::new();
-    let mut file = |which: (&'static str, &'a str), driver: &Option<Driver>, data: &'a [u8]| {
-        if driver.as_ref().is_some_and(|driver| !driver.name.is_empty())
-            && seen.insert(which)
-            && let Ok(text) = str::from_utf8(data)
-        {
-            visit(which, text);
-        }
-    };
-    for secret in spec.secrets.iter().filter_map(|s| view.secrets().get(s.secret_id)) {
+    let mut visit_if_templated =
+        |kind_and_name: (&'static str, &'a str), driver: &Option<Driver>, data: &'a [u8]| {
+            if driver.as_ref().is_some_and(|driver| !driver.name.is_empty())
+                && seen.insert(kind_and_name)
+                && let Ok(text) = str::from_utf8(data)
+            {
+                visit(kind_and_name, text);
+            }
+        };
+
+    for secret in
+        spec.secrets.iter().filter_map(|reference| view.secrets().get(reference.secret_id))
+    {
         let spec = &secret.spec;
-        file(("secret", &spec.annotations.name), &spec.templating, spec.data.expose());
+        visit_if_templated(
+            ("secret", &spec.annotations.name),
+            &spec.templating,
+            spec.data.expose(),
+        );
     }
-    for config in spec.configs.iter().filter_map(|c| view.configs().get(c.config_id)) {
+    for config in
+        spec.configs.iter().filter_map(|reference| view.configs().get(reference.config_id))
+    {
         let spec = &config.spec;
-        file(("config", &spec.annotations.name), &spec.templating, &spec.data);
+        visit_if_templated(("config", &spec.annotations.name), &spec.templating, &spec.data);
     }
 }
 
 /// Calls `visit` with the path and text of each field that nodes expand.
 fn each_template<'a>(spec: &'a ContainerSpec, mut visit: impl FnMut(String, &'a str)) {
     visit(format!("{PATH}.hostname"), &spec.hostname);
-    for (at, line) in spec.env.iter().enumerate() {
-        visit(format!("{PATH}.env[{at}]"), line);
+    for (index, line) in spec.env.iter().enumerate() {
+        visit(format!("{PATH}.env[{index}]"), line);
     }
-    for (at, mount) in spec.mounts.iter().enumerate() {
-        let path = format!("{PATH}.mounts[{at}]");
+
+    for (index, mount) in spec.mounts.iter().enumerate() {
+        let path = format!("{PATH}.mounts[{index}]");
         visit(format!("{path}.source"), &mount.source);
         visit(format!("{path}.target"), &mount.target);
+
         let Some(volume) = &mount.volume else {
             continue;
         };
         for (key, value) in &volume.labels {
             visit(format!("{path}.volume.labels.{key}"), value);
         }
-        for (key, value) in volume.driver.iter().flat_map(|d| &d.options) {
+        for (key, value) in volume.driver.iter().flat_map(|driver| &driver.options) {
             visit(format!("{path}.volume.driver.options.{key}"), value);
         }
     }

@@ -31,6 +31,7 @@ pub(crate) fn check_timing(check: &mut Check, spec: &ServiceSpec) {
         );
         check_schedule(check, schedule);
     }
+
     check_dependencies(check, spec);
     check.require(
         !spec.mode.is_job() || spec.options.progress_deadline.is_none(),
@@ -59,10 +60,12 @@ fn check_schedule(check: &mut Check, schedule: &Schedule) {
             ),
         ),
     }
+
     let zone = Schedule { time_zone: schedule.time_zone.clone(), ..Schedule::of("* * * * *") };
     if let Err(error) = Calendar::of(&zone) {
         check.fail("options.schedule.time_zone", error);
     }
+
     check.require(
         schedule.history <= SCHEDULE_HISTORY_MAX,
         "options.schedule.history",
@@ -80,17 +83,18 @@ fn check_dependencies(check: &mut Check, spec: &ServiceSpec) {
         "options.depends_on",
         format_args!("{} services: the most is {DEPENDENCIES_MAX}", wanted.len()),
     );
-    let own = &spec.annotations.name;
+
+    let own_name = &spec.annotations.name;
     let mut seen = BTreeSet::new();
-    for (at, Dependency { service, .. }) in wanted.iter().enumerate() {
-        let path = format!("options.depends_on[{at}]");
+    for (index, Dependency { service, .. }) in wanted.iter().enumerate() {
+        let path = format!("options.depends_on[{index}]");
         check.require(
             is_service_name(service),
             &path,
             format_args!("{service:?} is not the name of a service"),
         );
         check.require(
-            !service.eq_ignore_ascii_case(own),
+            !service.eq_ignore_ascii_case(own_name),
             &path,
             "a service cannot wait for itself",
         );
@@ -114,8 +118,9 @@ pub(crate) fn check_timing_refs(check: &mut Check, view: &State, spec: &ServiceS
             "it is never due again: its year is over",
         );
     }
-    for (at, dependency) in spec.options.depends_on.iter().enumerate() {
-        let path = format!("options.depends_on[{at}]");
+
+    for (index, dependency) in spec.options.depends_on.iter().enumerate() {
+        let path = format!("options.depends_on[{index}]");
         check_condition(check, &path, view, dependency);
         if let Some(cycle) = cycle(view, spec, dependency) {
             check.fail(
@@ -131,7 +136,8 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
     let Some(other) = view.services().by_name(name).next() else {
         return;
     };
-    let (is, instead) = if other.spec.mode.is_job() {
+
+    let (kind, instead) = if other.spec.mode.is_job() {
         ("a job", DependencyCondition::Completed)
     } else {
         ("not a job", DependencyCondition::Healthy)
@@ -140,7 +146,7 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
         [instead, DependencyCondition::Started].contains(&dependency.condition),
         path,
         format_args!(
-            "service {name} is {is} and never {}: write {name}:{instead}",
+            "service {name} is {kind} and never {}: write {name}:{instead}",
             dependency.condition
         ),
     );
@@ -148,24 +154,25 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
 
 /// Returns the dependency cycle that starts with `first`, if there is one.
 fn cycle(view: &State, spec: &ServiceSpec, first: &Dependency) -> Option<String> {
-    let own = spec.annotations.name.to_lowercase();
+    let own_name = spec.annotations.name.to_lowercase();
     let mut seen = BTreeSet::new();
-    let mut ways = vec![vec![first.service.clone()]];
-    while let Some(way) = ways.pop() {
-        let name = way.last()?.to_lowercase();
-        if name == own {
-            let names = [&spec.annotations.name].into_iter().chain(&way);
-            let names: Vec<&str> = names.map(String::as_str).collect();
+    let mut paths = vec![vec![first.service.clone()]];
+    while let Some(path) = paths.pop() {
+        let name = path.last()?.to_lowercase();
+        if name == own_name {
+            let names: Vec<&str> =
+                [&spec.annotations.name].into_iter().chain(&path).map(String::as_str).collect();
             return Some(names.join(" -> "));
         }
         if !seen.insert(name.clone()) {
             continue;
         }
+
         let next = view.services().by_name(&name).next();
-        for dependency in next.iter().flat_map(|s| &s.spec.options.depends_on) {
-            let mut way = way.clone();
-            way.push(dependency.service.clone());
-            ways.push(way);
+        for dependency in next.iter().flat_map(|service| &service.spec.options.depends_on) {
+            let mut longer = path.clone();
+            longer.push(dependency.service.clone());
+            paths.push(longer);
         }
     }
     None
@@ -176,10 +183,13 @@ pub(crate) fn warn_deadline(check: &mut Check, spec: &ServiceSpec) {
     let Some(deadline) = spec.options.progress_deadline.filter(|d| !d.is_zero()) else {
         return;
     };
-    let order = spec.update.map_or(UpdateOrder::default(), |u| u.order);
-    let container = spec.task.container();
-    let grace = container.and_then(|c| c.stop_grace_period);
-    let grace = grace.unwrap_or(defaults::STOP_GRACE_PERIOD);
+
+    let order = spec.update.map_or(UpdateOrder::default(), |update| update.order);
+    let grace = spec
+        .task
+        .container()
+        .and_then(|container| container.stop_grace_period)
+        .unwrap_or(defaults::STOP_GRACE_PERIOD);
     check.require(
         order == UpdateOrder::StartFirst || grace < deadline,
         "options.progress_deadline",

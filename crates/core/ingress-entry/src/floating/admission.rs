@@ -41,25 +41,26 @@ fn refuse(address: &mut FloatingAddress, reason: &str, now: Timestamp) {
 /// Gives the address its first holder, unless a machine has it already or no node can hold it.
 pub(super) fn probe(
     state: &State,
-    all: &[FloatingAddress],
+    addresses: &[FloatingAddress],
     address: &mut FloatingAddress,
     now: Timestamp,
 ) {
     let reports = reports(state, address);
-    let owner = reports.iter().find(|(_, r)| r.state == AddressState::Own);
-    let rival = reports.iter().find(|(_, r)| !r.rival.is_empty());
-    let user = match (owner, rival) {
+    let owner = reports.iter().find(|(_, report)| report.state == AddressState::Own);
+    let rival = reports.iter().find(|(_, report)| !report.rival.is_empty());
+    let conflict = match (owner, rival) {
         (Some((name, _)), _) => Some(format!("it is an address of node {name}")),
         (_, Some((_, report))) => Some(format!("another machine ({}) has it", report.rival)),
         (None, None) => None,
     };
-    if let Some(user) = user {
-        return refuse(address, &format!("{user}\nhint: {OTHER_ADDRESS}"), now);
+    if let Some(conflict) = conflict {
+        return refuse(address, &format!("{conflict}\nhint: {OTHER_ADDRESS}"), now);
     }
+
     let waited = now.since(address.changed_at);
     let connected = state.nodes().iter().filter(|node| is_connected(node));
     let is_complete = !reports.is_empty() && reports.len() == connected.count();
-    match successor(state, all, address) {
+    match successor(state, addresses, address) {
         Some(node) if is_complete || waited >= REPORT_WAIT => {
             assign(address, node.id, "added".to_owned(), now);
             address.phase = Phase::Verifying;
@@ -92,36 +93,43 @@ fn no_holder(state: &State, address: &FloatingAddress) -> String {
 
 /// Puts the address in service once traffic arrives at its holder.
 pub(super) fn verify(state: &State, address: &mut FloatingAddress, now: Timestamp) {
-    let is_late = now.since(address.changed_at) >= PHASE_TIMEOUT;
+    if !address.routing.error.is_empty() {
+        let error = address.routing.error.clone();
+        return refuse(address, &error, now);
+    }
+
     let holder = address.holder.and_then(|id| state.nodes().get(id));
     let cannot_hold = holder.is_some_and(|node| {
         let verdict = check(state, address, node);
         matches!(verdict, Err(Unfit::Failed(_) | Unfit::UnknownToProvider))
     });
-    let reports = reports(state, address);
-    let witnesses = reports.iter().map(|(_, report)| *report);
-    let witnesses = witnesses.filter(|r| r.state == AddressState::Standby);
-    let seen: Vec<_> = witnesses.map(|report| report.is_reachable).collect();
-    let is_unchecked = seen.is_empty() || address.provider.is_some();
-    let refusal = if !address.routing.error.is_empty() {
-        address.routing.error.clone()
-    } else if cannot_hold {
-        no_holder(state, address)
-    } else if !is_served(state, address) {
-        if !is_late {
-            return;
-        }
-        "its holder or its provider did not confirm it in time".to_owned()
-    } else if !is_unchecked && seen.iter().all(|seen| *seen == Some(false)) {
-        format!(
-            "the other nodes cannot reach it on its holder, so the network probably drops \
-             addresses that it did not assign\nhint: {OTHER_WAYS}"
-        )
-    } else {
-        if is_unchecked || is_late || seen.contains(&Some(true)) {
-            address.phase = Phase::Active;
+    if cannot_hold {
+        let reason = no_holder(state, address);
+        return refuse(address, &reason, now);
+    }
+
+    let is_late = now.since(address.changed_at) >= PHASE_TIMEOUT;
+    if !is_served(state, address) {
+        if is_late {
+            refuse(address, "its holder or its provider did not confirm it in time", now);
         }
         return;
-    };
-    refuse(address, &refusal, now);
+    }
+
+    // Each standby node reports whether it reaches the address on its holder.
+    let reachability: Vec<_> = reports(state, address)
+        .iter()
+        .filter(|(_, report)| report.state == AddressState::Standby)
+        .map(|(_, report)| report.is_reachable)
+        .collect();
+    let is_unchecked = reachability.is_empty() || address.provider.is_some();
+    if !is_unchecked && reachability.iter().all(|result| *result == Some(false)) {
+        let reason = format!(
+            "the other nodes cannot reach it on its holder, so the network probably drops \
+             addresses that it did not assign\nhint: {OTHER_WAYS}"
+        );
+        refuse(address, &reason, now);
+    } else if is_unchecked || is_late || reachability.contains(&Some(true)) {
+        address.phase = Phase::Active;
+    }
 }

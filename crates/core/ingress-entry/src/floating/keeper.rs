@@ -152,24 +152,29 @@ impl Keeper {
     pub fn step(&mut self, seen: Observation, claims: &[Claim], now: Duration) -> Vec<Effect> {
         self.failure.take_if(|(_, until)| *until <= now);
         self.duty_age = now.saturating_sub(*self.duty_since.get_or_insert(now));
+
         let is_taken = claims.iter().any(|claim| claim.is_announcement);
         let remove_if = |is_due: bool| {
             if is_due && seen.placement.is_some() { vec![Effect::Remove] } else { Vec::new() }
         };
+
         match self.duty() {
             Duty::Keep => remove_if(is_taken),
             // Until the successor has announced the address, visitors still arrive here.
             Duty::Standby | Duty::Verify(_) => {
                 remove_if(is_taken || self.duty_age >= HANDOVER_TIMEOUT)
             }
-            _ if seen.is_own || self.failure.is_some() => Vec::new(),
+            Duty::Accept | Duty::Probe | Duty::Hold if seen.is_own || self.failure.is_some() => {
+                Vec::new()
+            }
             Duty::Accept if seen.placement == Some(Placement::Loopback) => Vec::new(),
             Duty::Accept => [remove_if(true), vec![Effect::AddToLoopback]].concat(),
-            _ if !seen.is_on_link => Vec::new(),
+            Duty::Probe | Duty::Hold if !seen.is_on_link => Vec::new(),
             Duty::Probe => self.probe(claims, now),
             Duty::Hold if seen.placement == Some(Placement::Link) => self.announce(claims, now),
             Duty::Hold => {
-                (self.sent, self.next_send) = (0, now);
+                self.sent = 0;
+                self.next_send = now;
                 let announce = self.announce(&[], now);
                 [remove_if(true), vec![Effect::AddToLink], announce].concat()
             }
@@ -215,18 +220,28 @@ impl Keeper {
     /// Returns the report for the leader, or `None` while the node is still listening.
     pub fn report(&self, seen: Observation) -> Option<AddressReport> {
         let is_standby = matches!(self.duty(), Duty::Standby | Duty::Verify(_));
-        let state = match seen.placement {
-            _ if seen.is_own => AddressState::Own,
-            _ if self.failure.is_some() => AddressState::Failed,
+        let state = if seen.is_own {
+            AddressState::Own
+        } else if self.failure.is_some() {
+            AddressState::Failed
+        } else if seen.placement == Some(Placement::Link)
+            && self.is_paused
+            && self.duty_age < HANDOVER_TIMEOUT
+        {
             // The address may be a leftover that the original cluster announces elsewhere.
-            Some(Placement::Link) if self.is_paused && self.duty_age < HANDOVER_TIMEOUT => {
-                return None;
-            }
-            Some(Placement::Link | Placement::Loopback) if !is_standby => AddressState::Holding,
-            _ if !seen.is_on_link => AddressState::OffLink,
-            _ if self.duty() == Duty::Probe && self.sent <= PROBES => return None,
-            _ => AddressState::Standby,
+            return None;
+        } else if matches!(seen.placement, Some(Placement::Link | Placement::Loopback))
+            && !is_standby
+        {
+            AddressState::Holding
+        } else if !seen.is_on_link {
+            AddressState::OffLink
+        } else if self.duty() == Duty::Probe && self.sent <= PROBES {
+            return None;
+        } else {
+            AddressState::Standby
         };
+
         let rival = self.rival.as_ref().filter(|rival| {
             self.duty() == Duty::Probe || rival.last_heard >= rival.first_heard + RIVAL_TIME
         });

@@ -117,11 +117,12 @@ pub enum Verdict {
 impl Intent {
     /// Compares the goal with the records at the host and at its [`mark_name`].
     pub fn verdict(&self, at_host: &NameRecords, at_mark: &NameRecords) -> Verdict {
-        let texts = at_mark.texts.iter();
-        let marks: Vec<_> = texts.filter(|t| t.starts_with(MARK_PREFIX)).collect();
+        let marks: Vec<_> =
+            at_mark.texts.iter().filter(|text| text.starts_with(MARK_PREFIX)).collect();
         let conflict = self.conflict(at_host, &marks);
         let remove = |text: &String| RecordChange::RemoveText(mark_name(&self.host), text.clone());
         let set = |addresses| RecordChange::SetAddresses(self.host.clone(), addresses);
+
         let wanted = match &self.goal {
             Goal::Publish(wanted) => wanted,
             Goal::Delete if conflict.is_some() || marks.is_empty() => return Verdict::Reached,
@@ -131,26 +132,29 @@ impl Intent {
                 return Verdict::Write(changes.chain(marks.into_iter().map(remove)).collect());
             }
         };
+
         if at_mark.alias.is_some() {
             let name = mark_name(&self.host);
             return Verdict::Foreign(format!("{name} has a CNAME record; delete it"));
         }
-        match conflict {
-            _ if self.is_adopting => {}
-            Some(conflict) => {
+        if !self.is_adopting {
+            if let Some(conflict) = conflict {
                 return Verdict::Foreign(format!(
                     "{conflict}; to take the name over, run `swarmctl ingress dns adopt {}`",
                     self.host
                 ));
             }
-            None if at_host.addresses == *wanted => return Verdict::Reached,
-            None => {}
+            if at_host.addresses == *wanted {
+                return Verdict::Reached;
+            }
         }
+
         // The mark goes first, so that the cluster's own addresses never look foreign.
-        let own = self.mark.to_string();
-        let is_marked = marks.contains(&&own);
-        let stale = marks.into_iter().filter(|text| **text != own).map(remove);
-        let add = (!is_marked).then(|| RecordChange::AddText(mark_name(&self.host), own.clone()));
+        let own_mark = self.mark.to_string();
+        let is_marked = marks.contains(&&own_mark);
+        let stale = marks.into_iter().filter(|text| **text != own_mark).map(remove);
+        let add =
+            (!is_marked).then(|| RecordChange::AddText(mark_name(&self.host), own_mark.clone()));
         let changes = add.into_iter().chain(stale).chain([set(wanted.clone())]);
         Verdict::Write(changes.collect())
     }

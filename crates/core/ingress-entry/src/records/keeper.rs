@@ -116,12 +116,14 @@ impl Keeper {
         let ingress = state.enabled_ingress();
         let zones = ingress.map_or(&[][..], |ingress| &ingress.dns_zones);
         self.visits.retain(|name, _| zones.iter().any(|zone| zone.name == *name));
+
         let mut round = Round {
             state,
             pool: &self.pool,
             now,
             wake_at: self.pool.next_settling(now).unwrap_or(Timestamp::MAX),
         };
+
         let mut passes = Vec::new();
         for zone in zones.iter().filter(|zone| !zone.is_paused) {
             let visits = self.visits.entry(zone.name.clone()).or_default();
@@ -137,18 +139,23 @@ impl Keeper {
                 passes.push(pass);
             }
         }
+
         let mut probes = Vec::new();
-        if let Some(ingress) = ingress.filter(|_| zones.iter().any(Zone::is_managed))
+        if let Some(ingress) = ingress
+            && zones.iter().any(Zone::is_managed)
             && round.has_passed(self.probed_at, PROBE_PERIOD)
         {
             self.probed_at = now;
             round.wake_at = round.wake_at.min(now.plus(PROBE_PERIOD));
+
             // A connection to the leader's own address would not leave its machine.
-            let own = state.nodes().get(self.leader).map(|n| public_addresses(n));
-            let (own, port) = (own.unwrap_or_default(), ingress.settings.https_port);
-            let others = self.pool.addresses().filter(|other| !own.contains(other));
+            let leader = state.nodes().get(self.leader);
+            let leader_addresses = leader.map(|node| public_addresses(node)).unwrap_or_default();
+            let port = ingress.settings.https_port;
+            let others = self.pool.addresses().filter(|other| !leader_addresses.contains(other));
             probes.extend(others.map(|address| SocketAddr::new(address, port)));
         }
+
         Plan { passes, probes, wake_at: round.wake_at }
     }
 
@@ -164,6 +171,7 @@ impl Keeper {
         let Some(visits) = visits.filter(|visits| visits.settings.0 == report.access) else {
             return;
         };
+
         let written_at = &mut visits.written_at;
         written_at.retain(|_, at| due(*at, WRITE_PAUSE, now) > now);
         for (intent, outcome) in &report.outcomes {
@@ -171,13 +179,16 @@ impl Keeper {
                 written_at.insert(intent.host.clone(), now);
             }
         }
+
         let Some(failure) = &report.failure else {
-            (visits.failures, visits.failed_at) = (0, Timestamp::ZERO);
+            visits.failures = 0;
+            visits.failed_at = Timestamp::ZERO;
             return;
         };
-        let asked = failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
-        visits.pause = RETRY_BACKOFF.delay(visits.failures).max(asked);
-        (visits.failures, visits.failed_at) = (visits.failures.saturating_add(1), now);
+        let requested_pause = failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+        visits.pause = RETRY_BACKOFF.delay(visits.failures).max(requested_pause);
+        visits.failures = visits.failures.saturating_add(1);
+        visits.failed_at = now;
         // The interrupted pass may have left a write half done.
         visits.audited_at = Timestamp::ZERO;
     }
@@ -197,18 +208,24 @@ impl Round<'_> {
         if !self.has_passed(visits.failed_at, visits.pause) {
             return None;
         }
+
         let is_audit_due = self.has_passed(visits.audited_at, AUDIT_PERIOD);
-        let (mut changes, mut audits) = (Vec::new(), Vec::new());
-        for (host, name) in zone.names.iter().filter(|_| zone.manages_records) {
+        let mut changes = Vec::new();
+        let mut audits = Vec::new();
+        let managed_names = zone.manages_records.then_some(&zone.names);
+        for (host, name) in managed_names.into_iter().flatten() {
             let Some(intent) = self.intent(zone, host, name) else {
                 continue;
             };
             let is_change = match &intent.goal {
                 Goal::Delete => true,
                 // A foreign name, or one that the provider has never taken, waits for an audit.
-                _ if !intent.was_ours && !name.problem.is_empty() => name.is_adopting,
+                Goal::Publish(_) if !intent.was_ours && !name.problem.is_empty() => {
+                    name.is_adopting
+                }
                 Goal::Publish(wanted) => name.is_adopting || *wanted != name.addresses,
             };
+
             let attempted_at = visits.written_at.get(host).copied().unwrap_or_default();
             if (is_change || is_audit_due)
                 && self.has_passed(name.changed_at, WRITE_PAUSE)
@@ -217,6 +234,7 @@ impl Round<'_> {
                 if is_change { changes.push(intent) } else { audits.push(intent) }
             }
         }
+
         // Names that visitors already use come first.
         changes.sort_by_key(|intent: &Intent| !intent.was_ours);
         if changes.len() > CHANGES_MAX {
@@ -226,6 +244,7 @@ impl Round<'_> {
             visits.audited_at = self.now;
             self.wake_at = self.wake_at.min(self.now.plus(AUDIT_PERIOD));
         }
+
         let checks_credentials =
             !zone.problem.is_empty() || self.has_passed(zone.checked_at, CHECK_PERIOD);
         let has_work = checks_credentials || !changes.is_empty() || !audits.is_empty();
@@ -244,13 +263,17 @@ impl Round<'_> {
         let was_ours = !name.addresses.is_empty();
         let is_unused = name.unrouted_at.is_set()
             && (!was_ours || self.has_passed(name.unrouted_at, UNROUTED_GRACE));
+
         let (goal, reason) = if is_unused {
             (Goal::Delete, String::new())
         } else {
-            // A new name starts with what the other names of its zone have.
-            let mut sets = zone.names.values().map(|other| &other.addresses);
-            let model = (!was_ours).then(|| sets.find(|set| !set.is_empty()));
-            let published = model.flatten().unwrap_or(&name.addresses);
+            let published = if was_ours {
+                &name.addresses
+            } else {
+                // A new name starts with what the other names of its zone have.
+                let mut sets = zone.names.values().map(|other| &other.addresses);
+                sets.find(|set| !set.is_empty()).unwrap_or(&name.addresses)
+            };
             let wanted = self.pool.wanted(published, self.now);
             if wanted.is_empty() {
                 return None;
@@ -258,6 +281,7 @@ impl Round<'_> {
             let reason = self.reason(name, &wanted);
             (Goal::Publish(wanted), reason)
         };
+
         Some(Intent {
             host: host.to_owned(),
             goal,
@@ -277,6 +301,7 @@ impl Round<'_> {
         } else if name.addresses == *wanted {
             return "the records had been changed from elsewhere".to_owned();
         }
+
         let removed = name.addresses.difference(wanted);
         let changed = removed.chain(wanted.difference(&name.addresses));
         let mut causes = Vec::new();

@@ -67,6 +67,7 @@ fn store(zone: &mut Zone, intent: &Intent, outcome: &Outcome, now: Timestamp) {
     let Some(name) = zone.names.get_mut(&intent.host) else {
         return;
     };
+
     match (outcome, &intent.goal) {
         (Outcome::Failed(why), _) => return name.problem.clone_from(why),
         (Outcome::Foreign(why), _) => {
@@ -74,15 +75,20 @@ fn store(zone: &mut Zone, intent: &Intent, outcome: &Outcome, now: Timestamp) {
             name.problem.clone_from(why);
         }
         // If the route has returned meanwhile, the name is added again as a new one.
-        (_, Goal::Delete) => return drop(zone.names.remove(&intent.host)),
+        (_, Goal::Delete) => {
+            zone.names.remove(&intent.host);
+            return;
+        }
         (_, Goal::Publish(addresses)) => {
             // The write of a former leader may have landed without its report.
             if *outcome == Outcome::Written || name.addresses != *addresses {
-                (name.changed_at, name.reason) = (now, intent.reason.clone());
+                name.changed_at = now;
+                name.reason = intent.reason.clone();
             }
             name.addresses.clone_from(addresses);
             name.problem.clear();
         }
     }
+
     name.is_adopting &= !intent.is_adopting;
 }

@@ -18,6 +18,7 @@ pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Valu
     use Value::{Bool, Labels, Text};
     let labels = &scope.context.service_labels;
     let count = |count: usize| Value::Number(i64::try_from(count).unwrap_or(i64::MAX));
+
     Ok(match (name, args) {
         ("not", [value]) => Bool(!scope.is_true(value)),
         ("eq", [first, rest @ ..]) if !rest.is_empty() => {

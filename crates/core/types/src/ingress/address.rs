@@ -22,6 +22,7 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
             format!("{text:?} is not an IP address")
         });
     };
+
     let address = address.to_canonical();
     let is_special = match address {
         IpAddr::V4(v4) => v4.is_link_local() || matches!(v4.octets()[0], 0 | 240..),

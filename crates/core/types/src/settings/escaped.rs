@@ -102,17 +102,19 @@ pub fn keep(old: &ServiceSpec, new: &mut ServiceSpec) {
     if kept.is_empty() {
         return;
     }
+
     let is_kept = |name: Name<'_>| kept.contains(&name);
     if let Some(container) = new.task.container_mut() {
         escape_labels(Carrier::ContainerLabel, &mut container.labels, is_kept);
-        for volume in container.mounts.iter_mut().flat_map(|m| &mut m.volume) {
+        for volume in container.mounts.iter_mut().flat_map(|mount| &mut mount.volume) {
             escape_labels(Carrier::VolumeLabel, &mut volume.labels, is_kept);
         }
     }
-    for port in new.endpoint.iter_mut().flat_map(|e| &mut e.ports) {
+    for port in new.endpoint.iter_mut().flat_map(|endpoint| &mut endpoint.ports) {
         escape_port(port, is_kept);
     }
-    for name in kept.iter().filter(|n| n.carrier == Carrier::ServiceLabel) {
+
+    for name in kept.iter().filter(|name| name.carrier == Carrier::ServiceLabel) {
         if let Some(key) = name.key.strip_prefix(route::LABEL_PREFIX)
             && let Ok(route) = name.value.parse::<Route>()
             && new.options.routes.get(key) == Some(&route)

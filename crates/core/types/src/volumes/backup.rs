@@ -178,22 +178,23 @@ impl FromStr for Retention {
         let rules = text.split(|c: char| c == ',' || c.is_whitespace());
         for rule in rules.filter(|rule| !rule.is_empty()) {
             let (period, count) = rule.split_once('=').unwrap_or((rule, ""));
-            let is_it = |known: &&str| known.eq_ignore_ascii_case(period);
-            let known = Self::PERIODS.iter().position(is_it);
-            let (Some(at), Ok(count)) = (known, count.parse::<u16>()) else {
+            let known = Self::PERIODS.iter().position(|known| known.eq_ignore_ascii_case(period));
+            let (Some(index), Ok(count)) = (known, count.parse::<u16>()) else {
                 return Err(format!(
                     "expected PERIOD=COUNT with one of the periods {}, not {rule:?}",
                     Self::PERIODS.join(", ")
                 ));
             };
-            if counts[at].replace(u32::from(count)).is_some() {
+            if counts[index].replace(u32::from(count)).is_some() {
                 return Err(format!("{period} is given twice"));
             }
         }
+
         let retention = Self(counts.map(Option::unwrap_or_default));
-        let keeps_any = retention.rules().next().is_some();
-        let nothing = || "it would keep no backup".to_owned();
-        keeps_any.then_some(retention).ok_or_else(nothing)
+        if retention.rules().next().is_none() {
+            return Err("it would keep no backup".to_owned());
+        }
+        Ok(retention)
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) fn split(mut text: &str) -> Result<Vec<Field<'_>>, String> {
         // A path in the short form may contain an equals sign.
         let pair = part.split_once('=').filter(|(key, _)| !key.contains('/'));
         let quoted = pair.and_then(|(key, _)| text[key.len() + 1..].trim_start().strip_prefix('"'));
+
         fields.push(match (pair, quoted) {
             (None, _) => (part.trim(), None),
             (Some((key, value)), None) => (key.trim(), Some(value.trim().into())),
@@ -26,6 +27,7 @@ pub(super) fn split(mut text: &str) -> Result<Vec<Field<'_>>, String> {
                 (key.trim(), Some(value.into()))
             }
         });
+
         match rest.strip_prefix(',') {
             Some(next) => text = next,
             None => return Ok(fields),

@@ -42,10 +42,12 @@ impl FromStr for Replication {
         if text == "false" {
             return Ok(Self::Off);
         }
+
         let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
         let (number, suffix) = text.split_at(text.find(|c| !is_numeric(c)).unwrap_or(text.len()));
         let number: f64 = number.parse().map_err(|_| EXPECTED)?;
         let unit = unit(suffix.trim_start()).ok_or(EXPECTED)?;
+
         // The cast saturates, and every size within the limits is exact.
         match (number * unit as f64).ceil() as u64 {
             ..SIZE_MIN => Err("the size must be at least 64M"),
