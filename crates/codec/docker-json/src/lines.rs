@@ -39,17 +39,18 @@ impl Assembler {
         let context = message.context.unwrap_or_default();
         let key = (context.task_id.clone(), stderr);
         let attrs: Vec<_> =
-            message.attrs.iter().map(|a| format!("{}={}", a.key, a.value)).collect();
-        let begun = Line {
+            message.attrs.iter().map(|attr| format!("{}={}", attr.key, attr.value)).collect();
+        let empty_line = Line {
             context,
             at: to_timestamp(message.timestamp.as_ref()),
             stderr,
             attrs: attrs.join(","),
             data: Vec::new(),
         };
+
         let mut lines = Vec::new();
         for piece in message.data.split_inclusive(|byte| *byte == b'\n') {
-            let line = self.open.entry(key.clone()).or_insert_with(|| begun.clone());
+            let line = self.open.entry(key.clone()).or_insert_with(|| empty_line.clone());
             line.data.extend_from_slice(piece);
             if line.data.ends_with(b"\n") || line.data.len() >= LINE_BYTES_MAX {
                 lines.extend(self.open.remove(&key).map(without_line_feed));

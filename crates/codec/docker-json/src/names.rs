@@ -22,14 +22,15 @@ pub fn choose<T>(
 ) -> Result<Option<T>, Ambiguous> {
     let rank = |object: &T| {
         let (id, name) = id_and_name(object);
-        let ways = [
+        let criteria = [
             id == wanted,
             name == wanted,
             name.eq_ignore_ascii_case(wanted),
             !wanted.is_empty() && id.starts_with(wanted),
         ];
-        ways.iter().position(|holds| *holds)
+        criteria.iter().position(|holds| *holds)
     };
+
     let Some(best) = found.iter().filter_map(rank).min() else {
         return Ok(None);
     };
@@ -38,12 +39,13 @@ pub fn choose<T>(
     if count == 1 {
         return Ok(found.pop());
     }
-    let shown = found.iter().take(CANDIDATES_SHOWN_MAX).map(&id_and_name);
-    let shown = shown.map(|(id, name)| match name {
-        "" => id.to_owned(),
-        name => format!("{id} ({name})"),
-    });
-    let shown: Vec<_> = shown.collect();
+
+    let shown: Vec<_> = found
+        .iter()
+        .take(CANDIDATES_SHOWN_MAX)
+        .map(&id_and_name)
+        .map(|(id, name)| if name.is_empty() { id.to_owned() } else { format!("{id} ({name})") })
+        .collect();
     let more = if count > shown.len() { ", …" } else { "" };
     Err(Ambiguous(format!(
         "{kind} {wanted} is ambiguous ({count} matches): {}{more}; use an id",

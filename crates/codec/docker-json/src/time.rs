@@ -18,19 +18,31 @@ pub fn to_duration(value: &prost_types::Duration) -> Duration {
 /// Formats an approximate duration, such as "3 minutes" or "About an hour".
 pub fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
-    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
+    let minutes = seconds / 60;
+    let hours = (seconds + 1800) / 3600;
     let days = hours / 24;
-    match () {
-        () if seconds < 1 => "Less than a second".into(),
-        () if seconds == 1 => "1 second".into(),
-        () if seconds < 60 => format!("{seconds} seconds"),
-        () if minutes == 1 => "About a minute".into(),
-        () if minutes < 60 => format!("{minutes} minutes"),
-        () if hours == 1 => "About an hour".into(),
-        () if hours < 48 => format!("{hours} hours"),
-        () if days < 14 => format!("{days} days"),
-        () if days < 60 => format!("{} weeks", days / 7),
-        () if days < 730 => format!("{} months", days / 30),
-        () => format!("{} years", days / 365),
+
+    if seconds < 1 {
+        "Less than a second".into()
+    } else if seconds == 1 {
+        "1 second".into()
+    } else if seconds < 60 {
+        format!("{seconds} seconds")
+    } else if minutes == 1 {
+        "About a minute".into()
+    } else if minutes < 60 {
+        format!("{minutes} minutes")
+    } else if hours == 1 {
+        "About an hour".into()
+    } else if hours < 48 {
+        format!("{hours} hours")
+    } else if days < 14 {
+        format!("{days} days")
+    } else if days < 60 {
+        format!("{} weeks", days / 7)
+    } else if days < 730 {
+        format!("{} months", days / 30)
+    } else {
+        format!("{} years", days / 365)
     }
 }

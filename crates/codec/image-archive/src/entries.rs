@@ -36,6 +36,7 @@ impl Entries {
     pub(crate) fn read(file: &mut (impl Read + Seek)) -> Result<Self, ArchiveError> {
         check_headers(file)?;
         file.rewind()?;
+
         let mut entries = BTreeMap::new();
         for entry in tar::Archive::new(file).entries_with_seek()? {
             let entry = entry.or_else(damaged)?;
@@ -43,6 +44,7 @@ impl Entries {
             let path = normalized("", &name)?;
             let target = entry.link_name_bytes().unwrap_or_default();
             let target = String::from_utf8_lossy(&target);
+
             let found = match entry.header().entry_type() {
                 EntryType::Regular => Entry::File(Span {
                     offset: entry.raw_file_position(),
@@ -83,6 +85,7 @@ impl Entries {
 fn check_headers(file: &mut (impl Read + Seek)) -> Result<(), ArchiveError> {
     let length = file.seek(SeekFrom::End(0))?;
     file.rewind()?;
+
     let mut archive = tar::Archive::new(file);
     for (count, entry) in archive.entries_with_seek()?.raw(true).enumerate() {
         let entry = match entry {
@@ -92,6 +95,7 @@ fn check_headers(file: &mut (impl Read + Seek)) -> Result<(), ArchiveError> {
             }
             Err(error) => return damaged(error),
         };
+
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         let kind = entry.header().entry_type();
         let is_extension =

@@ -34,6 +34,8 @@ pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -
     for blob in layers.chain([manifest.config]).collect::<BTreeSet<_>>() {
         add(&mut parts, &path(blob), blob.size_bytes, Part::Blob(blob));
     }
+
+    // Describe the image twice: as an OCI layout, and in the format of `docker save`.
     let layer = |(blob, diff_id): (&Blob, _)| {
         if blob.digest == diff_id {
             descriptor(LAYER_TYPE, *blob)
@@ -43,31 +45,34 @@ pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -
         }
     };
     let layers = manifest.layers.iter().zip(config.diff_ids.iter().copied());
-    let described = json!({
+    let oci_manifest = json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST_TYPE,
         "config": descriptor(CONFIG_TYPE, manifest.config),
         "layers": layers.map(layer).collect::<Vec<_>>(),
     });
-    let text = described.to_string();
+
+    let text = oci_manifest.to_string();
     let blob = Blob { digest: Hasher::digest(text.as_bytes()), size_bytes: text.len() as u64 };
     let mut listed = descriptor(MANIFEST_TYPE, blob);
     listed["annotations"] = json!({ NAME_ANNOTATION: name });
     let index = json!({"schemaVersion": 2, "manifests": [listed]});
-    let saved = json!([{
+    let docker_manifest = json!([{
         "Config": path(manifest.config),
         "RepoTags": [name],
         "Layers": manifest.layers.iter().copied().map(path).collect::<Vec<_>>(),
     }]);
+
     for (path, document) in [
-        (path(blob).as_str(), described),
+        (path(blob).as_str(), oci_manifest),
         ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
         ("index.json", index),
-        ("manifest.json", saved),
+        ("manifest.json", docker_manifest),
     ] {
         let bytes = document.to_string().into_bytes();
         add(&mut parts, path, bytes.len() as u64, Part::Bytes(bytes));
     }
+
     parts.push(Part::Bytes(vec![0; 2 * BLOCK_BYTES as usize]));
     parts
 }

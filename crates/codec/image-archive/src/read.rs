@@ -69,6 +69,7 @@ impl<F: Read + Seek> Archive<F> {
         } else {
             Vec::new()
         };
+
         if images.is_empty() {
             invalid("the archive lists no image: it is cut short, or not from docker save")
         } else {
@@ -124,11 +125,12 @@ impl<F: Read + Seek> Archive<F> {
                 config: config.path(),
                 layers: document.layers.iter().map(|layer| layer.path()).collect(),
             }));
+
             // An index also lists the platforms that were not exported.
             let listed = document.manifests.iter().take(DOCUMENTS_MAX);
             for next in listed.filter(|d| !d.is_attestation() && self.entries.contains(&d.path())) {
-                let own = next.annotations.get(NAME_ANNOTATION).cloned();
-                pending.push((next.path(), own.or_else(|| name.clone())));
+                let own_name = next.annotations.get(NAME_ANNOTATION).cloned();
+                pending.push((next.path(), own_name.or_else(|| name.clone())));
             }
         }
         invalid(format!("the archive has more than {DOCUMENTS_MAX} manifests"))
@@ -147,13 +149,15 @@ impl<F: Read + Seek> Archive<F> {
             let expected = diff_ids.len();
             return invalid(format!("the archive lists {count} of {expected} layers"));
         }
+
         let mut layers = Vec::new();
         for (path, diff_id) in image.layers.iter().zip(diff_ids) {
             let blob = self.blob(path)?;
             // Decompressing is slow, so do it only if the file's name has no digest. Otherwise
             // `blob` has already verified the file against that digest.
             if blob.digest != diff_id && digest_in(path).is_none() {
-                let (span, mut hasher) = (self.entries.find(path)?, Hasher::default());
+                let span = self.entries.find(path)?;
+                let mut hasher = Hasher::default();
                 io::copy(&mut decompressed(self.buffered(span)?)?, &mut hasher)?;
                 check_digest(path, hasher.finish(), diff_id)?;
             }

@@ -79,17 +79,19 @@ pub fn helper_for(config: &Value, registry: &str) -> Option<String> {
 /// If its entry is damaged.
 pub fn stored(config: &Value, registry: &str) -> Result<Option<String>, String> {
     let auths = config.get("auths").and_then(Value::as_object);
-    let entry = auths.and_then(|all| {
-        let same = all.iter().find(|(name, _)| host(name) == host(registry));
-        all.get(registry).or(same.map(|(_, entry)| entry))
+    let entry = auths.and_then(|entries| {
+        let same_host = entries.iter().find(|(name, _)| host(name) == host(registry));
+        entries.get(registry).or(same_host.map(|(_, entry)| entry))
     });
     let Some(entry) = entry else { return Ok(None) };
+
     let field = |name: &str| entry.get(name)?.as_str().filter(|text| !text.is_empty());
     for kind in ["identitytoken", "registrytoken"] {
         if let Some(token) = field(kind) {
             return Ok(Some(header(&json!({kind: token, "serveraddress": registry}))));
         }
     }
+
     let login = |(user, password): (&str, &str)| {
         header(&json!({"username": user, "password": password, "serveraddress": registry}))
     };
@@ -113,17 +115,17 @@ fn header(auth: &Value) -> String {
 pub fn helper_answer(output: &Output, registry: &str) -> Result<Option<String>, String> {
     if !output.status.success() {
         // A locked key ring or an expired login is an error, unlike missing credentials.
-        return match String::from_utf8_lossy(&output.stdout).trim() {
-            message if message.contains("credentials not found") => Ok(None),
-            message => {
-                let errors = String::from_utf8_lossy(&output.stderr);
-                let words = message.split_whitespace().chain(errors.split_whitespace());
-                let line = words.collect::<Vec<_>>().join(" ");
-                let line: String = line.chars().take(HELPER_ERROR_CHARS_MAX).collect();
-                Err(format!("{line} ({})", output.status))
-            }
-        };
+        let message = String::from_utf8_lossy(&output.stdout);
+        if message.contains("credentials not found") {
+            return Ok(None);
+        }
+
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let words: Vec<_> = message.split_whitespace().chain(errors.split_whitespace()).collect();
+        let line: String = words.join(" ").chars().take(HELPER_ERROR_CHARS_MAX).collect();
+        return Err(format!("{line} ({})", output.status));
     }
+
     let answer: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str).unwrap_or_default();
     let auth = match text("Username") {

@@ -48,11 +48,13 @@ impl KeyRing {
         let [FORMAT, locked, resealing, version @ ..] = *header else {
             return None;
         };
+
         let keys = match (locked, unlock_key) {
             (0, None) => body.to_vec(),
             (1, Some(key)) => Opener::new(vec![key.clone()]).open(header, body).ok()?,
             _ => return None,
         };
+
         let keys = keys.chunks(KEY_BYTES).map(Key::from_slice);
         Some(Self {
             keys: keys.collect::<Option<_>>()?,

@@ -73,9 +73,11 @@ pub fn decode_transaction(entry: &Bytes) -> Result<Transaction, LogError> {
     if format != FORMAT {
         return Err(LogError::Format { found: format });
     }
+
     let body = entry.slice(1..);
     let length = body.len();
     let message = v1::Transaction::decode(body).map_err(|e| LogError::Corrupt(e.to_string()))?;
+
     let mut actions = Vec::with_capacity(message.actions.len());
     // prost skips unknown fields, so the message re-encodes to a shorter length if there were any.
     let known_length = message.encoded_len();
@@ -87,6 +89,7 @@ pub fn decode_transaction(entry: &Bytes) -> Result<Transaction, LogError> {
     if known_length != length {
         return Err(LogError::UnknownField);
     }
+
     Ok(Transaction {
         version: message.version,
         at: Timestamp(message.at_ns),
@@ -279,6 +282,7 @@ fn read_new_tasks(run: &v1::NewTasks, out: &mut Vec<Action>) -> Result<(), Recor
     if !nodes.is_empty() && nodes.len() != tasks.len() {
         return Err(RecordError::Columns("new_tasks.node_ids"));
     }
+
     let rows = tasks.into_iter().zip(&run.slots).enumerate();
     out.extend(rows.map(|(i, (id, slot))| {
         Action::NewTask(NewTask {

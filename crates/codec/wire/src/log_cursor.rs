@@ -73,6 +73,7 @@ impl LogCursor {
             let is_known = self.last.contains_key(key);
             return !is_known && !self.wants_all && at < self.began;
         };
+
         if at < position.at {
             return true;
         }

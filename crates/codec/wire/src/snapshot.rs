@@ -152,6 +152,7 @@ impl<'a> Writer<'a> {
     /// Returns the next frame of items, or `None` at the end. Each item is encoded right after its
     /// conversion, while it is still in the CPU cache.
     fn next_items(&mut self) -> Option<Bytes> {
+        // An item that overflows the frame stays in `pending`, unless it is the frame's first.
         let mut length = self.pending.len();
         while self.pending.len() <= FRAME_BYTES
             && let Some(item) = self.next_item()
@@ -164,6 +165,7 @@ impl<'a> Writer<'a> {
                 length = self.pending.len();
             }
         }
+
         (length > 0).then(|| {
             let framed = 1 + prost::length_delimiter_len(length) + length;
             let mut out = begin_frame(&[], framed);
@@ -310,6 +312,7 @@ impl Reader {
         if frame.encoded_len() != length {
             return Err(SnapshotError::Unknown);
         }
+
         match frame.frame.ok_or(SnapshotError::Unknown)? {
             Frame::Header(header) if self.header.is_none() => {
                 self.header = Some(read_header(&header)?);
@@ -417,6 +420,7 @@ impl Shared for SharedParts {
             let key = (network.id, network.meta.version);
             share_in(&mut self.networks, key, &mut attachment.network);
         }
+
         let Some(service) = task.service_id else {
             return;
         };

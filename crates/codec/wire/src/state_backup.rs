@@ -72,6 +72,7 @@ pub fn write<E>(
     let key = state.cluster().and_then(|cluster| seal::unlock_key(cluster));
     let format = key.as_ref().map_or(FORMAT, |_| SEALED_FORMAT);
     let line = format!("{MAGIC}{format} {} {term} {version} {managers}\n", taken_at.0);
+
     let mut sealer = key.as_ref().map(Sealer::new);
     let stored = |(number, chunk): (u64, Bytes)| {
         let Some(sealer) = &mut sealer else {
@@ -82,6 +83,7 @@ pub fn write<E>(
         record.into()
     };
     let chunks = (0..).zip(snapshot::Writer::new(state)).map(stored);
+
     let mut checksum = 0;
     for chunk in std::iter::once(line.clone().into()).chain(chunks) {
         checksum = crc32c::crc32c_append(checksum, &chunk);

@@ -87,6 +87,7 @@ pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::
     let named = spec.annotations.get_or_insert_default();
     set(&mut named.name, json.nonempty("Name")?);
     set(&mut named.labels, json.get("Labels")?);
+
     let history = json.field("Orchestration")?.get("TaskHistoryRetentionLimit")?;
     let orchestration = spec.orchestration.get_or_insert_default();
     set(&mut orchestration.task_history_retention_limit, history);
@@ -94,6 +95,7 @@ pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::
     if let Some(period) = json.field("Dispatcher")?.nonempty("HeartbeatPeriod")? {
         spec.dispatcher.get_or_insert_default().heartbeat_period = Some(period);
     }
+
     authority(&json.field("CAConfig")?, spec.ca_config.get_or_insert_default())?;
     if let Some(defaults) = json.object("TaskDefaults")? {
         spec.task_defaults.get_or_insert_default().log_driver = defaults.nonempty("LogDriver")?;
@@ -101,6 +103,7 @@ pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::
     let locked = json.field("EncryptionConfig")?.get("AutoLockManagers")?;
     let encryption = spec.encryption_config.get_or_insert_default();
     set(&mut encryption.auto_lock_managers, locked);
+
     Ok(spec)
 }
 

@@ -35,6 +35,7 @@ pub fn spec(spec: &ClusterSpec) -> Fields {
             "HeartbeatTick": raft.heartbeat_tick,
         })
     });
+
     let heartbeat = spec.dispatcher.as_ref().map(|dispatcher| {
         let period = nanos(dispatcher.heartbeat_period.as_ref());
         Fields::default().maybe("HeartbeatPeriod", period).done()
@@ -50,6 +51,7 @@ pub fn spec(spec: &ClusterSpec) -> Fields {
     });
     let log_driver = spec.task_defaults.as_ref().and_then(|d| d.log_driver.as_ref());
     let locked = spec.encryption_config.is_some_and(|e| e.auto_lock_managers);
+
     annotations(spec.annotations.as_ref())
         .maybe("Orchestration", orchestration)
         .maybe("Raft", raft)

@@ -27,6 +27,7 @@ pub fn task_spec(spec: &TaskSpec) -> Value {
     let pids = container.map_or(0, |c| c.pids_limit);
     let none = ResourceRequirements::default();
     let resources = resources(spec.resources.as_ref().unwrap_or(&none), pids);
+
     Fields::default()
         .maybe("ContainerSpec", container.map(crate::container_spec::show))
         .with("Resources", resources)
@@ -52,18 +53,21 @@ pub(crate) fn ulimit(limit: &Ulimit) -> Value {
 }
 
 pub(crate) fn privileges(privileges: &Privileges) -> Value {
-    let credential = privileges.credential_spec.as_ref().and_then(|c| c.source.as_ref());
-    let credential = credential.map(|source| match source {
-        Source::File(path) => json!({"File": path}),
-        Source::Registry(name) => json!({"Registry": name}),
-        Source::Config(id) => json!({"Config": id}),
-    });
+    let credential =
+        privileges.credential_spec.as_ref().and_then(|spec| spec.source.as_ref()).map(|source| {
+            match source {
+                Source::File(path) => json!({"File": path}),
+                Source::Registry(name) => json!({"Registry": name}),
+                Source::Config(id) => json!({"Config": id}),
+            }
+        });
     let selinux = privileges.selinux_context.as_ref().map(|c| {
         json!({
             "Disable": c.disable, "User": c.user, "Role": c.role, "Type": c.r#type,
             "Level": c.level,
         })
     });
+
     let seccomp = privileges.seccomp.as_ref().map(|seccomp| {
         Fields::default()
             .with("Mode", dashed(seccomp.mode().as_str_name()))
@@ -71,6 +75,7 @@ pub(crate) fn privileges(privileges: &Privileges) -> Value {
             .done()
     });
     let apparmor = privileges.apparmor.map(|a| json!({"Mode": dashed(a.mode().as_str_name())}));
+
     Fields::default()
         .maybe("CredentialSpec", credential)
         .maybe("SELinuxContext", selinux)
@@ -81,32 +86,35 @@ pub(crate) fn privileges(privileges: &Privileges) -> Value {
 }
 
 pub(crate) fn mount(mount: &Mount) -> Value {
-    let bind = mount.bind_options.as_ref().map(|o| {
+    let bind = mount.bind_options.as_ref().map(|options| {
         Fields::default()
-            .with("Propagation", dashed(o.propagation().as_str_name()))
-            .unless_empty("NonRecursive", o.nonrecursive)
-            .unless_empty("CreateMountpoint", o.createmountpoint)
-            .unless_empty("ReadOnlyNonRecursive", o.readonlynonrecursive)
-            .unless_empty("ReadOnlyForceRecursive", o.readonlyforcerecursive)
+            .with("Propagation", dashed(options.propagation().as_str_name()))
+            .unless_empty("NonRecursive", options.nonrecursive)
+            .unless_empty("CreateMountpoint", options.createmountpoint)
+            .unless_empty("ReadOnlyNonRecursive", options.readonlynonrecursive)
+            .unless_empty("ReadOnlyForceRecursive", options.readonlyforcerecursive)
             .done()
     });
-    let volume = mount.volume_options.as_ref().map(|o| {
+
+    let volume = mount.volume_options.as_ref().map(|options| {
         Fields::default()
-            .unless_empty("NoCopy", o.nocopy)
-            .unless_empty("Labels", texts(&o.labels))
-            .unless_empty("Subpath", o.subpath.as_str())
-            .maybe("DriverConfig", o.driver_config.as_ref().map(driver))
+            .unless_empty("NoCopy", options.nocopy)
+            .unless_empty("Labels", texts(&options.labels))
+            .unless_empty("Subpath", options.subpath.as_str())
+            .maybe("DriverConfig", options.driver_config.as_ref().map(driver))
             .done()
     });
-    let tmpfs = mount.tmpfs_options.as_ref().map(|o| {
-        let listed = serde_json::from_str(&o.options);
-        let options = listed.unwrap_or_else(|_| Value::from(o.options.as_str()));
+
+    let tmpfs = mount.tmpfs_options.as_ref().map(|settings| {
+        let listed = serde_json::from_str(&settings.options);
+        let options = listed.unwrap_or_else(|_| Value::from(settings.options.as_str()));
         Fields::default()
-            .unless_empty("SizeBytes", o.size_bytes)
-            .unless_empty("Mode", o.mode)
+            .unless_empty("SizeBytes", settings.size_bytes)
+            .unless_empty("Mode", settings.mode)
             .unless_empty("Options", options)
             .done()
     });
+
     let consistency = (mount.consistency != 0).then(|| dashed(mount.consistency().as_str_name()));
     Fields::default()
         .with("Type", dashed(mount.r#type().as_str_name()))

@@ -48,6 +48,7 @@ fn description(description: &NodeDescription) -> Value {
             .unless_empty("Plugins", each(&plugins, plugin))
             .done()
     });
+
     Fields::default()
         .with("Hostname", description.hostname.as_str())
         .maybe("Platform", platform)

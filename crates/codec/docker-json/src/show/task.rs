@@ -12,14 +12,14 @@ use super::{Fields, begin, container, dashed, each, service, texts, time};
 pub fn task(task: &Task) -> Fields {
     let annotations = task.annotations.as_ref();
     let iteration = task.job_iteration.map(|v| json!({"Index": v.index}));
-    let begun = begin(&task.id, task.meta.as_ref())
+
+    begin(&task.id, task.meta.as_ref())
         .unless_empty("Name", annotations.map_or("", |a| a.name.as_str()))
         .with("Labels", texts(annotations.map_or(&BTreeMap::new(), |a| &a.labels)))
         .maybe("Spec", task.spec.as_ref().map(container::task_spec))
         .with("ServiceID", task.service_id.as_str())
         .unless_empty("Slot", task.slot)
-        .unless_empty("NodeID", task.node_id.as_str());
-    begun
+        .unless_empty("NodeID", task.node_id.as_str())
         .maybe("Status", task.status.as_ref().map(status))
         .with("DesiredState", state(task.desired_state()))
         .unless_empty("NetworksAttachments", each(&task.networks, network))

@@ -25,6 +25,7 @@ impl TryFrom<api::ClusterSpec> for ClusterSpec {
         let heartbeat = optional_duration("heartbeat_period", dispatcher.heartbeat_period);
         let orchestration = spec.orchestration.unwrap_or_default();
         let (annotations, options) = decode_with_options(spec.annotations, ClusterOptions::take)?;
+
         Ok(Self {
             annotations,
             task_history_retention_limit: orchestration.task_history_retention_limit,

@@ -42,6 +42,7 @@ impl TryFrom<api::VolumeSpec> for VolumeSpec {
         let topologies = spec.accessibility_requirements.unwrap_or_default();
         let capacity = spec.capacity_range.unwrap_or_default();
         let availability = spec.availability;
+
         Ok(Self {
             annotations: message("annotations", spec.annotations)?,
             group: spec.group,
@@ -139,6 +140,7 @@ impl From<&AccessMode> for api::VolumeAccessMode {
                 })
             }
         };
+
         Self {
             scope: scope.into(),
             sharing: number::<volume_access_mode::Sharing, _>(mode.sharing),

@@ -145,6 +145,7 @@ impl TryFrom<v1::ReportDataPathRequest> for DataPathReport {
                 is_pending: false,
             })
         };
+
         Ok(Self {
             addr: ip("addr", &request.addr)?,
             tunnel: request.tunnel.map(tunnel).transpose()?,

@@ -143,10 +143,12 @@ impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
         if backend.node_id.is_empty() {
             return Ok((task, None));
         }
+
         let mut endpoint: Endpoint = message("endpoint", backend.endpoint)?;
         let on_localhost: Vec<PortConfig> = list("localhost_ports", backend.localhost_ports)?;
         let scoped: Vec<PortConfig> = list("scoped_ports", backend.scoped_ports)?;
         endpoint.ports.extend(on_localhost.into_iter().chain(scoped));
+
         let matching = |sent: mesh_changed::Matching| {
             let nodes = sent.node_ids.iter().map(|node| id("node_ids", node));
             Ok((sent.port_name, nodes.collect::<Result<_>>()?))
@@ -186,6 +188,7 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
     };
     let localhost_ports = hide(|name| name == LOCALHOST_PORT);
     let scoped_ports = hide(|name| name.starts_with(port_scope::PREFIX));
+
     let matching = known.iter().flat_map(|known| &known.matching);
     let matching = matching.map(|(name, nodes)| mesh_changed::Matching {
         port_name: name.clone(),

@@ -76,6 +76,7 @@ pub fn with_service_spec(task: api::Task, service_spec: Arc<ServiceSpec>) -> Res
     let annotations: Annotations = message("annotations", task.annotations)?;
     let endpoint: Option<Endpoint> = optional("endpoint", task.endpoint)?;
     let log_driver: Option<Driver> = task.log_driver.map(Into::into);
+
     Ok(Task {
         id: id("id", &task.id)?,
         meta: message("meta", task.meta)?,

@@ -25,6 +25,7 @@ impl From<&FloatingAddress> for v1::FloatingAddressRecord {
             Phase::Paused => v1::AddressPhase::Paused,
             Phase::Refused => v1::AddressPhase::Refused,
         };
+
         Self {
             address: row.address.to_string(),
             provider: row.provider.as_ref().map(|provider| v1::AddressProvider {
@@ -72,6 +73,7 @@ impl TryFrom<v1::FloatingAddressRecord> for FloatingAddress {
             Ok(v1::AddressPhase::Refused) => Phase::Refused,
             Err(_) => return Err(RecordError::Unknown("phase")),
         };
+
         Ok(Self {
             address: read_address(&record.address)?,
             provider: record.provider.map(Provider::try_from).transpose()?,

@@ -87,6 +87,7 @@ pub(super) fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> 
         None => shared.spec(&record).ok_or(RecordError::NoSpec(id))?,
     };
     let endpoint = record.endpoint.map(Endpoint::try_from).transpose()?;
+
     let mut task = Task {
         id,
         meta: Meta {
@@ -110,6 +111,7 @@ pub(super) fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> 
         volumes: list(record.volumes)?,
         eviction: record.eviction.map(read_eviction).transpose()?.map(Box::new),
     };
+
     shared.share(&mut task);
     Ok(task)
 }

@@ -102,6 +102,7 @@ pub fn read_spec(record: Option<v1::MirrorSpec>) -> Result<MirrorSpec> {
         let (size, stage) = (one.size_bytes, read_stage(one.stage)?);
         Ok((one.volume, Member { size, stage }))
     };
+
     Ok(MirrorSpec {
         term: record.term,
         index: record.index,
